@@ -51,7 +51,8 @@ describe('three machines without a pod network and without a load balancer', { t
   test('move their address to another machine when the one with it fails', { tags: ['speed'] }, async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const away = await outageAfter(PORT, () => rig('kill', holder));
-    speedFigure('API address moves when its machine fails: kube-vip', away);
+    speedFigure('API address moves when its machine fails: kube-vip', away.address);
+    speedFigure('API is ready again at that address: kube-vip', away.api);
     await rig('start', holder);
     await until(`${holder} is healthy again`, async () =>
       (await bootstrap('status', '-q')).status === 0 ? true : undefined,

@@ -30,7 +30,8 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
   }, async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const away = await outageAfter(PORT, () => rig('kill', holder));
-    speedFigure('API address moves when its machine fails: HAProxy and keepalived', away);
+    speedFigure('API address moves when its machine fails: HAProxy and keepalived', away.address);
+    speedFigure('API is ready again at that address: HAProxy and keepalived', away.api);
     const [next] = await nodesWithAddress();
     expect(next).not.toBe(holder);
     await rig('start', holder);
@@ -41,8 +42,8 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
   test('stay reachable while every API server restarts', async () => {
     toggleLogLevel('apiServer');
     const away = await longestOutage(PORT, async () => must(await bootstrap('apply', '--yes')));
-    figure(SCENARIO, 'longest outage of the API during a rolling change', away, 's');
-    expect(away).toBeLessThan(30);
+    figure(SCENARIO, 'longest outage of the API during a rolling change', away.api, 's');
+    expect(away.api).toBeLessThan(30);
   });
 
   test('assign their address again after a power failure of all machines', async () => {

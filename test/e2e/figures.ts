@@ -29,7 +29,9 @@ const GOALS = {
   '`rotate-ca all` with a worker': 200,
   'power failure of the changing node until `apply` ends': 25,
   'API address moves when its machine fails: HAProxy and keepalived': 3,
+  'API is ready again at that address: HAProxy and keepalived': undefined,
   'API address moves when its machine fails: kube-vip': 8,
+  'API is ready again at that address: kube-vip': undefined,
 } as const;
 
 export function speedFigure(what: keyof typeof GOALS, seconds: number): void {

@@ -1,5 +1,7 @@
 import { NAMES } from './cluster.ts';
+import type { Outage } from './programs/outage.ts';
 import { tryRig } from './rig.ts';
+import { startProgram } from './test-clients.ts';
 
 /** A virtual IP address, which the load balancer assigns to one of the control-plane nodes. */
 export const ADDRESS = '10.99.0.20';
@@ -19,25 +21,19 @@ export async function nodesWithAddress(): Promise<readonly string[]> {
 export const apiResponds = async (port: number): Promise<true | undefined> =>
   (await tryRig('admin', 'curl', '-skf', '-m1', `https://${ADDRESS}:${port}/readyz`)).status === 0 || undefined;
 
-/** Returns the longest outage in seconds, from the start of the work until the first response after it. */
-export async function longestOutage(port: number, work: () => Promise<unknown>): Promise<number> {
-  let [last, longest, isOver] = [performance.now(), 0, false];
-  const watching = (async () => {
-    for (let isEnded = false; !isEnded; ) {
-      const wasOver = isOver;
-      if (!(await apiResponds(port))) continue;
-      const now = performance.now();
-      [last, longest, isEnded] = [now, Math.max(longest, now - last), wasOver];
-    }
-  })();
-  await work();
-  isOver = true;
-  await watching;
-  return longest / 1000;
+/** Returns the longest outage from the start of the work until the first response after it. */
+export async function longestOutage(port: number, work: () => Promise<unknown>): Promise<Outage> {
+  const client = await startProgram<Outage>('outage', `https://${ADDRESS}:${port}/readyz`);
+  try {
+    await work();
+    return await client.found();
+  } finally {
+    client.stop();
+  }
 }
 
 /** Returns the longest outage when a machine loses power, including the ten seconds afterwards, when it is detected. */
-export const outageAfter = (port: number, cut: () => Promise<unknown>): Promise<number> =>
+export const outageAfter = (port: number, cut: () => Promise<unknown>): Promise<Outage> =>
   longestOutage(port, async () => {
     await cut();
     await new Promise((resolve) => setTimeout(resolve, 10_000));
