@@ -28,8 +28,8 @@ export interface ApiRequest {
   readonly fresh?: boolean;
   /** Request only the metadata of objects; not every server supports this. */
   readonly metadataOnly?: boolean;
-  /** Keep only matching lines: the metrics of an API server can exceed the maximum size of a response. */
-  readonly lines?: RegExp;
+  /** Keep only matching lines of a response of any length, such as metrics. The timeout then applies to each piece of it. */
+  readonly lines?: Pick<RegExp, 'test'>;
 }
 
 export interface ApiAnswer {

@@ -5,6 +5,7 @@ import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
 import type { MachinePackages } from '../machines/packages.ts';
 import type { MachineReport, PreflightQuestions } from '../machines/preflight.ts';
 import type { ProbeResult, ProbeTarget } from '../machines/probe.ts';
+import type { Transport } from '../machines/transport.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -23,6 +24,7 @@ export interface ManagedNode {
   readonly look: (questions: PreflightQuestions) => Promise<MachineReport>;
   /** The health of its kubelet, at this loopback port. Never throws. */
   readonly kubeletHealth: (port: number) => Promise<Health>;
+  readonly monitor: Transport['monitor'];
   /** Connects from the node to these targets; see `probeFrom`. */
   readonly probe: (targets: readonly ProbeTarget[]) => Promise<readonly ProbeResult[] | undefined>;
 }

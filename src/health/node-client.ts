@@ -186,9 +186,11 @@ function kept<T>(all: Map<string, T>, key: string, make: () => T): T {
  * @returns undefined if none of them responds
  */
 export function leaseRenewal(asked: readonly Pick<NodeClient, 'api'>[], node: string): Promise<string | undefined> {
-  const path = `/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${encodeURIComponent(node.toLowerCase())}`;
   return firstAnswer(asked, async (api) => {
-    const time = below(await api.get(path, { seconds: 5 }), 'spec', 'renewTime');
+    const time = below(await api.get(leasePath(node), { seconds: 5 }), 'spec', 'renewTime');
     return typeof time === 'string' ? time : 'none';
   }).catch(() => undefined);
 }
+
+export const leasePath = (name: string, namespace = 'kube-node-lease'): string =>
+  `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${encodeURIComponent(name.toLowerCase())}`;

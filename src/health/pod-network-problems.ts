@@ -34,6 +34,9 @@ type PodError = Pick<NetworkProblem, 'isStarting'> & { readonly why: string };
 
 const KUBE_SYSTEM = '/api/v1/namespaces/kube-system/pods';
 
+/** The Service `kube-dns` selects them by this label, however they were installed. */
+export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' };
+
 export interface PodNetwork extends NetworkChecks {
   readonly problems: readonly NetworkProblem[];
 }
@@ -50,8 +53,7 @@ export async function observePodNetwork(
   const { api, signal } = request;
   const [objects, found] = await Promise.all([
     api.list('/api/v1/nodes', { query: { limit: 100 }, signal }),
-    // the Service `kube-dns` selects them by this label, however they were installed
-    api.list(KUBE_SYSTEM, { query: { labelSelector: 'k8s-app=kube-dns' }, signal }),
+    api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
   ]);
   // evicted pods stay in the list
   const dnsPods = found.filter((pod) => {

@@ -55,6 +55,7 @@ function localTransport(node: string): Transport {
       throw new BootstrapError('unreachable', message);
     },
     forward: async (host, port) => ({ host, port }),
+    monitor: async () => {},
     close: async () => (await asked?.catch(() => undefined))?.close(),
   };
 }

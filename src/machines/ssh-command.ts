@@ -15,12 +15,15 @@ export interface SshPaths {
 /** Printed instead of opening a new connection if the shared one no longer exists. */
 export const NO_CONNECTION = 'bootstrap-no-connection';
 
+/** ssh closes a connection on which it has received nothing for this long. */
+export const KEEPALIVE_SECONDS = 16;
+
 /** Options of every new connection. */
 const COMMON = [
   'BatchMode=yes',
   'ConnectTimeout=10',
-  'ServerAliveInterval=5',
-  'ServerAliveCountMax=3',
+  'ServerAliveInterval=1',
+  `ServerAliveCountMax=${KEEPALIVE_SECONDS - 1}`,
   'StrictHostKeyChecking=yes',
   // overrides options for interactive sessions in the user's ssh_config
   'RemoteCommand=none',

@@ -1,13 +1,23 @@
-import { writeFileSync } from 'node:fs';
-import { readFile, rm } from 'node:fs/promises';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ClusterNode, SshSettings } from '../config/cluster.ts';
-import { Semaphore } from '../util/concurrency.ts';
-import { type BootstrapError, errorText } from '../util/errors.ts';
+import { pause, Semaphore } from '../util/concurrency.ts';
+import { BootstrapError, errorText } from '../util/errors.ts';
+import { withoutNodeName } from '../util/wait.ts';
 import { type MarkedRun, openLink, type RemoteMachine, readRootAnswer, rootQuestion, runOn } from './run-on-node.ts';
 import { runProgram, spawnNow } from './run-program.ts';
 import { newMark } from './shell.ts';
-import { directSsh, exitingSsh, muxedSsh, NO_CONNECTION, type SshPaths, sharingSsh, targetOf } from './ssh-command.ts';
+import {
+  directSsh,
+  exitingSsh,
+  KEEPALIVE_SECONDS,
+  muxedSsh,
+  NO_CONNECTION,
+  type SshPaths,
+  sharingSsh,
+  targetOf,
+} from './ssh-command.ts';
 import { exitSsh, forwardSocket, knock } from './ssh-control.ts';
 import { connectError, lastLine, unreachable } from './ssh-errors.ts';
 import type { CommandResult, Reach, RunOptions, Transport } from './transport.ts';
@@ -30,6 +40,8 @@ export class SshTransport implements Transport {
   readonly #beat: NodeJS.Timeout;
   #connecting: Promise<SshConnection> | undefined;
   #connection: SshConnection | undefined;
+  /** Without a connection: `performance.now()` when the last one still worked. */
+  #heardAt = 0;
 
   /** @param dir private directory for sockets, with a short path (`makeRunDir`) */
   constructor({ name, ssh }: Pick<ClusterNode, 'name' | 'ssh'>, dir: string) {
@@ -91,6 +103,23 @@ export class SshTransport implements Transport {
     return { path: await another.forward(address, port) };
   }
 
+  async monitor(seconds: number, signal: AbortSignal): Promise<void> {
+    const began = performance.now();
+    const left = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
+    let why = '';
+    for (; !signal.aborted; await pause(250, signal)) {
+      await this.#keep();
+      if (this.#connection) continue;
+      await this.#connected(AbortSignal.timeout(Math.max(0, left()))).catch((error: unknown) => {
+        if (error instanceof BootstrapError) why = `: ${withoutNodeName(this.node, error)}`;
+      });
+      if (this.#connection || signal.aborted || left() > 0) continue;
+      const error = unreachable(this, `no response for ${seconds} s${why}`);
+      this.#closing.abort(error);
+      throw error;
+    }
+  }
+
   async close(): Promise<void> {
     clearInterval(this.#beat);
     this.#closing.abort(unreachable(this, `the connection to ${this.target} is closed`));
@@ -123,7 +152,10 @@ export class SshTransport implements Transport {
   }
 
   #forget(connection: SshConnection): void {
-    if (this.#connection === connection) this.#connection = undefined;
+    if (this.#connection === connection) {
+      this.#connection = undefined;
+      this.#heardAt = performance.now() - (connection.hasTimedOut() ? KEEPALIVE_SECONDS * 1000 : 0);
+    }
     void connection.exit();
   }
 
@@ -200,7 +232,7 @@ class SshConnection {
       return;
     }
     if (late.aborted) throw unreachable(party, `cannot connect to ${party.target}: no login within ${LOGIN_SECONDS} s`);
-    const said = ofOriginal(`${await this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
+    const said = ofOriginal(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
     if (ran.status === 255 || ran.status === 127) throw connectError(party, ssh, said);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;
     throw unreachable(party, `${party.target} allows logging in, but not running commands: ${why}`);
@@ -216,6 +248,11 @@ class SshConnection {
   /** Whether its process still listens. */
   isAlive(): Promise<boolean> {
     return knock(this.#paths.control, 'connect');
+  }
+
+  /** Whether it was closed because the node did not respond to keepalive messages. */
+  hasTimedOut(): boolean {
+    return /^Timeout, server .* not responding/m.test(this.#log());
   }
 
   /** @returns the socket that is forwarded to the port */
@@ -243,9 +280,9 @@ class SshConnection {
    * background process.
    */
   async #mayForward(path: string, to: string): Promise<void> {
-    const before = (await this.#log()).length;
+    const before = this.#log().length;
     await knock(path, 'close');
-    const said = (await this.#log()).slice(before);
+    const said = this.#log().slice(before);
     if (/administratively prohibited/.test(said))
       throw unreachable(
         this.#party,
@@ -270,8 +307,8 @@ class SshConnection {
     spawnNow(exitingSsh(this.#paths, this.#ssh), 2000);
   }
 
-  #log(): Promise<string> {
-    return readFile(this.#paths.log, 'utf8').catch(() => '');
+  #log(): string {
+    return existsSync(this.#paths.log) ? readFileSync(this.#paths.log, 'utf8') : '';
   }
 }
 

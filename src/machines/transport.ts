@@ -41,6 +41,11 @@ export interface Transport {
    * @throws BootstrapError `unreachable`
    */
   forward(address: string, port: number): Promise<Reach>;
+  /**
+   * Monitors the connection until the signal is aborted, and reconnects if it breaks.
+   * @throws BootstrapError `unreachable` if the node does not respond for this long; all other calls then fail at once, too
+   */
+  monitor(seconds: number, signal: AbortSignal): Promise<void>;
   /** Closes the connection and all forwarded ports. Never throws. */
   close(): Promise<void>;
 }

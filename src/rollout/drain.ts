@@ -1,5 +1,6 @@
 import { type ApiClient, conditionOf, isMissing, isSuccess, messageOf, reasonOf } from '../health/api-client.ts';
 import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../health/api-retry.ts';
+import { podsOn, watchObjects } from '../health/api-watch.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
@@ -76,7 +77,8 @@ export async function drainNode(
   };
 
   const began = performance.now();
-  const pending = await waitFor(() => look().catch(pendingIfSilent), { seconds, pauseMs, signal, onPending });
+  const options = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
+  const pending = await waitFor(() => look().catch(pendingIfSilent), options);
   if (pending.length) {
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pending.join('; ')}`;
     throw new BootstrapError(isBlocked ? 'refused' : 'failed', text, {

@@ -6,8 +6,8 @@ import { shutdownDelay } from '../health/process.ts';
 import { desiredPods, manifestsOf } from '../health/wanted.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
-import { BootstrapError, type ErrorCode } from '../util/errors.ts';
-import { type CheckResult, retryable, waitFor, withoutNodeName } from '../util/wait.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { type CheckResult, retryable, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan.ts';
@@ -19,10 +19,11 @@ const MAX_LINE = 400;
 const ENDING = 60;
 /** Seconds to wait for an unreachable node, which may have lost power. */
 const SILENCE = 20;
-/** Seconds of that silence that ssh has already waited when it reports a dead connection (ServerAliveInterval × ServerAliveCountMax). */
-const KEEPALIVE = 15;
 /** Timeout in seconds for a node to become healthy after a rollback. */
 const RECOVERY = 120;
+
+/** Milliseconds for which a restarted kubelet, and new pods on workers, must run without a problem. */
+export const SETTLE = 5000;
 
 /** The update of one node to a revision that is already stored on it. */
 export interface Step {
@@ -54,6 +55,8 @@ export interface NodeChecks {
   begin(step: StepExpectations): Promise<void>;
   /** Whether the node runs its new revision correctly. */
   isProven(): Promise<CheckResult>;
+  /** Reports changes in the API that `isProven` depends on. */
+  readonly watch?: Watch | undefined;
   /** What could not be checked on this node and is assumed to work. */
   unproven?(): readonly string[];
   /** Reasons for the failure other than the last lines of the logs; '' if there are none. */
@@ -186,7 +189,7 @@ interface PutOptions {
 
 /**
  * Activates the revision and waits until the node is ready. Does not commit it. @returns the checks that still fail
- * An unreachable node is retried until the timeout: activating a revision twice is harmless.
+ * An unreachable node is retried for `SILENCE` seconds: activating a revision twice is harmless.
  * A kubelet that has just started treats the old pods as orphans. It starts changed pods immediately, next to the old ones, and
  * they fail because their ports are in use (observed with 1.36.2). So the kubelet is restarted after the pods are replaced, or
  * after half of the timeout, since the old kubelet may be why they are not ready.
@@ -229,24 +232,6 @@ async function activateAndProve(
   let isPlaced = false;
   let hasFailed = false;
   let tries = 0;
-  let silentSince: number | undefined;
-  const asked = <T>(act: () => Promise<T>, passing: readonly ErrorCode[]) => {
-    const noted = async () => {
-      const began = performance.now();
-      const answer = await act().catch((error: unknown) => {
-        const isSilent = error instanceof BootstrapError && error.code === 'unreachable';
-        silentSince = isSilent ? (silentSince ?? Math.max(began, performance.now() - KEEPALIVE * 1000)) : undefined;
-        throw error;
-      });
-      silentSince = undefined;
-      return answer;
-    };
-    return retryable(name, noted, passing);
-  };
-  const refuseSilence = ({ pending }: { readonly pending: readonly string[] }): void => {
-    if (silentSince === undefined || performance.now() - silentSince < SILENCE * 1000) return;
-    throw new BootstrapError('unreachable', `${name}: no response for ${SILENCE} s: ${pending.join('; ')}`);
-  };
   const activate = async (): Promise<void> => {
     tries += 1;
     // discarding its certificate also restarts the kubelet: once is enough
@@ -262,22 +247,23 @@ async function activateAndProve(
   const look = async (): Promise<CheckResult> => {
     if (!isPlaced) {
       // the command may still be running on the node after the connection broke
-      const lacking = await asked(activate, tries ? ['unreachable', 'locked'] : ['unreachable']);
-      if (lacking) {
-        refuseSilence(lacking);
-        return lacking;
-      }
+      const lacking = await retryable(name, activate, tries ? ['unreachable', 'locked'] : ['unreachable']);
+      if (lacking) return lacking;
     }
-    const seen = await asked(() => checks.isProven(), ['unreachable', 'failed']);
-    if (seen.kind !== 'good') refuseSilence(seen);
+    const seen = await retryable(name, () => checks.isProven(), ['unreachable', 'failed']);
     hasFailed = seen.kind === 'failed';
     return seen.kind === 'pending' && isLost() ? { ...seen, kind: 'failed' } : seen;
   };
-  const pending = await waitFor(look, {
+  const ended = new AbortController();
+  // a check of a node that has lost power would first wait for several timeouts
+  const silence = new Promise<never>((_, reject) => node.monitor(SILENCE, ended.signal).catch(reject));
+  const pending = await waitFor(() => Promise.race([look(), silence]), {
     seconds: (later ? proofSeconds / 2 : proofSeconds) + (turn === 'kubelet' ? 0 : stopSeconds(step)),
     signal,
+    pauseMs: 1000,
+    watch: checks.watch,
     onPending: (pending) => onEvent({ kind: 'proof', node: name, pending }),
-  });
+  }).finally(() => ended.abort());
   return { pending, hasFailed };
 }
 

@@ -18,10 +18,18 @@ interface NotYet {
 export const checkResult = (pending: readonly string[]): CheckResult =>
   pending.length ? { kind: 'pending', pending } : { kind: 'good' };
 
+/**
+ * Starts to report changes, until the signal is aborted.
+ * @returns whether that works at the moment
+ */
+export type Watch = (onChange: () => void, signal: AbortSignal) => () => boolean;
+
 export interface WaitOptions {
   readonly seconds: number;
   /** The longest pause between two checks in milliseconds; default 1000. */
   readonly pauseMs?: number | undefined;
+  /** Each change repeats the check at once. Also set `pauseMs` if the check depends on something that is not watched. */
+  readonly watch?: Watch | undefined;
   readonly signal: AbortSignal;
   /** Called when the pending items change. */
   readonly onPending?: ((pending: readonly string[]) => void) | undefined;
@@ -29,6 +37,10 @@ export interface WaitOptions {
 
 /** The first pause after the result of a check has changed, in milliseconds: the next change often follows soon. */
 const FIRST_PAUSE = 200;
+/** The pause while a watch works. A connection can break unnoticed, so the check is still repeated. */
+const WATCHED_PAUSE = 5000;
+/** The shortest pause: changes often come in bursts. */
+const SHORTEST_PAUSE = 50;
 
 /**
  * Repeats a check until it succeeds, fails permanently, or times out. It always runs at least once.
@@ -36,7 +48,7 @@ const FIRST_PAUSE = 200;
  * @throws BootstrapError `failed` if it was interrupted, and errors of `look`
  */
 export async function waitFor(look: () => Promise<CheckResult>, options: WaitOptions): Promise<readonly string[]> {
-  const { pauseMs = 1000 } = options;
+  const { pauseMs, signal, watch } = options;
   const end = performance.now() + options.seconds * 1000;
   let said = '';
   let since = performance.now();
@@ -44,22 +56,40 @@ export async function waitFor(look: () => Promise<CheckResult>, options: WaitOpt
     if (said) spent(`waiting for ${said}`, since);
     [said, since] = [text, performance.now()];
   };
-  for (;;) {
-    if (options.signal.aborted) throw new BootstrapError('failed', 'interrupted');
-    const seen = await look();
-    if (seen.kind === 'good') {
-      tell('');
-      return [];
+  const ended = new AbortController();
+  let isWatching: (() => boolean) | undefined;
+  let changed = new AbortController();
+  const wake = () => changed.abort();
+  signal.addEventListener('abort', wake);
+  try {
+    for (;;) {
+      if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
+      changed = new AbortController();
+      const began = performance.now();
+      const seen = await look();
+      if (seen.kind === 'good') return [];
+      const text = seen.pending.join('\n');
+      if (text !== said) {
+        log('debug', `waiting, ${Math.round((end - performance.now()) / 1000)} s left: ${seen.pending.join('; ')}`);
+        options.onPending?.(seen.pending);
+        tell(text);
+      }
+      const now = performance.now();
+      if (seen.kind === 'failed' || now >= end) return seen.pending;
+      isWatching ??= watch?.(wake, ended.signal);
+      const polling = Math.min(pauseMs ?? 1000, Math.max(FIRST_PAUSE, (now - since) / 3));
+      await pause(
+        Math.min(pauseMs === undefined && isWatching?.() ? WATCHED_PAUSE : polling, end - now),
+        changed.signal,
+      );
+      // many changes must not keep the API server and the nodes busy with checks
+      const rest = Math.min(polling, Math.max(SHORTEST_PAUSE, now - began)) - (performance.now() - now);
+      if (changed.signal.aborted && rest > 0) await pause(rest, signal);
     }
-    const text = seen.pending.join('\n');
-    if (text !== said) {
-      log('debug', `waiting, ${Math.round((end - performance.now()) / 1000)} s left: ${seen.pending.join('; ')}`);
-      options.onPending?.(seen.pending);
-      tell(text);
-    }
-    if (seen.kind === 'failed' || performance.now() >= end) return seen.pending;
-    const growing = Math.max(FIRST_PAUSE, (performance.now() - since) / 3);
-    await pause(Math.min(pauseMs, growing, Math.max(0, end - performance.now())), options.signal);
+  } finally {
+    tell('');
+    ended.abort();
+    signal.removeEventListener('abort', wake);
   }
 }
 

@@ -93,6 +93,7 @@ export async function withConnections<T>(
             packages: (cluster.packages ?? cluster.bundle) && machinePackages(transport, scripts),
             look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
             kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
+            monitor: transport.monitor.bind(transport),
             probe: (targets: readonly ProbeTarget[]) => probeFrom(transport, targets, scripts),
           };
           return [found];

@@ -1,10 +1,12 @@
-import { createServer, type IncomingMessage, type RequestListener } from 'node:http';
-import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from 'node:http';
+import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { openApi } from '../../src/health/api-client.ts';
+import { podsOn, watchObjects } from '../../src/health/api-watch.ts';
 import { componentHealth, healthOf, kubeletHealth, readyz } from '../../src/health/component-health.ts';
 import { mirrorPodOf, mirrorPods } from '../../src/health/mirror-pod.ts';
 import { removedApis } from '../../src/health/upgrade-findings.ts';
 import { nameOf } from '../../src/kubernetes/manifest.ts';
+import { checkResult, waitFor } from '../../src/util/wait.ts';
 import { type TestAuthority, testAuthority } from './probe-pki.ts';
 import { httpsServer, listening } from './probe-servers.ts';
 
@@ -304,5 +306,63 @@ describe('a mirror pod', () => {
     const leaving = { ...pod, metadata: { ...pod.metadata, deletionTimestamp: '2026-01-01T00:00:00Z' } };
     expect(mirrorPodOf(leaving)).toMatchObject({ ready: false, isDeleted: true });
     expect(mirrorPodOf({ metadata: { uid: 'u' } })).toMatchObject({ ready: false, restarts: 0, phase: '' });
+  });
+});
+
+describe('a watch', () => {
+  /** An API server that lists objects, and keeps watches open. */
+  async function watchedApi() {
+    const watches = new Map<string, ServerResponse>();
+    const client = await api(({ url = '' }, answer) => {
+      if (!url.includes('watch=true')) return void answer.end('{"metadata":{"resourceVersion":"42"},"items":[]}');
+      answer.flushHeaders();
+      watches.set(decodeURIComponent(url), answer);
+      answer.on('close', () => watches.delete(decodeURIComponent(url)));
+    });
+    return { client, watches };
+  }
+
+  function start(...args: Parameters<typeof watchObjects>) {
+    const ended = new AbortController();
+    onTestFinished(() => ended.abort());
+    const onChange = vi.fn();
+    return { onChange, ended, isWatching: watchObjects(...args)?.(onChange, ended.signal) };
+  }
+
+  const soon = { timeout: 10_000 };
+
+  test('reports each change after the current version of the objects, and is closed at the end', async () => {
+    const { client, watches } = await watchedApi();
+    const { onChange, ended, isWatching } = start(client, ['/api/v1/nodes/cp1', podsOn('CP1')]);
+    await expect
+      .poll(() => [...watches.keys()].sort(), soon)
+      .toEqual([
+        '/api/v1/nodes?fieldSelector=metadata.name=cp1&watch=true&resourceVersion=42',
+        '/api/v1/pods?fieldSelector=spec.nodeName=cp1&watch=true&resourceVersion=42',
+      ]);
+    expect(isWatching?.()).toBe(true);
+    onChange.mockClear();
+    for (const answer of watches.values()) answer.write('{"type":"MODIFIED","object":{}}\n');
+    await expect.poll(() => onChange.mock.calls.length, soon).toBe(2);
+    ended.abort();
+    await expect.poll(() => watches.size, soon).toBe(0);
+  });
+
+  test('moves to the next API server if it breaks', async () => {
+    const [first, second] = [await watchedApi(), await watchedApi()];
+    const servers = [first, second].map(({ client }) => ({ api: async () => client }));
+    const { isWatching } = start(servers, ['/api/v1/nodes/cp1']);
+    await expect.poll(() => first.watches.size, soon).toBe(1);
+    for (const answer of first.watches.values()) answer.destroy();
+    await expect.poll(() => second.watches.size, soon).toBe(1);
+    expect(isWatching?.()).toBe(true);
+  });
+
+  test('that the API server rejects does not prevent a wait from ending', async () => {
+    const client = await api((_, answer) => answer.writeHead(403).end(status(403, 'Forbidden', 'no')));
+    let checks = 0;
+    const look = async () => checkResult(++checks < 4 ? ['not registered'] : []);
+    const options = { seconds: 4, signal: new AbortController().signal };
+    expect(await waitFor(look, { ...options, watch: watchObjects(client, ['/api/v1/nodes/cp1']) })).toEqual([]);
   });
 });

@@ -62,3 +62,40 @@ describe.runIf(needTool('sshd'))('a broken connection', () => {
     expect((await told(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
   });
 });
+
+describe.runIf(needTool('sshd'))('a monitored connection', () => {
+  test('is reopened if it breaks', async () => {
+    const sshd = await sshdFor();
+    const transport = transportTo(sshd);
+    await ran(transport, ['true']);
+    const ended = new AbortController();
+    const monitoring = transport.monitor(20, ended.signal);
+    sshd.cut();
+    await until(() => sshd.log().match(/Accepted publickey/g)?.length === 2);
+    ended.abort();
+    await monitoring;
+    expect(sshd.log().match(/Accepted publickey/g)).toHaveLength(2);
+    expect(await ran(transport, ['echo', 'on'])).toEqual([0, 'on\n', '']);
+  });
+
+  test('is given up if the node stays silent, including the time until ssh notices it', async () => {
+    const sshd = await sshdFor();
+    const transport = transportTo(sshd);
+    await ran(transport, ['true']);
+    const monitoring = told(transport.monitor(15, new AbortController().signal));
+    sshd.freeze();
+    // a second login would succeed, so this ends only if no time is left for it
+    expect(await monitoring).toMatchObject({ code: 'unreachable', message: 'cp1: no response for 15 s' });
+    expect((await told(ran(transport, ['true']))).message).toBe('cp1: no response for 15 s');
+  }, 60_000);
+
+  test('is given up with the reason if it cannot be reopened', async () => {
+    const sshd = await sshdFor();
+    const transport = transportTo(sshd);
+    await ran(transport, ['true']);
+    writeFileSync(sshd.knownHosts, '');
+    sshd.cut();
+    const { message } = await told(transport.monitor(4, new AbortController().signal));
+    expect(message).toMatch(/^cp1: no response for 4 s: .*is not in known_hosts yet/);
+  });
+});

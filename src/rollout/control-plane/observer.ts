@@ -1,6 +1,7 @@
 import { posix } from 'node:path';
 import { foundFile, makeBundle, manifestEffect } from '../../bundle/bundle.ts';
 import type { ApiClient } from '../../health/api-client.ts';
+import { podsOn, watchObjects } from '../../health/api-watch.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
 import { type Health, kubeletProblem } from '../../health/component-health.ts';
 import { moveLeader } from '../../health/etcd-client.ts';
@@ -12,6 +13,7 @@ import {
   type ComponentWithHealth,
   type EtcdLook,
   firstAnswer,
+  leasePath,
   leaseRenewal,
   type NodeClient,
 } from '../../health/node-client.ts';
@@ -35,7 +37,7 @@ import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent 
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
-import type { StepContext, StepExpectations } from '../step.ts';
+import { SETTLE, type StepContext, type StepExpectations } from '../step.ts';
 import { type CheckFailure, checkReadiness, type ReadinessInput } from './proofs.ts';
 
 /** The current state of the control plane. */
@@ -71,8 +73,10 @@ interface Memory {
   readonly stops: readonly string[];
   /** User-defined static pods that must be checked. */
   readonly changed: ReadonlySet<string>;
-  /** `due`, the last renewal of the kubelet's Lease at the first check, or `none` if the heartbeat is not checked. */
-  heartbeat: string;
+  /** The times in the kubelet's Lease that were read since its restart; undefined if its heartbeat is not checked. */
+  readonly renewals?: Set<string> | undefined;
+  /** `performance.now()` at the first of the consecutive checks in which the kubelet was healthy. */
+  healthySince?: number | undefined;
   slow?: { readonly at: number; readonly seen: Slow };
 }
 
@@ -102,7 +106,7 @@ export function liveObserver(
   };
   const memories = new Map<string, Memory>();
   const memoryOf = (name: string): Memory => {
-    const memory = memories.get(name) ?? { restarts: new Map(), stops: [], changed: new Set(), heartbeat: 'none' };
+    const memory = memories.get(name) ?? { restarts: new Map(), stops: [], changed: new Set() };
     memories.set(name, memory);
     return memory;
   };
@@ -113,7 +117,7 @@ export function liveObserver(
         restarts: restartsIn(await agent.pods()),
         stops,
         changed: new Set(changed),
-        heartbeat: heartbeat ? 'due' : 'none',
+        renewals: heartbeat ? new Set() : undefined,
       });
     },
     /** Records the ports and addresses of the node's processes from manifests that were read there. */
@@ -150,6 +154,12 @@ export function liveObserver(
     /** The results of all readiness checks of the control-plane node. */
     proofs: (node: ManagedNode) =>
       proofsOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
+    /** Watches the pods and the Lease of a node, if possible through a kube-apiserver that does not restart. */
+    watch: (node: string) =>
+      watchObjects(
+        [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node)),
+        [podsOn(node), leasePath(node)],
+      ),
     /** If this node's member is the leader, transfers the leadership. @returns the node of the new leader */
     moveLeader: async (node: string) => {
       const view = await etcd('answers');
@@ -261,6 +271,8 @@ async function proofsOf(
         { seconds: 5 },
       ),
     ).catch(() => undefined),
+    // before the new kubelet renews it for the first time: the second time is ten seconds later
+    memory.renewals?.size === 0 && readLease(node, asked, memory),
   ]);
   const etcdProblem = view && etcdProof(view, node.name);
   const doAllRespond = isUp && (etcdProblem ?? controllerManager ?? scheduler) === undefined;
@@ -345,17 +357,24 @@ function crashesIn(runs: readonly PodRun[], before: ReadonlyMap<string, number>)
   return crashes;
 }
 
-/** After a restart, the kubelet must renew its Lease. */
+/** After a restart, the kubelet must renew its Lease and keep running: it can still exit shortly after the first renewal. */
 async function kubeletProof(node: ManagedNode, asked: readonly NodeClient[], memory: Memory): Promise<CheckFailure> {
   const problem = await kubeletProblem(node, kubeletHealthPort(node.bundle));
-  if (problem !== undefined) return problem;
-  if (memory.heartbeat === 'none') return undefined;
-  const renewed = await leaseRenewal(asked, node.name);
-  if (renewed === undefined) return 'no apiserver can be asked whether it speaks to it';
-  if (memory.heartbeat === 'due') memory.heartbeat = renewed;
-  return memory.heartbeat !== 'none' && renewed === memory.heartbeat
-    ? 'has not spoken to the apiserver since its restart'
-    : undefined;
+  const now = performance.now();
+  const since = memory.healthySince ?? now;
+  memory.healthySince = problem === undefined ? since : undefined;
+  if (problem !== undefined || !memory.renewals) return problem;
+  const renewed = await readLease(node, asked, memory);
+  if (renewed === undefined) return 'its Lease cannot be read from any API server';
+  if (renewed === 'none' || memory.renewals.size > 2) return undefined;
+  if (memory.renewals.size < 2) return 'has not renewed its Lease since its restart';
+  return now - since < SETTLE ? `is healthy; that must last ${SETTLE / 1000} s` : undefined;
+}
+
+async function readLease({ name }: ManagedNode, asked: readonly NodeClient[], { renewals }: Memory) {
+  const renewed = await leaseRenewal(asked, name);
+  if (renewed !== undefined) renewals?.add(renewed);
+  return renewed;
 }
 
 async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> {

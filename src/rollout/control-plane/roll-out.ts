@@ -240,11 +240,12 @@ export function controlPlaneChecks(
   observer: Observer,
   node: ManagedNode,
   heartbeat: boolean,
-): Pick<NodeChecks, 'begin' | 'isProven' | 'isBack'> {
+): Pick<NodeChecks, 'begin' | 'isProven' | 'isBack' | 'watch'> {
   let found: ManagedNode | undefined;
   return {
     begin: (step) => observer.begin(node, step),
     isProven: async () => checkReadiness(await observer.proofs(node)),
+    watch: observer.watch(node.name),
     // uses the manifests that are on the node now, from any source
     isBack: async () => {
       if (!found) {

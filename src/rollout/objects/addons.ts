@@ -1,5 +1,6 @@
 import { type ApiClient, conditionOf } from '../../health/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
+import { watchObjects } from '../../health/api-watch.ts';
 import { rolloutOf } from '../../health/workload-rollout.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
@@ -162,7 +163,13 @@ async function applyAddon(run: AddonsRun, { name: file, objects }: Addon): Promi
   const [all, coming]: [ClusterObject[], ClusterObject[]] = [[], []];
   const settle = async (awaited: readonly ClusterObject[]) => {
     const onPending = (now: readonly string[]) => run.onPending(file, now);
-    const pending = await waitFor(() => lookAt(api, awaited, retry), { seconds: run.seconds, signal, onPending });
+    const watch = watchObjects(api, awaited.map(objectPath));
+    const pending = await waitFor(() => lookAt(api, awaited, retry), {
+      seconds: run.seconds,
+      signal,
+      watch,
+      onPending,
+    });
     if (!pending.length) return;
     throw new BootstrapError('failed', `addons/${file} was applied, but is not ready: ${listed(pending, 5)}`, {
       hint: '`kubectl describe` shows the reason; run the same command again to apply the remaining files',
@@ -195,7 +202,7 @@ async function applyAddon(run: AddonsRun, { name: file, objects }: Addon): Promi
     // custom resources need their definitions; pods may depend on each other or on later objects
     await settle(changed.flat().filter(({ kind }) => kind === 'CustomResourceDefinition'));
   }
-  await settle(coming);
+  await settle(coming.filter(workloadKind));
   return all;
 }
 
@@ -205,7 +212,7 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
   await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
   const look = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
   // its operator may have to clean up, so wait for this object before deleting the operator
-  const left = await waitFor(look, { seconds: GONE_SECONDS, signal, pauseMs: 500 });
+  const left = await waitFor(look, { seconds: GONE_SECONDS, signal, watch: watchObjects(api, [path]) });
   if (left.length) throw new BootstrapError('failed', `${name} is still being deleted: it waits for ${left.join()}`);
   run.known.delete(line);
   await writeInventory(run);
@@ -284,13 +291,15 @@ function hasNode(workload: JsonMap | undefined, nodes: readonly JsonMap[]): bool
   );
 }
 
+const workloadKind = (object: ClusterObject) =>
+  WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');
+
 /** Whether CustomResourceDefinitions are established and workloads are ready. */
 async function lookAt(api: ApiClient, objects: readonly ClusterObject[], retry: RetryOptions) {
   const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
   const nodes = needsNode ? await api.list('/api/v1/nodes') : [];
   const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {
-    const workload = WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');
-    if (!workload && object.kind !== 'CustomResourceDefinition') return [];
+    const workload = workloadKind(object);
     const now = await readObject(api, objectPath(object), objectName(object), retry);
     if (workload) {
       if (workload !== 'DaemonSet' && !hasNode(now, nodes)) return [];

@@ -1,5 +1,6 @@
 import { isSuccess } from '../../health/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../health/api-retry.ts';
+import { watchObjects } from '../../health/api-watch.ts';
 import { CONTROL_PLANE_LABEL, type NodeMarks, nodePath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -40,7 +41,11 @@ export async function markNodes(
     rest = absent.flat();
     return checkResult(rest.map(({ node }) => node));
   };
-  return waitFor(look, { seconds, signal, onPending: onWaiting });
+  const watch = watchObjects(
+    api,
+    wanted.map(({ node }) => nodePath(node)),
+  );
+  return waitFor(look, { seconds, signal, watch, onPending: onWaiting });
 }
 
 /** The error for control-plane nodes that did not register in time. */

@@ -157,6 +157,9 @@ export function workerChecks(
     },
     async isProven() {
       const { changed, stops } = step;
+      // first, before the new kubelet renews its Lease: the second time is ten seconds later
+      const last = mustSpeak ? await lastHeard?.(node.name) : undefined;
+      heard ??= last;
       const kubelet = await kubeletProblem(node, kubeletHealthPort(bundle));
       const runtime = concernsPods(step) ? await agent.runtimePods() : UNASKED;
       const verdict = checkWorkerPods({
@@ -174,18 +177,16 @@ export function workerChecks(
         return { kind: hasFailed ? 'failed' : 'pending', pending };
       }
       if (!changed.length && !step.heartbeat) return { kind: 'good' };
-      const last = mustSpeak ? await lastHeard?.(node.name) : undefined;
-      heard ??= last;
       const now = performance.now();
       if (good?.signature !== signature) good = { signature, since: now };
       if (now - good.since >= settleMs) {
         if (last === undefined ? !mustSpeak : last !== heard) return { kind: 'good' };
-        return { kind: 'pending', pending: ['kubelet: has not spoken to the apiserver since its restart'] };
+        return { kind: 'pending', pending: ['kubelet: has not renewed its Lease since its restart'] };
       }
       const must = `that must last ${Math.ceil(settleMs / 1000)} s`;
       return {
         kind: 'pending',
-        pending: changed.length ? changed.map((pod) => `${pod}: runs; ${must}`) : [`kubelet: is well; ${must}`],
+        pending: changed.length ? changed.map((pod) => `${pod}: runs; ${must}`) : [`kubelet: is healthy; ${must}`],
       };
     },
     unproven: () => trusted,

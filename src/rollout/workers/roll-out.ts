@@ -6,6 +6,7 @@ import { sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import type { Watch } from '../../util/wait.ts';
 import { NO_TROUBLE, troubleOn } from '../control-plane/observer.ts';
 import { nodeChanges } from '../plan/make-plan.ts';
 import {
@@ -14,6 +15,7 @@ import {
   rejectChangedNode,
   replacesExistingFiles,
   revertStep,
+  SETTLE,
   type StepContext,
   stageStep,
   takeStep,
@@ -35,11 +37,11 @@ export interface WorkerContext extends WorkerPlanOptions, StepContext {
   readonly deliver: (node: WorkerNode) => Promise<number>;
   /** Returns the last heartbeat of a node's kubelet (`leaseRenewal`); left out without an API. */
   readonly lastHeard?: (node: string) => Promise<string | undefined>;
+  /** Watches the pods and the Lease of a node; left out without an API. */
+  readonly watch?: (node: string) => Watch | undefined;
   /** Milliseconds for which started pods must run without a restart; default 5 s. */
   readonly settleMs?: number;
 }
-
-const SETTLE = 5000;
 
 /**
  * Carries out the plans of workers: the first one alone, then several in parallel.
@@ -74,7 +76,8 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
   const complaints = (pending: readonly string[]) => whyNotRunning(node, pending);
-  return takeStep({ ...context, proofSeconds, confirmSeconds }, { ...checks, complaints }, { ...staged, hasBefore });
+  const all = { ...checks, complaints, watch: context.watch?.(node.name) };
+  return takeStep({ ...context, proofSeconds, confirmSeconds }, all, { ...staged, hasBefore });
 }
 
 /** Settles an unfinished revision that is no longer desired. @returns what remains to be done; undefined if nothing does */

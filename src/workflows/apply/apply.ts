@@ -377,7 +377,16 @@ function workers({ workers: plans, connections, rendered, deliver }: Findings): 
     step: 'workers',
     run: async ({ run: { signal, who }, context: { onEvent }, times }) => {
       const diff = await loadUnifiedDiff();
-      const options = { onEvent, signal, who, lastHeard, ...times, diff, now: Date.now };
+      const options = {
+        onEvent,
+        signal,
+        who,
+        lastHeard,
+        watch: connections.observer.watch,
+        ...times,
+        diff,
+        now: Date.now,
+      };
       await rollOutWorkers({ ...options, deliver: deliver ?? claimAndStage }, plans);
     },
   };

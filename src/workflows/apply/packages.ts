@@ -13,7 +13,7 @@ import { moveLeader } from '../../rollout/control-plane/change-members.ts';
 import { passGates } from '../../rollout/control-plane/gates.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
 import { drainObstacles, nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
-import { lastLogLines, type NodeChecks } from '../../rollout/step.ts';
+import { lastLogLines, type NodeChecks, SETTLE } from '../../rollout/step.ts';
 import { askGateProgram, type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
@@ -170,7 +170,7 @@ async function upgradePackages(
   const held = await heldBack(await readyApi(connections), due);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
   const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);
-  const onWorker = { settleMs: 5000, isPlaced: false, wasActive: true, lastHeard };
+  const onWorker = { settleMs: SETTLE, isPlaced: false, wasActive: true, lastHeard };
   const ready = due.filter(({ node }) => !held.has(node.name));
   const steps = ready.map(({ node, change }) => {
     const isOwn = connections.controlPlane.some(({ name }) => name === node.name);
@@ -225,7 +225,7 @@ async function heldBack(api: ApiClient, due: readonly Machine[]): Promise<Readon
 }
 
 interface NodeUpgrade extends Machine {
-  readonly checks: Pick<NodeChecks, 'begin' | 'isProven'>;
+  readonly checks: Pick<NodeChecks, 'begin' | 'isProven' | 'watch'>;
   readonly force: boolean;
   readonly seconds: number;
   readonly connections: Connections;
@@ -296,7 +296,7 @@ async function reverted(run: Run, upgrade: NodeUpgrade, program: Program, from: 
 function proven({ signal, waiting }: Run, { node: { name }, checks }: NodeUpgrade, seconds: number) {
   const onPending = (pending: readonly string[]) => waiting(`${name}: waiting for ${pending.join('; ')}`);
   const look = () => retryable(name, () => checks.isProven(), ['unreachable', 'failed']);
-  return waitFor(look, { seconds, signal, onPending });
+  return waitFor(look, { seconds, signal, onPending, pauseMs: 1000, watch: checks.watch });
 }
 
 /** A version change of a program on a machine. */

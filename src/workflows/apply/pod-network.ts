@@ -1,8 +1,9 @@
 import { allNodes } from '../../config/cluster.ts';
 import { pendingIfSilent } from '../../health/api-retry.ts';
+import { watchObjects } from '../../health/api-watch.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
 import { withoutPodNetwork } from '../../health/pod-network.ts';
-import { type NetworkProblem, observePodNetwork } from '../../health/pod-network-problems.ts';
+import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/pod-network-problems.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { type CheckResult, waitFor } from '../../util/wait.ts';
@@ -63,6 +64,8 @@ export async function awaitPodNetwork(
     const pending = await waitFor(look, {
       seconds: times.bootSeconds,
       signal: run.signal,
+      pauseMs: 1000,
+      watch: watchObjects(api, [DNS_PODS]),
       onPending: ([first = '', ...more]) => {
         // log lines of pods that are starting would only be confusing
         const what = first.replace(/: ".*"/, '');

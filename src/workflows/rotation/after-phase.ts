@@ -1,4 +1,6 @@
 import { createPublicKey } from 'node:crypto';
+import { watchObjects } from '../../health/api-watch.ts';
+import { leasePath } from '../../health/node-client.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { privateKey } from '../../pki/keys.ts';
 import { current, type Phase, removesTrust } from '../../pki/rotation/journal.ts';
@@ -73,7 +75,12 @@ async function connected(context: RotationContext): Promise<void> {
     tried = found.tried.length;
     return found.broken;
   };
-  await waited(context, (options) => polled({ ...options, pauseMs: 2000 }, look));
+  const servers = [...connections.nodeClients.values()];
+  const watch = watchObjects(
+    servers,
+    servers.map(({ node }) => leasePath(node)),
+  );
+  await waited(context, (options) => polled({ ...options, pauseMs: 2000, watch }, look));
   run.note(`tested ${count(tried, 'connection')} between components: all work`);
 }
 

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { firstAnswer } from '../../health/node-client.ts';
+import { firstAnswer, leasePath } from '../../health/node-client.ts';
 import { ProbeError } from '../../health/probe-error.ts';
 import { readCertificate } from '../../pki/certificate.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
@@ -102,10 +102,9 @@ type LeaseMemory = Map<string, string>;
 function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput, seen: LeaseMemory) {
   const apiServers = withApiServer(nodeClients);
   if (!apiServers.length) return [];
-  const lease = (from: string, namespace: string, name: string, fresh: number): ConnectivityCheck => ({
+  const lease = (from: string, path: string, fresh: number): ConnectivityCheck => ({
     name: `${from} → apiserver`,
     act: async () => {
-      const path = `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${encodeURIComponent(name)}`;
       const found = await firstAnswer(apiServers, (api) => api.get(path, { seconds: ANSWER_SECONDS, signal }));
       const renewed = textAt(found, 'spec', 'renewTime');
       if (!renewed) throw new ConnectivityError('has no Lease there');
@@ -127,12 +126,10 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
       };
       return { name: `${name} of ${nodeClient.node} → itself`, act };
     });
-    return [lease(`leading ${name}`, 'kube-system', `kube-${name}`, LEADER_FRESH), ...health];
+    return [lease(`leading ${name}`, leasePath(`kube-${name}`, 'kube-system'), LEADER_FRESH), ...health];
   };
   return [
-    ...[...pki.nodes.keys()].map((node) =>
-      lease(`kubelet of ${node}`, 'kube-node-lease', node.toLowerCase(), KUBELET_FRESH),
-    ),
+    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, leasePath(node), KUBELET_FRESH)),
     ...component('controllerManager', 'controller-manager'),
     ...component('scheduler', 'scheduler'),
   ];

@@ -1,5 +1,6 @@
 import { isMissing, isSuccess, messageOf, reasonOf } from '../../health/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
+import { watchObjects } from '../../health/api-watch.ts';
 import { rolloutOf, type Workload } from '../../health/workload-rollout.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { textAt } from '../../util/json.ts';
@@ -56,7 +57,7 @@ async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], o
     });
     return checkResult(pending.flat());
   };
-  const pending = await waitFor(look, { pauseMs: 2000, ...options });
+  const pending = await waitFor(look, { watch: watchObjects(api, workloads.map(pathOf)), ...options });
   return [...stuck, ...pending];
 }
 

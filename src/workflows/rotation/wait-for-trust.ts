@@ -1,5 +1,6 @@
 import type { ApiClient, CallOptions } from '../../health/api-client.ts';
 import { pendingIfSilent } from '../../health/api-retry.ts';
+import { watchObjects } from '../../health/api-watch.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { type JsonMap, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
@@ -14,10 +15,11 @@ import { isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
  * @throws BootstrapError `failed` if interrupted
  */
 export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly string[]> {
-  return polled(options, async (call) => {
+  const [path, fieldSelector] = ['/api/v1/configmaps', `metadata.name=${ROOT_CA}`];
+  return polled({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
     const [namespaces, configMaps] = await Promise.all([
       api.list('/api/v1/namespaces', call),
-      api.list('/api/v1/configmaps', { ...call, query: { fieldSelector: `metadata.name=${ROOT_CA}` } }),
+      api.list(path, { ...call, query: { fieldSelector } }),
     ]);
     const good = configMaps.filter((one) => trustsAll(textAt(one, 'data', 'ca.crt'), wanted, 'exactly'));
     const names = new Set(good.map((one) => textAt(one, 'metadata', 'namespace')));
@@ -42,7 +44,7 @@ export function waitForAuthentication(
   how: 'at-least' | 'exactly',
   options: WaitOptions,
 ): Promise<readonly string[]> {
-  return polled(options, async (call) =>
+  return polled({ ...options, watch: watchObjects(api, [AUTHENTICATION_PATH]) }, async (call) =>
     unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, how),
   );
 }

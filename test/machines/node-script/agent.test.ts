@@ -21,6 +21,7 @@ function answering(outcome: Partial<Omit<CommandResult, 'stdout'>> & { stdout?: 
       return Promise.resolve({ status: 0, stderr: '', ...outcome, stdout: Buffer.from(outcome.stdout ?? '') });
     },
     connect: () => Promise.resolve(),
+    monitor: () => Promise.resolve(),
     forward: () => Promise.reject(new Error('not here')),
     close: () => Promise.resolve(),
   };

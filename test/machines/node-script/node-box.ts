@@ -90,6 +90,7 @@ if [ -e '${dir}/systemctl-fails' ]; then echo "Failed to connect to bus" >&2; ex
       target: 'this machine',
       run,
       connect: () => Promise.resolve(),
+      monitor: () => Promise.resolve(),
       forward: () => Promise.reject(new Error('not here')),
       close: () => Promise.resolve(),
     };

@@ -145,6 +145,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
       digest: 'd',
       agent: agentOf(name),
       look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
+      monitor: async () => void (await instead.get(`${name} monitor`)?.()),
       probe: async () => undefined,
       kubeletHealth: async () => ({ ok: true, failing: [], seen: 'ok' }),
     }),
@@ -174,6 +175,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     cluster: () => act('all', 'cluster', view),
     kubelets: () => act('all', 'kubelets', new Map<string, string>()),
     proofs: ({ name }) => act(name, 'proofs', GOOD),
+    watch: () => undefined,
     moveLeader: async () => undefined,
     changeMembers: () => act('all', 'members', undefined),
   };

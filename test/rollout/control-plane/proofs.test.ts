@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { makeBundle } from '../../../src/bundle/bundle.ts';
 import type { ApiClient } from '../../../src/health/api-client.ts';
 import { unreachableMember } from '../../../src/health/etcd-report.ts';
@@ -183,12 +183,32 @@ describe('the checks of a running node', () => {
   test('require a heartbeat from a kubelet that was restarted', async () => {
     const { state, observer, controlPlaneNode, look } = node();
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: true });
-    expect(await look()).toEqual(['kubelet: has not spoken to the apiserver since its restart']);
-    expect(await look()).toEqual(['kubelet: has not spoken to the apiserver since its restart']);
+    expect(await look()).toEqual(['kubelet: has not renewed its Lease since its restart']);
+    expect(await look()).toEqual(['kubelet: has not renewed its Lease since its restart']);
     state.lease = '2030-01-01T00:00:10Z';
+    expect(await look()).toEqual(['kubelet: is healthy; that must last 5 s']);
+    state.lease = '2030-01-01T00:00:20Z';
     expect(await look()).toEqual([]);
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
     expect(await look()).toEqual([]);
+  });
+
+  test('accept the first heartbeat of a restarted kubelet once it has been healthy for five seconds in a row', async () => {
+    vi.useFakeTimers({ toFake: ['performance'] });
+    onTestFinished(() => void vi.useRealTimers());
+    const { state, observer, controlPlaneNode, look } = node();
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: true });
+    const checkIn = (seconds: number, kubelet: string) => {
+      vi.advanceTimersByTime(seconds * 1000);
+      state.kubelet = kubelet;
+      return look();
+    };
+    expect(await checkIn(0, 'connection refused')).toEqual(['kubelet: connection refused']);
+    state.lease = '2030-01-01T00:00:01Z';
+    expect(await checkIn(1, 'ok')).toEqual(['kubelet: is healthy; that must last 5 s']);
+    expect(await checkIn(2, 'connection refused')).toEqual(['kubelet: connection refused']);
+    expect(await checkIn(10, 'ok')).toEqual(['kubelet: is healthy; that must last 5 s']);
+    expect(await checkIn(5, 'ok')).toEqual([]);
   });
 
   test('fail for a kubelet that is active in systemd, but does not pass its own health check', async () => {

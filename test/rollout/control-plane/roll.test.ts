@@ -4,6 +4,7 @@ import type { NodeClient } from '../../../src/health/node-client.ts';
 import { withNodeLocks } from '../../../src/machines/node-locks.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { rollOut, startAllAtOnce } from '../../../src/rollout/control-plane/roll-out.ts';
+import { pause } from '../../../src/util/concurrency.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { failing, fakeCluster, GOOD, lost } from './control-plane-fixtures.ts';
 
@@ -101,11 +102,16 @@ describe('control-plane nodes are updated one at a time', () => {
 
   test('if a node is lost permanently, the user is told what happens to it, and no other node changes', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
-    for (const verb of ['proofs', 'revert', 'logs']) instead.set(`cp1 ${verb}`, failing(1000, lost('cp1')));
+    // a check that is running when the node loses power takes longer than the node is waited for
+    instead.set('cp1 proofs', () => pause(60_000, undefined));
+    instead.set('cp1 monitor', async () => {
+      await pause(20_000, undefined);
+      throw new BootstrapError('unreachable', 'cp1: no response for 20 s: the connection broke');
+    });
     const began = performance.now();
     const patient = { ...context, proofSeconds: 300 };
     const said = textOf(await outcome(rollOut(patient, fleet, [stepOf('cp1'), stepOf('cp2')])));
-    expect((performance.now() - began) / 1000).toBeLessThan(35);
+    expect((performance.now() - began) / 1000).toBeLessThan(22);
     expect(said).toBe(
       'unreachable: cp1 became unreachable while revision 2 was installed: no response for 20 s: the connection broke\nnot changed: cp2\n' +
         'once it is reachable, `bootstrap apply` resumes; otherwise cp1 automatically rolls back within 600 s',

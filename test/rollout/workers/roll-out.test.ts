@@ -83,7 +83,7 @@ describe('workers', () => {
       return outcome(rollOutWorkers({ ...run.context, lastHeard }, await run.plan()));
     };
     expect(await lastOf(true)).toBe('done');
-    expect(await lastOf(false)).toContain('kubelet: has not spoken to the apiserver since its restart');
+    expect(await lastOf(false)).toContain('kubelet: has not renewed its Lease since its restart');
   });
 
   test('without changes are not touched', async () => {

@@ -147,6 +147,7 @@ export function fakeHost(name: string, wanted: Bundle, current?: Bundle) {
     node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
     bundle: wanted,
     digest: bundleDigest(wanted),
+    monitor: async () => {},
     look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
     probe: async () => undefined,
     // a kubelet that is not active does not respond

@@ -1,0 +1,75 @@
+import { posix } from 'node:path';
+import { pause } from '../util/concurrency.ts';
+import { textAt } from '../util/json.ts';
+import type { Watch } from '../util/wait.ts';
+import type { ObjectApi } from './api-retry.ts';
+
+/** The objects of a collection that match these selectors. */
+export interface Selection {
+  readonly path: string;
+  readonly fieldSelector?: string;
+  readonly labelSelector?: string;
+}
+
+/** Each watch needs its own connection, so more objects than these are polled instead. */
+const MOST_WATCHES = 16;
+
+/** A watch without events is started again after this time. */
+const IDLE_SECONDS = 60;
+
+/**
+ * Watches objects for `waitFor`. Events only trigger its check, which reads the objects itself: a watch that fails or misses an event
+ * causes a delay, never a wrong result.
+ * @param apis the API, or several API servers, which are tried in turn
+ * @param targets paths of single objects, or selections
+ */
+export function watchObjects(
+  apis: ObjectApi | readonly { api(): Promise<ObjectApi> }[],
+  targets: readonly (string | Selection)[],
+): Watch | undefined {
+  const servers = 'request' in apis ? [{ api: async () => apis }] : apis;
+  if (!servers.length || targets.length > MOST_WATCHES) return undefined;
+  return (onChange, signal) => {
+    const working = new Set<Selection>();
+    // each line is an event
+    const lines = {
+      test() {
+        onChange();
+        return false;
+      },
+    };
+    const watch = async (api: ObjectApi, selection: Selection) => {
+      const { path, ...selectors } = selection;
+      const options = { query: { ...selectors, limit: 1 }, metadataOnly: true, seconds: 5, signal };
+      const resourceVersion = textAt((await api.request('GET', path, options)).body, 'metadata', 'resourceVersion');
+      // without it, the watch would begin with all existing objects
+      if (!resourceVersion) return;
+      working.add(selection);
+      // an object may have changed since the last check
+      onChange();
+      const query = { ...selectors, watch: true, resourceVersion };
+      await api.request('GET', path, { query, fresh: true, seconds: IDLE_SECONDS, signal, lines });
+    };
+    const keepWatching = async (selection: Selection) => {
+      for (let tries = 0; !signal.aborted; tries++) {
+        const api = servers[tries % servers.length]?.api();
+        await api?.then((client) => watch(client, selection)).catch(() => undefined);
+        if (working.delete(selection)) onChange();
+        await pause(Math.min(1000 * 2 ** tries, 10_000), signal);
+      }
+    };
+    for (const target of targets) void keepWatching(typeof target === 'string' ? selectionOf(target) : target);
+    return () => working.size === targets.length;
+  };
+}
+
+const selectionOf = (path: string): Selection => ({
+  path: posix.dirname(path),
+  fieldSelector: `metadata.name=${decodeURIComponent(posix.basename(path))}`,
+});
+
+/** The pods of a node, in all namespaces. */
+export const podsOn = (node: string): Selection => ({
+  path: '/api/v1/pods',
+  fieldSelector: `spec.nodeName=${node.toLowerCase()}`,
+});
