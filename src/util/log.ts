@@ -70,11 +70,11 @@ export function spent(what: string, from: number): void {
 /** Columns of the bars in the timeline. */
 const BAR = 30;
 
-/** All actions and waits that took at least a hundredth of the time, with bars that show what ran at the same time. */
+/** All actions and waits that took at least 50 ms and a hundredth of the time, with bars that show what ran at the same time. */
 export function timeline(): string {
   const total = performance.now() - began;
   const column = (time: number) => Math.round(((time - began) / total) * BAR);
-  const shown = spans.filter(({ from, to }) => to - from >= total / 100).sort((a, b) => a.from - b.from);
+  const shown = spans.filter(({ from, to }) => to - from >= Math.max(50, total / 100)).sort((a, b) => a.from - b.from);
   const seconds = (time: number) => (time / 1000).toFixed(1).padStart(6);
   const lines = shown.map(({ what, from, to }) => {
     const bar = ' '.repeat(column(from)) + '━'.repeat(Math.max(1, column(to) - column(from)));

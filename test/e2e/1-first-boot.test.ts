@@ -1,9 +1,11 @@
+import { cpus } from 'node:os';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from './bootstrap.ts';
-import { edit, must, NAMES, NO_SHUTDOWN_DELAY, newHosts } from './cluster.ts';
+import { edit, must, NAMES, NO_SHUTDOWN_DELAY, NODE_ADDRESSES, newHosts } from './cluster.ts';
 import { figure, speedFigure } from './figures.ts';
 import { etcdMembers, kubectl, kubeJson, type StaticPod, staticPods } from './kube.ts';
-import { inHost } from './rig.ts';
+import { CLUSTER, RIG } from './places.ts';
+import { admin, inHost } from './rig.ts';
 import { until } from './until.ts';
 
 const SCENARIO = 'first boot';
@@ -15,8 +17,10 @@ describe('three new hosts become a control plane', { timeout: 10 * 60_000 }, () 
   });
 
   test('`apply` starts twelve static pods, and all become Ready', { tags: ['speed'] }, async () => {
+    const before = busySeconds();
     const { seconds } = must(await bootstrap('apply', '--yes'));
     speedFigure('first boot: `apply`', seconds);
+    speedFigure('first boot: CPU time of the machine during `apply`, divided by its CPUs', busySeconds() - before);
     const pods = await until('12 of 12 static pods are Ready', async () => {
       const found = await staticPods();
       return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
@@ -59,8 +63,17 @@ describe('three new hosts become a control plane', { timeout: 10 * 60_000 }, () 
     expect(again.stdout).toContain('nothing to do');
     speedFigure('`apply` with nothing to do', again.seconds);
     expect(await bootstrap('plan')).toMatchObject({ status: 0 });
+    const ssh = `ssh -F ${CLUSTER}/ssh_config -i ${RIG}/id_ed25519`;
+    const logins = Object.values(NODE_ADDRESSES).map((address) => `${ssh} root@${address} echo in &`);
+    const began = performance.now();
+    expect(await admin('sh', '-c', `${process.execPath} -e 0; ${logins.join(' ')} wait`)).toBe('in\nin\nin\n');
+    speedFigure('`ssh true` on three nodes in parallel, after `node -e 0`', (performance.now() - began) / 1000);
   });
 });
+
+/** The average time for which the CPUs of this machine have been busy. */
+const busySeconds = (): number =>
+  cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0) / cpus().length / 1000;
 
 const readyNodes = (): Promise<string> =>
   kubectl(

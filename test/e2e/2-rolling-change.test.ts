@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from './bootstrap.ts';
 import { cloudBalancer } from './cloud-balancer.ts';
-import { edit, ensureClusterWith, must, NAMES, NO_SHUTDOWN_DELAY, toggleLogLevel } from './cluster.ts';
+import { edit, ensureClusterWith, must, NAMES, NO_SHUTDOWN_DELAY, toggleLogLevel, waitUntilHealthy } from './cluster.ts';
 import { figure, speedFigure } from './figures.ts';
 import { etcdMembers, kubeJson } from './kube.ts';
 import type { Watched } from './programs/watcher.ts';
@@ -46,6 +46,15 @@ function longestOutage({ changes }: Watched, what: 'etcd' | 'api'): number {
   return Math.max(0, ...stretches);
 }
 
+/** The fastest way to make the kubelet restart the API server: it starts the new pod when the cgroup of the old one is removed. */
+const RESTART = `
+  pod=$(find /sys/fs/cgroup -type d -name "*$(grep -om1 'pod[0-9a-f]\\{32\\}' /proc/$(pgrep -xo kube-apiserver)/cgroup).slice" | head -n 1)
+  [ -d "$pod" ] && cd /etc/kubernetes/manifests && mv kube-apiserver.yaml .restart || exit 1
+  while [ -d "$pod" ]; do sleep 0.1; done
+  sleep 0.5
+  mv .restart kube-apiserver.yaml
+  until curl -skf https://127.0.0.1:6443/readyz; do sleep 0.2; done`;
+
 describe('a change is rolled out while a client writes every 50 ms', { timeout: 20 * 60_000 }, () => {
   beforeAll(() => ensureClusterWith(NO_SHUTDOWN_DELAY));
 
@@ -55,6 +64,17 @@ describe('a change is rolled out while a client writes every 50 ms', { timeout: 
     for (const node of NAMES) {
       expect(await inHost(node, 'tr "\\0" " " < /proc/$(pgrep -xo kube-apiserver)/cmdline')).toContain(flag);
     }
+  });
+
+  test('for comparison: the API servers restart without bootstrap', { tags: ['speed'] }, async () => {
+    const { did, written } = await withTestClients(async () => {
+      const began = performance.now();
+      for (const node of NAMES) await inHost(node, RESTART);
+      return (performance.now() - began) / 1000;
+    });
+    speedFigure('three kube-apiservers are restarted in turn by moving their manifests', did);
+    expect(written).toMatchObject({ kept: written.acknowledged });
+    await waitUntilHealthy();
   });
 
   test('a flag of the API server, behind a load balancer like in a cloud: no request fails, no watch breaks', async () => {

@@ -72,12 +72,12 @@ test('the timeline shows long actions and waits in the order of their start', as
   startLog({ dir: undefined, command: 'apply', level: 'off' });
   const act = (what: string, ms: number) =>
     logged(what, () => new Promise((resolve) => setTimeout(resolve, ms)), String);
-  await Promise.all([act('cp1: node.sh facts', 60), act('cp2: node.sh facts', 30)]);
+  await Promise.all([act('cp1: node.sh facts', 120), act('cp2: node.sh facts', 80)]);
   const looks = ['pending', 'good'] as const;
   let look = 0;
   await waitFor(async () => ({ kind: looks[look++] ?? 'good', pending: ['etcd'] }), {
     seconds: 5,
-    pauseMs: 40,
+    pauseMs: 80,
     signal: new AbortController().signal,
   });
   const [head, ...lines] = timeline().split('\n');

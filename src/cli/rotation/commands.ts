@@ -100,7 +100,8 @@ function outcomeText(outcome: Outcome, io: TextOptions): string {
   const what = subjectsText(journal.subjects);
   if (journal.encryption) return encryptionText(journal);
   if (journal.direction === 'back') return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
-  return `${what[0]?.toUpperCase()}${what.slice(1)} ${journal.subjects.length > 1 ? 'are' : 'is'} replaced. The old one is no longer trusted.`;
+  const [is, old] = journal.subjects.length > 1 ? ['are', 'ones are'] : ['is', 'one is'];
+  return `${what[0]?.toUpperCase()}${what.slice(1)} ${is} replaced. The old ${old} no longer trusted.`;
 }
 
 function encryptionText({ direction, encryption: { from, to } = {} }: Journal): string {

@@ -91,7 +91,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const rotate = ['certs', 'rotate-ca', 'etcd,front-proxy', '--apply', '--yes', '--settle', '3s'];
       expect(run(world.dir, rotate, { status: 64 }).stderr).toContain('--lost-key');
       expect(run(world.dir, [...rotate, '--lost-key'], { status: 0 }).stdout).toContain(
-        'The old one is no longer trusted',
+        'The old ones are no longer trusted',
       );
       expect(read('pki/etcd/ca.key')).toContain('PRIVATE KEY');
       run(world.dir, ['plan'], { status: 0 });
