@@ -79,7 +79,7 @@ export function openHttp(target: HttpTarget): HttpClient {
     what: target.what,
     request: (request) =>
       logged(
-        `${target.what}: ${request.method} ${request.path}`,
+        `${target.what}: ${request.path.includes('watch=true') ? 'WATCH' : request.method} ${request.path}`,
         () => send(request),
         ({ status }) => String(status),
       ),
