@@ -8,13 +8,17 @@ const RENEWAL = 15_000;
  * node fails.
  * @throws BootstrapError `locked` if a different run has one of the locks; those already acquired are released
  */
-export async function withNodeLocks<T>(agents: readonly NodeAgent[], who: string, work: () => Promise<T>): Promise<T> {
+export async function withNodeLocks<T>(
+  nodes: readonly { readonly agent: NodeAgent }[],
+  who: string,
+  work: () => Promise<T>,
+): Promise<T> {
   const held: NodeAgent[] = [];
   // starts with the first lock: with hundreds of nodes, the last one is acquired minutes later
   const timer = setInterval(() => void Promise.allSettled(held.map((agent) => agent.keepLock())), RENEWAL);
   try {
     // sorted by name, so that two runs cannot deadlock
-    for (const agent of [...agents].sort((a, b) => (a.node < b.node ? -1 : 1))) {
+    for (const { agent } of nodes.toSorted((a, b) => (a.agent.node < b.agent.node ? -1 : 1))) {
       // added first, because a lock can be acquired although the response was lost; releasing another run's lock does nothing
       held.push(agent);
       await agent.lock(who);

@@ -117,14 +117,10 @@ function withTurns<T>(
       await moveLeader(context, node);
     };
     const changing = [...(nodes.some((node) => names.includes(node)) ? controlPlane : []), ...workers];
-    return withNodeLocks(
-      changing.map(({ agent }) => agent),
-      who,
-      async () => {
-        await refreshAll(connections);
-        return recorded({ space, apis: apisOf(connections) }, () => work(connections, awaitTurn));
-      },
-    );
+    return withNodeLocks(changing, who, async () => {
+      await refreshAll(connections);
+      return recorded({ space, apis: apisOf(connections) }, () => work(connections, awaitTurn));
+    });
   });
 }
 

@@ -153,9 +153,8 @@ async function wake(run: Run, connections: Connections): Promise<void> {
   if (!late.length) return;
   const names = late.map(({ name }) => name);
   await run.step(`starting etcd on ${listed(names)}, whose disk was not mounted at boot`, async () => {
-    const agents = late.map(({ agent }) => agent);
-    await withNodeLocks(agents, run.who, () =>
-      Promise.all(agents.map((agent) => agent.moveManifests('show', [ETCD_MANIFEST]))),
+    await withNodeLocks(late, run.who, () =>
+      Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST]))),
     );
     const look = async () => {
       await refreshAll(connections);

@@ -95,7 +95,7 @@ export function reset(run: Run, request: ResetRequest): Promise<FoundOnNode | un
     if (dryRun) return shown;
     request.show(shown);
     await request.confirm();
-    await withNodeLocks([agent], run.who, async () => {
+    await withNodeLocks([found], run.who, async () => {
       await run.step(`stopping the static pods of ${name}`, () => endPods(run, agent, remains));
       await run.step(`removing files from ${name}`, () => agent.reset(keepData ? 'keep-data' : 'all', dataDir));
     });

@@ -41,8 +41,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
   const machines = machinesFor(cluster, chosen);
   return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
     const work = () => rollbackConnected(run, request, connections);
-    const agents = connections.controlPlane.map(({ agent }) => agent);
-    return dryRun ? work() : withNodeLocks(agents, run.who, work);
+    return dryRun ? work() : withNodeLocks(connections.controlPlane, run.who, work);
   });
 }
 

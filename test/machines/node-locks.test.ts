@@ -14,7 +14,7 @@ test('locks are renewed while those of many other nodes are still being acquired
         unlock: async () => void calls.push(`unlock ${node}`),
       }) as unknown as NodeAgent;
     const work = async () => void calls.push('work');
-    const done = withNodeLocks([agentOf('b', 20_000), agentOf('a', 0)], 'ann', work);
+    const done = withNodeLocks([{ agent: agentOf('b', 20_000) }, { agent: agentOf('a', 0) }], 'ann', work);
     await vi.advanceTimersByTimeAsync(20_000);
     await done;
     expect(calls).toEqual(['keep a', 'keep b', 'work', 'unlock a', 'unlock b']);

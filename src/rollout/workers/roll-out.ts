@@ -55,7 +55,7 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
   context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
   const steps = due.map((planned) => ({
     node: planned.node.name,
-    take: () => withNodeLocks([planned.node.agent], context.who, () => workOn(context, planned)),
+    take: () => withNodeLocks([planned.node], context.who, () => workOn(context, planned)),
   }));
   await takeSteps(steps, context.signal, most);
 }

@@ -209,8 +209,7 @@ export function applyRendered(
   { controlPlane }: Connections,
   resolve: () => Promise<ResolvedEndpoints>,
 ): Promise<Applied> {
-  const agents = controlPlane.map(({ agent }) => agent);
-  return withNodeLocks(agents, run.who, async () => {
+  return withNodeLocks(controlPlane, run.who, async () => {
     const found = await planApply(run, request, await resolve(), request.tasks ?? APPLY);
     const { plan, unreached, uncertified } = found;
     rejectStaleDirectory(plan.outdated);

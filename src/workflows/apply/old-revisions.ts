@@ -33,8 +33,7 @@ export const oldRevisions: Task = ({ rendered, surveyed, changing, connections, 
       await remove(connections.controlPlane);
       // the control-plane nodes are locked already
       const workers = connections.workers.filter(({ name }) => due.has(name));
-      const agents = workers.map(({ agent }) => agent);
-      await withNodeLocks(agents, run.who, () => remove(workers));
+      await withNodeLocks(workers, run.who, () => remove(workers));
     },
   };
 };

@@ -141,7 +141,7 @@ async function preparePackages(
   });
   const isOwn = ({ node }: { readonly node: ManagedNode }) => connections.controlPlane.includes(node);
   // the control-plane nodes are already locked
-  const hosts = bare.filter((each) => !isOwn(each)).map(({ node }) => node.agent);
+  const hosts = bare.filter((each) => !isOwn(each)).map(({ node }) => node);
   await withNodeLocks(hosts, run.who, () =>
     mapConcurrent(bare, async ({ node, change }) => {
       for (const { program } of change.programs) {
@@ -182,7 +182,7 @@ async function upgradePackages(
       if (isOwn && change.programs.length) await moveLeader(context, node.name);
       return upgradeNode(run, { node, change, checks, force, seconds: times.proofSeconds, connections });
     };
-    return { isOwn, node: node.name, take: isOwn ? work : () => withNodeLocks([node.agent], run.who, work) };
+    return { isOwn, node: node.name, take: isOwn ? work : () => withNodeLocks([node], run.who, work) };
   });
   const own = steps.filter(({ isOwn }) => isOwn);
   await takeSteps(own, run.signal);

@@ -64,8 +64,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
   const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
   return withConnections(run, { space, cluster, rendered, needed, machines: needed }, async (connections) => {
     const nodes = connections.controlPlane;
-    const agents = nodes.map(({ agent }) => agent);
-    return withNodeLocks(agents, run.who, async () => {
+    return withNodeLocks(nodes, run.who, async () => {
       await rejectStaleCopy(rendered, nodes);
       // even if an earlier run has removed the manifests
       await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));

@@ -413,9 +413,8 @@ describe('control-plane nodes with expired certificates', () => {
 describe('node locks', () => {
   test('are acquired in the order of the names, renewed during the work, and always released', async () => {
     const { controlPlane, calls } = fakeCluster();
-    const agents = controlPlane.map(({ agent }) => agent).reverse();
     const work = () => new Promise<never>((_, reject) => setTimeout(() => reject(new Error('x')), 31_000));
-    await outcome(withNodeLocks(agents, 'bootstrap apply', work));
+    await outcome(withNodeLocks(controlPlane.toReversed(), 'bootstrap apply', work));
     expect(calls.filter((call) => call.endsWith(' lock'))).toEqual(['cp1 lock', 'cp2 lock', 'cp3 lock']);
     expect(calls.filter((call) => call === 'cp2 keep')).toHaveLength(2);
     expect(calls.slice(-3)).toEqual(['cp1 unlock', 'cp2 unlock', 'cp3 unlock']);
@@ -424,17 +423,9 @@ describe('node locks', () => {
   test('are also released on a node whose response was lost, because it may be locked', async () => {
     const { controlPlane, calls, instead } = fakeCluster();
     instead.set('cp2 lock', failing(1, lost('cp2')));
-    expect(
-      textOf(
-        await outcome(
-          withNodeLocks(
-            controlPlane.map(({ agent }) => agent),
-            'bootstrap apply',
-            async () => {},
-          ),
-        ),
-      ),
-    ).toContain('unreachable: cp2: the connection broke');
+    expect(textOf(await outcome(withNodeLocks(controlPlane, 'bootstrap apply', async () => {})))).toContain(
+      'unreachable: cp2: the connection broke',
+    );
     expect(calls).toEqual(['cp1 lock', 'cp2 lock', 'cp1 unlock', 'cp2 unlock']);
   });
 });
