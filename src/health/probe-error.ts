@@ -53,6 +53,11 @@ export function failureIn(error: unknown): Failure {
   throw error;
 }
 
+/** For `catch`: no result instead of a ProbeError. @throws all other errors */
+export function ignoreProbeError(error: unknown): undefined {
+  if (!(error instanceof ProbeError)) throw error;
+}
+
 interface Progress {
   readonly reach: Reach;
   /** The name or address that the server's certificate must be valid for. */

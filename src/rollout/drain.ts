@@ -5,7 +5,7 @@ import { fullName, nameOf } from '../kubernetes/manifest.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { below, type JsonMap, listAt, textAt } from '../util/json.ts';
+import { below, type Json, type JsonMap, listAt, textAt } from '../util/json.ts';
 import { didYouMean, secondsText } from '../util/text.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
 
@@ -166,15 +166,14 @@ async function patchNode(api: ApiClient, node: string, what: string, body: JsonM
 /** The kubelet sends no heartbeats (node_lifecycle_controller.go), so terminated pods are not reported. */
 const isSilent = (node: JsonMap): boolean => textAt(conditionOf(node, 'Ready'), 'status') === 'Unknown';
 
-function controllerOf(pod: JsonMap): string | undefined {
-  const owner = listAt(pod, 'metadata', 'ownerReferences').find((each) => below(each, 'controller') === true);
-  return owner === undefined ? undefined : textAt(owner, 'kind');
-}
+/** The owner reference of the controller of an object. */
+export const controllerOf = (object: JsonMap): Json | undefined =>
+  listAt(object, 'metadata', 'ownerReferences').find((one) => below(one, 'controller') === true);
 
 function isEvictable(pod: JsonMap): boolean {
   const isMirror = below(pod, 'metadata', 'annotations', 'kubernetes.io/config.mirror') !== undefined;
   const isFinished = ['Succeeded', 'Failed'].includes(textAt(pod, 'status', 'phase'));
-  return !isMirror && !isFinished && controllerOf(pod) !== 'DaemonSet';
+  return !isMirror && !isFinished && textAt(controllerOf(pod), 'kind') !== 'DaemonSet';
 }
 
 const uidOf = (pod: JsonMap): string => textAt(pod, 'metadata', 'uid');

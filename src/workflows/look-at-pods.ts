@@ -11,7 +11,7 @@ import { INDEX, listFile, parseIndex } from '../publish/serve/published.ts';
 import { podNameOf } from '../render/static-pods/static-pod.ts';
 import { pause } from '../util/concurrency.ts';
 import { errorText } from '../util/errors.ts';
-import { below, isList, isMap, type Json } from '../util/json.ts';
+import { isMap, type Json, listAt } from '../util/json.ts';
 import { withoutNodeName } from '../util/wait.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withConnections } from './connections.ts';
@@ -89,9 +89,9 @@ export function readPublished(dir: string): ObservedPods['published'] {
 
 /** Digests by pod, from a PodList. */
 function podsIn(text: string): ReadonlyMap<string, string> {
-  const items = below(JSON.parse(text) as Json, 'items');
+  const items = listAt(JSON.parse(text) as Json, 'items').filter(isMap);
   return new Map(
-    (isList(items) ? items.filter(isMap) : []).flatMap((manifest) => {
+    items.flatMap((manifest) => {
       const { pod, digest = '' } = manifestPod(manifest);
       return pod === undefined ? [] : [[pod, digest] as const];
     }),

@@ -68,12 +68,8 @@ async function rollbackConnected(run: Run, request: RollbackRequest, all: Connec
   const found = await run.step('comparing the nodes with their previous revisions', () =>
     planRollout(run, { ...request, onlyFiles: true, deliver }, resolved, ROLL_BACK),
   );
-  const { plan, controlPlane, workers, unreached } = found;
-  const seen = [
-    ...(controlPlane?.planned.survey.nodes ?? []),
-    ...workers.map((each) => [each.node.name, each] as const),
-  ];
-  for (const [node, { expired }] of seen) if (chosen.has(node)) refuseExpired(node, expired);
+  const { plan, surveyed, unreached } = found;
+  for (const [node, { expired }] of surveyed) if (chosen.has(node)) refuseExpired(node, expired);
   request.show(plan, unreached, targets);
   if (request.dryRun || !planChanges(plan)) return { plan, revisions: new Map(), objects: [], unreached };
   await request.confirm();

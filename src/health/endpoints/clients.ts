@@ -24,7 +24,7 @@ export interface ClientsInput extends Pick<CallOptions, 'signal'> {
   /** Whether bootstrap manages kube-proxy; otherwise its endpoint is not checked. */
   readonly hasProxy: boolean;
   /** Maximum number of workers to query: the metrics of a kubelet have some 200 KiB. */
-  readonly most?: number;
+  readonly most?: number | undefined;
   /** Milliseconds since 1970. */
   readonly now: number;
 }

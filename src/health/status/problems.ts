@@ -1,7 +1,7 @@
 import { basename } from 'node:path/posix';
 import { begunRestore, startsAtBoot } from '../../machines/node-facts.ts';
 import { POD_COMPONENTS } from '../../render/layout.ts';
-import { bytesInWords, count, listed, oneLine, timeInWords } from '../../util/text.ts';
+import { bytesInWords, count, grouped, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeComponent, NodeState } from '../node-state.ts';
@@ -313,8 +313,7 @@ export function clockProblems(
 
 /** A kubelet keeps its connections, so a name that is missing in a new certificate only causes errors after a restart. */
 export function clientProblems({ cutOff, lost, current }: EndpointReport): readonly Problem[] {
-  const losing = [...new Set(cutOff.map(({ endpoint }) => endpoint))].map((endpoint): Problem => {
-    const all = cutOff.filter((each) => each.endpoint === endpoint);
+  const losing = [...grouped(cutOff.map((each) => [each.endpoint, each]))].map(([endpoint, all]): Problem => {
     const controlPlane = [...new Set(all.flatMap((each) => each.controlPlane))];
     const [use, they] = all.length > 1 ? ['use', 'they lose'] : ['uses', 'it loses'];
     const workers = all.map(({ node }) => node);

@@ -10,7 +10,7 @@ import {
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, type Fault, warningAt } from '../../util/errors.ts';
+import { BootstrapError, type Fault, warning } from '../../util/errors.ts';
 import {
   isList,
   isMap,
@@ -89,11 +89,8 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
 
 /** The warning for a field that is kept because another manager owns it. */
 export function keptWarning({ object, field, manager }: KeptField): Fault {
-  return warningAt(
-    undefined,
-    `${object}: ${field} is managed by "${manager}" and was not changed to the value from the cluster file`,
-    'to change it, delete the object and run `bootstrap apply` again',
-  );
+  const message = `${object}: ${field} is managed by "${manager}" and was not changed to the value from the cluster file`;
+  return warning(message, 'to change it, delete the object and run `bootstrap apply` again');
 }
 
 /** Groups objects that can be applied in parallel. */

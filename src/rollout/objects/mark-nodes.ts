@@ -4,7 +4,7 @@ import { watchObjects } from '../../health/api-watch.ts';
 import { CONTROL_PLANE_LABEL, type NodeMarks, nodePath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, isList, isMap, type Json, type JsonMap } from '../../util/json.ts';
+import { below, isMap, type Json, type JsonMap, listAt } from '../../util/json.ts';
 import { secondsText } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 
@@ -66,8 +66,7 @@ export function missingMarks(node: JsonMap, { once, always }: NodeMarks) {
   const wanted = { ...(isNew && once.labels), ...always.labels };
   const labels = Object.fromEntries(Object.entries(wanted).filter(([key, value]) => has[key] !== value));
 
-  const liveTaints = below(node, 'spec', 'taints');
-  let taints: readonly Json[] = isList(liveTaints) ? liveTaints : [];
+  let taints = listAt(node, 'spec', 'taints');
   let changed = false;
   for (const { key, value, effect } of [...(isNew ? once.taints : []), ...always.taints]) {
     const isThis = (taint: Json) => below(taint, 'key') === key && below(taint, 'effect') === effect;

@@ -160,8 +160,7 @@ function podChanges(
     if (effect.kind !== 'manifest' || !change.rewritten) return [];
     const [file, old] = [wanted.get(path), contents.get(path)];
     if (!file) {
-      const manifest = old && readManifest(old);
-      const pod = (manifest && podNameIn(manifest)) ?? effect.pod;
+      const pod = podIn(old) ?? effect.pod;
       return [{ path, pod, kind: 'stop', why: ['its manifest is removed'] }];
     }
     const written = writtenPod(effect.pod, change, file, old, changes);

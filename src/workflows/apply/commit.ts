@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../health/api-client.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
-import { ProbeError } from '../../health/probe-error.ts';
+import { ignoreProbeError } from '../../health/probe-error.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isoSeconds } from '../../util/text.ts';
@@ -41,10 +41,6 @@ export const commit: Task = async ({ frozen, allowsOlder, space, connections }) 
   };
   return { always: true, prepare: record, run: record };
 };
-
-function ignoreProbeError(error: unknown): undefined {
-  if (!(error instanceof ProbeError)) throw error;
-}
 
 function olderCommit(own: RegExpExecArray, last: RegExpExecArray): BootstrapError {
   const [mine, theirs] = [own, last].map(

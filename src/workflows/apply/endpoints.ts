@@ -14,7 +14,7 @@ import {
   type Reachable,
 } from '../../health/endpoints/report.ts';
 import { findStaleDirectory, type GenerationRecords, readGenerationRecords } from '../../health/generations.ts';
-import { ProbeError } from '../../health/probe-error.ts';
+import { ignoreProbeError } from '../../health/probe-error.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -165,13 +165,8 @@ async function clientsOf(
 ): Promise<ObservedClients | undefined> {
   // removed nodes no longer connect to the API
   const controlPlane = [...nodes.map(({ name }) => name), ...former];
-  const options = { controlPlane, hasProxy: !proxy.disabled, now: Date.now(), signal };
-  try {
-    return await findApiClients(api, { ...options, ...(most !== undefined && { most }) });
-  } catch (error) {
-    if (error instanceof ProbeError) return undefined;
-    throw error;
-  }
+  const options = { controlPlane, hasProxy: !proxy.disabled, most, now: Date.now(), signal };
+  return findApiClients(api, options).catch(ignoreProbeError);
 }
 
 /** The addresses at which clients connect to each control-plane node's kube-apiserver. @throws BootstrapError if a node is unreadable */

@@ -201,6 +201,7 @@ export async function planRollout(
     /** Undefined if no control-plane node was chosen or exists: then no API objects change either. */
     controlPlane,
     workers,
+    surveyed,
     tasks: due,
     /** What prevents changes of nodes; each begins with the node's name. */
     obstacles: [

@@ -1,5 +1,6 @@
 import type { Workload } from '../../health/workload-rollout.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
+import { controllerOf } from '../../rollout/drain.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { count, listed } from '../../util/text.ts';
 import type { Finding } from './survey.ts';
@@ -105,9 +106,6 @@ function ownerOf(pod: JsonMap, replicaSets: readonly JsonMap[]): Owner {
   const above = replicaSet && controllerOf(replicaSet);
   return above ? { kind: textAt(above, 'kind'), namespace, name: textAt(above, 'name') } : owner;
 }
-
-const controllerOf = (object: JsonMap): Json | undefined =>
-  listAt(object, 'metadata', 'ownerReferences').find((one) => below(one, 'controller') === true);
 
 const workloadOf = ({ kind, namespace, name }: Owner): Workload | undefined =>
   WORKLOADS.includes(kind) ? { kind: kind as Workload['kind'], namespace, name } : undefined;
