@@ -3,7 +3,7 @@ import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import type { ApiClient } from '../health/api-client.ts';
 import { retryFor } from '../health/api-retry.ts';
 import { kubeletHealth } from '../health/component-health.ts';
-import { apiAt } from '../health/endpoints/reach.ts';
+import { apiAt, reachApi } from '../health/endpoints/reach.ts';
 import { findApi } from '../health/find-api.ts';
 import {
   findStaleDirectory,
@@ -23,7 +23,6 @@ import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
-import { apiThrough } from '../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { withoutNodeName } from '../util/wait.ts';
@@ -102,9 +101,10 @@ export async function withConnections<T>(
         nodeClients.set(node.name, openNodeClient(transport, identities, signal));
         return node;
       });
-      const workers = reached(cluster.workers).map(
-        ({ transport, ...node }): WorkerNode => ({ ...node, reachesApi: apiThrough(transport, identities, signal) }),
-      );
+      const workers = reached(cluster.workers).map(({ transport, ...node }): WorkerNode => {
+        const forward = transport.forward.bind(transport);
+        return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
+      });
       return await work({
         controlPlane,
         workers,

@@ -1,6 +1,6 @@
 import type { Bundle } from '../../bundle/bundle.ts';
 import { REACHABLE_PATHS, reachableBy } from '../../health/endpoints/report.ts';
-import { fileTexts, type ManifestText, manifestFor, processOf } from '../../health/process.ts';
+import { fileTexts, manifestFor, processOf } from '../../health/process.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
@@ -25,7 +25,7 @@ import type { ClusterChange, ControlPlaneNodeChange } from './refusal.ts';
 import { changesApiServerMinor } from './versions.ts';
 
 /** What a control-plane node runs, or should run, according to its manifests and kubelet configuration. */
-export type Running = ReturnType<typeof runningOf>;
+export type Running = ReturnType<typeof runningBy>;
 
 export interface HeldPlace extends HostPort {
   readonly by: 'kube-vip' | 'keepalived';
@@ -43,7 +43,9 @@ export const RUNNING_PATHS: readonly string[] = [
   ENCRYPTION_PROVIDERS,
 ];
 
-function runningOf(files: readonly ManifestText[]) {
+/** @param contents must contain all {@link RUNNING_PATHS} that exist on the node */
+export function runningBy(contents: ReadonlyMap<string, Buffer>) {
+  const files = fileTexts(RUNNING_PATHS, contents);
   const processes = POD_COMPONENTS.flatMap((component) => {
     const manifest = manifestFor(files, component);
     const process = manifest && processOf(manifest.text, component);
@@ -93,14 +95,9 @@ function heldBy(by: HeldPlace['by'], text: string): HeldPlace | undefined {
 export const runningOn = async (agent: Pick<NodeAgent, 'read'>): Promise<Running> =>
   runningBy(await agent.read(RUNNING_PATHS));
 
-/** @param contents must contain all {@link RUNNING_PATHS} that exist on the node */
-export const runningBy = (contents: ReadonlyMap<string, Buffer>): Running =>
-  runningOf(fileTexts(RUNNING_PATHS, contents));
-
 /** What a control-plane node runs once it has the files of this bundle. */
 export function runningWith({ files }: Bundle): Running {
-  const read = files.filter(({ path }) => RUNNING_PATHS.includes(path));
-  return runningOf(read.map(({ path, content }) => ({ path, text: content.toString() })));
+  return runningBy(new Map(files.map(({ path, content }) => [path, content])));
 }
 
 /** Compares the running cluster with the desired one. A cluster that has never started has no restrictions. */

@@ -1,7 +1,5 @@
 import type { UnifiedDiff } from '../../config/unified-diff.ts';
-import { type ApiIdentity, reachApi } from '../../health/endpoints/reach.ts';
 import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/managed-node.ts';
-import type { Transport } from '../../machines/transport.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { sameJson } from '../../util/json.ts';
 import { otherNode, otherRuntime } from '../changes/node.ts';
@@ -59,12 +57,6 @@ function obstaclesThere({ node, facts, kubeletObstacles: ofKubelet }: WorkerPlan
       : []),
   ];
 }
-
-/** Connects to the API as the node's kubelet would, through the transport. */
-export const apiThrough =
-  (transport: Transport, pki: ApiIdentity, signal: AbortSignal): WorkerNode['reachesApi'] =>
-  (place) =>
-    reachApi(place, (address, port) => transport.forward(address, port), pki, signal);
 
 /** Files with the kubelet's identity, container runtime and DNS settings. */
 const TELLING: readonly string[] = [KUBELET_CONFIG, KUBELET_KUBECONFIG];
