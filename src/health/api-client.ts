@@ -32,11 +32,9 @@ export interface ApiRequest {
   readonly lines?: Pick<RegExp, 'test'>;
 }
 
-export interface ApiAnswer {
-  readonly status: number;
+export interface ApiAnswer extends HttpAnswer {
   /** Parsed JSON; undefined for other responses, such as `ok` of /readyz. */
   readonly body: Json | undefined;
-  readonly text: string;
 }
 
 export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal'>;

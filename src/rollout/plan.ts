@@ -3,6 +3,7 @@ import type { Drift } from '../health/drift.ts';
 import type { EndpointReport } from '../health/endpoints/report.ts';
 import type { StaleDirectory } from '../health/generations.ts';
 import type { KubeletAction } from '../machines/agent.ts';
+import type { FileFacts } from '../machines/node-facts.ts';
 import type { CertificateFacts } from '../pki/facts.ts';
 import type { Json } from '../util/json.ts';
 import type { EmulationEnd } from './changes/versions.ts';
@@ -133,11 +134,7 @@ export interface PodChange {
   readonly shutdownDelay?: number;
 }
 
-export interface FileState {
-  readonly sha256: string;
-  readonly mode: number;
-  readonly owner: string;
-}
+export type FileState = Omit<FileFacts, 'type'>;
 
 export interface FileChange {
   readonly kind: 'create' | 'change' | 'remove';

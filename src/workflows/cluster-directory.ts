@@ -81,6 +81,13 @@ export interface RenderedDirectory {
   readonly warnings: readonly Fault[];
 }
 
+/** A cluster directory with its checked cluster file and the result of rendering it. */
+export interface RenderedCluster {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly rendered: RenderedDirectory;
+}
+
 /**
  * Generates certificates, the files in `nodes/` and the kubeconfigs of the cluster directory, in this order. Nothing is written
  * before the complete cluster was checked. The caller must hold the lock of the directory.

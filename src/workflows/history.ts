@@ -8,9 +8,9 @@ import { isMap, type Json, type JsonMap, mapOf, parseJson, textAt, textsAt } fro
 import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
 import { grouped, oneLine } from '../util/text.ts';
-import type { RenderedDirectory } from './cluster-directory.ts';
+import type { RenderedCluster } from './cluster-directory.ts';
 import { apisOf, refreshAll, withConnections } from './connections.ts';
-import type { CheckedCluster, Workspace } from './load-cluster.ts';
+import type { Workspace } from './load-cluster.ts';
 import { type ReaderInput, withReader } from './reader.ts';
 import type { Run } from './run.ts';
 
@@ -163,10 +163,7 @@ export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<rea
  * The changes of a cluster, oldest first, from the API and from the revisions on its control-plane nodes.
  * @returns also why the API is unavailable, and which nodes are unreachable
  */
-export function readHistory(
-  run: Run,
-  { space, loaded: { cluster }, rendered }: { space: Workspace; loaded: CheckedCluster; rendered: RenderedDirectory },
-) {
+export function readHistory(run: Run, { space, loaded: { cluster }, rendered }: RenderedCluster) {
   return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
     await refreshAll(connections);
     const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));

@@ -22,17 +22,14 @@ import { apiEndpoint } from '../render/view/common.ts';
 import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './apply/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './apply/kubelet-certificates.ts';
-import type { RenderedDirectory } from './cluster-directory.ts';
+import type { RenderedCluster, RenderedDirectory } from './cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withConnections } from './connections.ts';
-import type { CheckedCluster, Workspace } from './load-cluster.ts';
+import type { Workspace } from './load-cluster.ts';
 import { machinesFor } from './nodes.ts';
 import { withReader } from './reader.ts';
 import type { Run } from './run.ts';
 
-interface ObserveClusterInput {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
-  readonly rendered: RenderedDirectory;
+interface ObserveClusterInput extends RenderedCluster {
   readonly chosen: ReadonlySet<string>;
 }
 

@@ -5,9 +5,8 @@ import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
+import type { RenderedCluster } from '../cluster-directory.ts';
 import { type Connections, clientOf, refreshAll, rejectStaleCopy, withConnections } from '../connections.ts';
-import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import type { Run } from '../run.ts';
 import { noMember } from './snapshot.ts';
 
@@ -103,21 +102,20 @@ function causeOf({ dbSize = 0, dbSizeInUse = 0, dbSizeQuota }: EtcdMemberView, a
   return `its database has reached its quota of ${bytesInWords(dbSizeQuota)}, ${bytesInWords(free)} of it are free space`;
 }
 
-export interface EtcdInput {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
-  readonly rendered: RenderedDirectory;
-}
-
 /** The reachable etcd members of a cluster. */
-export interface OpenedEtcd extends EtcdInput {
+export interface OpenedEtcd extends RenderedCluster {
   readonly connections: Connections;
   /** Queries the status of all members. @throws BootstrapError `unreachable` if none responds */
   readonly look: () => Promise<EtcdView>;
 }
 
 /** Provides the etcd members. @param isChange reject a stale directory. @throws BootstrapError with an external etcd */
-export function withEtcd<T>(run: Run, input: EtcdInput, isChange: boolean, work: (etcd: OpenedEtcd) => Promise<T>) {
+export function withEtcd<T>(
+  run: Run,
+  input: RenderedCluster,
+  isChange: boolean,
+  work: (etcd: OpenedEtcd) => Promise<T>,
+) {
   const { space, loaded, rendered } = input;
   const { cluster } = loaded;
   if (cluster.etcd.kind === 'external' || !cluster.nodes.length)

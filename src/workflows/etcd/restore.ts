@@ -17,18 +17,14 @@ import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } fro
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
+import type { RenderedCluster } from '../cluster-directory.ts';
 import { apisOf, type Connections, rejectStaleCopy, withConnections } from '../connections.ts';
 import { keepReading, providersOn, refuseUnread, unreadable, unreadBy } from '../encryption-status.ts';
 import { recorded } from '../history.ts';
-import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import type { Run } from '../run.ts';
 import { readNote, type SnapshotNote, sentTo, snapshotsIn, timeInName, trySnapshot } from './snapshot.ts';
 
-export interface RestoreRequest {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
-  readonly rendered: RenderedDirectory;
+export interface RestoreRequest extends RenderedCluster {
   readonly file: string;
   /** Control-plane nodes whose members are restored; default all. The others are then no longer members. */
   readonly nodes?: ReadonlySet<string>;
