@@ -10,7 +10,7 @@ import type { NodeFacts } from '../machines/node-facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
 import { RUNNING_PATHS, runningBy } from './changes/running.ts';
 import type { Observer } from './control-plane/observer.ts';
-import { certificatePaths, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
+import { expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { pathsToRead, planNode } from './plan/make-plan.ts';
 import type { NodeSituation, Situation } from './plan/order.ts';
 import type { NodePlan } from './plan.ts';
@@ -68,7 +68,6 @@ export async function surveyNode(node: ManagedNode) {
   const { bundle } = node;
   const { contact, contents, kubeletIdentity } = await readNode(node, {
     contents: (facts) => [
-      ...certificatePaths(bundle, facts),
       ...RUNNING_PATHS,
       ...pathsToRead(bundle, facts),
       ...revisionTrustPaths(facts.revisions.map(({ number }) => number)),

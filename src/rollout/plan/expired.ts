@@ -7,7 +7,6 @@ import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { NodePlan } from '../plan.ts';
-import { stateOf } from './file-changes.ts';
 
 /**
  * Expired certificates on a node, by the node's own clock. Only certificates of the cluster's own CAs count, and only if the CA
@@ -20,20 +19,13 @@ export const NONE_EXPIRED: Expired = { certificates: [], etcd: false, kubelet: u
 export interface ExpiredInput {
   readonly bundle: Bundle;
   readonly facts: Pick<NodeFacts, 'files' | 'clock'>;
-  /** Contents of the files from {@link certificatePaths}. */
+  /** Must include the certificate files that differ from the desired ones, as `pathsToRead` does. */
   readonly contents: ReadonlyMap<string, Buffer>;
   /** PEM; '' if the kubelet has not renewed its certificate itself. */
   readonly kubeletIdentity: string;
 }
 
 const PEERS = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
-
-/** Certificate files that differ from the desired ones. Their contents must be read from the node. */
-export function certificatePaths(bundle: Bundle, { files }: Pick<NodeFacts, 'files'>): readonly string[] {
-  return certificateFiles(bundle)
-    .filter((file) => files.get(file.path)?.type === 'file' && files.get(file.path)?.sha256 !== stateOf(file).sha256)
-    .map(({ path }) => path);
-}
 
 const certificateFiles = ({ files }: Bundle): readonly BundleFile[] =>
   files.filter(({ path, sensitive }) => path.endsWith('.crt') && !sensitive);

@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { type Bundle, type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
-import { certificatePaths, type ExpiredInput, expiredOn } from '../../../src/rollout/plan/expired.ts';
+import { type ExpiredInput, expiredOn } from '../../../src/rollout/plan/expired.ts';
+import { pathsToRead } from '../../../src/rollout/plan/make-plan.ts';
 import { type TestAuthority, testAuthority } from '../../health/probe-pki.ts';
 
 const PKI = '/etc/kubernetes/pki';
@@ -50,7 +51,16 @@ function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: 
     (each) => [each.path, { type: 'file', sha256: sha256(text(each)), mode: 0o644, owner: 'root:root' }] as const,
   );
   const facts: ExpiredInput['facts'] = { files: new Map(states), clock: Date.now() + ahead * 86_400_000 };
-  const contents = new Map(certificatePaths(bundle, facts).map((path) => [path, Buffer.from(onNode[path] ?? '')]));
+  const kubelet = { active: 'active', enabled: 'enabled' };
+  const paths = pathsToRead(bundle, {
+    ...facts,
+    kubelet,
+    index: [],
+    manifests: [],
+    current: 1,
+    transaction: undefined,
+  });
+  const contents = new Map(paths.map((path) => [path, Buffer.from(onNode[path] ?? '')]));
   const { certificates, ...found } = expiredOn({ bundle, facts, contents, kubeletIdentity });
   return {
     ...found,
