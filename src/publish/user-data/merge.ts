@@ -147,9 +147,6 @@ const mergeType = (lists: 'append' | 'prepend') => `dict(recurse_array,recurse_s
 /** Text that needs no encoding; cloud-init would interpret other characters as Python escapes. */
 const PLAIN = /^[\t\n\x20-\x7e]*$/;
 
-/** The length in which cloud-init searches for `MIME-Version:` (cloudinit/user_data.py, convert_string). */
-const LOOKED_AT = 4096;
-
 /**
  * Combines several parts in one document; the result depends only on the parts. cloud-init handles them in this order, but
  * collects all cloud-configs before it applies any of them.
@@ -183,9 +180,6 @@ export function withParts(
   own: readonly Pick<MimePart, 'type' | 'content'>[],
   first?: string,
 ): string {
-  // cloud-init would parse it as a MIME document
-  const isMistakable = /mime-version:/i.test(cloudConfig.slice(0, LOOKED_AT));
-  if (!own.length && !isMistakable) return cloudConfig;
   const type = 'text/cloud-config';
   return mimeDocument([
     ...own.map((part, i) => ({ ...part, filename: `part-${String(i + 1).padStart(3, '0')}` })),

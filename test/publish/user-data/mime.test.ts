@@ -53,20 +53,9 @@ describe.runIf(needTool('cloud-init'))('a document of several parts', () => {
       bootcmd: ['ours', 'theirs'],
     });
   });
-
-  it('can contain a cloud-config that cloud-init would otherwise parse as a MIME document', () => {
-    const config = '#cloud-config\nwrite_files:\n- path: /a\n  content: "MIME-Version: 1.0"\n';
-    expect(handled(withParts(config, [])).config).toEqual({
-      write_files: [{ path: '/a', content: 'MIME-Version: 1.0' }],
-    });
-  });
 });
 
 describe('user-data', () => {
-  it('is only the cloud-config if there are no other parts', () => {
-    expect(withParts(CONFIG, [])).toBe(CONFIG);
-  });
-
   it('declares several parts in its first line, and is the same for the same parts', () => {
     const own = [{ type: 'text/x-shellscript', content: SCRIPT }];
     expect(withParts(CONFIG, own).split('\n')[0]).toBe('MIME-Version: 1.0');
