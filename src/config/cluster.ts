@@ -1,4 +1,5 @@
 import type { HostPort } from '../kubernetes/addresses.ts';
+import type { Component } from '../kubernetes/component.ts';
 import type { KubernetesVersion } from '../kubernetes/version.ts';
 import type { Located } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
@@ -286,12 +287,7 @@ interface KubeletSettings {
   readonly serverCertificates: boolean;
 }
 
-export type PatchTarget =
-  | 'etcd'
-  | 'kube-apiserver'
-  | 'kube-controller-manager'
-  | 'kube-scheduler'
-  | 'kubeletconfiguration';
+export type PatchTarget = Exclude<Component, 'kubelet'> | 'kubeletconfiguration';
 
 /** A patch for this node: a JSON merge patch (RFC 7386) or a JSON patch (RFC 6902). */
 export interface Patch {

@@ -1,16 +1,8 @@
+import type { Component } from '../kubernetes/component.ts';
 import type { Segment } from './tree.ts';
 
 /** What a change can restart. `static pods`: the user's own pods. `load balancer`: the one that runs on the cluster's machines. */
-export type RestartedProcess =
-  | 'etcd'
-  | 'kube-apiserver'
-  | 'kube-controller-manager'
-  | 'kube-scheduler'
-  | 'kubelet'
-  | 'static pods'
-  | 'load balancer'
-  | 'CoreDNS'
-  | 'kube-proxy';
+export type RestartedProcess = Component | 'static pods' | 'load balancer' | 'CoreDNS' | 'kube-proxy';
 
 /** The effect of changing a field on a running cluster. */
 export interface FieldChange {

@@ -14,8 +14,9 @@ import { syntaxFault } from '../../config/read-yaml.ts';
 import { parseYamlScalar } from '../../kubernetes/go-values.ts';
 import { readBlockYaml } from '../../util/block-yaml.ts';
 import { BootstrapError, errorAt, type Fault, type Located, warningAt } from '../../util/errors.ts';
-import { isList, isMap, type Json, type JsonMap, listAt, parseJson, textAt } from '../../util/json.ts';
+import { isList, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
+import type { ClusterObject } from './object.ts';
 
 /** A file in `addons/` with API objects, as for kubectl. */
 export interface Addon {
@@ -25,14 +26,8 @@ export interface Addon {
   readonly warnings: readonly Fault[];
 }
 
-export interface AddonObject {
-  readonly apiVersion: string;
-  readonly kind: string;
-  /** Undefined if not given: `default`, or none for cluster-scoped kinds. */
-  readonly namespace: string | undefined;
-  readonly name: string;
-  readonly data: JsonMap;
-}
+/** `namespace` is undefined if not given: `default`, or none for cluster-scoped kinds. */
+export type AddonObject = Omit<ClusterObject, 'resource'>;
 
 const HOOK = 'helm.sh/hook';
 
