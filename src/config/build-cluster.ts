@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import { parseCidrList, parseEndpoint } from '../kubernetes/addresses.ts';
+import { cidrsIn, parseEndpoint } from '../kubernetes/addresses.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
@@ -112,8 +112,8 @@ export function buildCluster(
     nodes: nodes.filter(({ role }) => role === 'control-plane'),
     workers: nodes.filter(({ role }) => role === 'worker'),
     networking: {
-      serviceSubnets: subnets(text('networking', 'serviceSubnet')),
-      podSubnets: subnets(text('networking', 'podSubnet')),
+      serviceSubnets: cidrsIn(text('networking', 'serviceSubnet')).map((cidr) => cidr.text),
+      podSubnets: cidrsIn(text('networking', 'podSubnet')).map((cidr) => cidr.text),
       dnsDomain: text('networking', 'dnsDomain'),
       plugin: text('networking', 'plugin') === 'flannel' ? 'flannel' : 'none',
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
@@ -147,11 +147,6 @@ export function buildCluster(
 /** The value of a part that the schema has checked, with the type that the schema describes. */
 function checked<T>(tree: Tree | undefined): T {
   return asObject(tree) as T;
-}
-
-function subnets(text: string): readonly string[] {
-  const parsed = parseCidrList(text);
-  return 'error' in parsed ? [] : parsed.map((cidr) => cidr.text);
 }
 
 function buildEtcd(etcd: Tree | undefined): ClusterEtcd {

@@ -11,7 +11,7 @@ import {
 } from 'yaml';
 import { BootstrapError, describeOrigin, errorAt, type Origin } from '../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, listAt, withEntries } from '../util/json.ts';
-import { asList, at, type Segment, type Tree } from './tree.ts';
+import { asList, at, itemsOf, type Segment, type Tree } from './tree.ts';
 
 /** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
 export interface ClusterFileText {
@@ -102,12 +102,7 @@ export function itemsInFile(list: List, spec: Tree, clusterFile: string): readon
 /** The origin of the first part of a tree that is not from the cluster file. */
 function externalOrigin(tree: Tree): Origin | undefined {
   if (tree.origin.kind === 'profile' || tree.origin.kind === 'option') return tree.origin;
-  const below = tree.kind === 'map' ? [...tree.entries.values()] : tree.kind === 'list' ? tree.items : [];
-  for (const each of below) {
-    const found = externalOrigin(each);
-    if (found) return found;
-  }
-  return undefined;
+  return itemsOf(tree).map(externalOrigin).find(Boolean);
 }
 
 function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapError {

@@ -56,14 +56,21 @@ export function at(tree: Tree | undefined, segments: readonly Segment[]): Tree |
 /** Path and origin of the value at `segments`; for a missing value, the full path with the origin of its nearest ancestor. */
 export function locate(tree: Tree, segments: readonly Segment[]): Located {
   let found: Tree = tree;
-  let path = tree.path;
   for (const [i, segment] of segments.entries()) {
     const next = child(found, segment);
-    if (!next) return { path: segments.slice(i).reduce(childPath, path), origin: found.origin };
+    if (!next) return { path: segments.slice(i).reduce(childPath, found.path), origin: found.origin };
     found = next;
-    path = next.path;
   }
-  return { path, origin: found.origin };
+  return { path: found.path, origin: found.origin };
+}
+
+/** Whether the value is `null`, which includes a key without a value. */
+export const isNull = (tree: Tree): boolean => tree.kind === 'scalar' && tree.value === null;
+
+/** The values of a map or the items of a list; a scalar has none. */
+export function itemsOf(tree: Tree): readonly Tree[] {
+  if (tree.kind === 'scalar') return [];
+  return tree.kind === 'list' ? tree.items : [...tree.entries.values()];
 }
 
 /** Copies a map or list with each of its values replaced; undefined removes the value. */
@@ -121,7 +128,7 @@ const NULL_COUNTS: ReadonlySet<string> = new Set(['extraArgs', 'config', 'patch'
 /** Removes keys without a value: as in Kubernetes, they mean the same as a missing key. */
 export function pruneNulls(tree: Tree): Tree {
   return mapValues(tree, (value, segment) => {
-    if (tree.kind === 'map' && value.kind === 'scalar' && value.value === null) return undefined;
+    if (tree.kind === 'map' && isNull(value)) return undefined;
     return NULL_COUNTS.has(String(segment)) ? value : pruneNulls(value);
   });
 }

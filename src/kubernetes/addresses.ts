@@ -95,6 +95,12 @@ export function parseCidrList(text: string): readonly Cidr[] | { readonly error:
   return out;
 }
 
+/** The networks of such a list; none if it is invalid. */
+export function cidrsIn(text: string): readonly Cidr[] {
+  const parsed = parseCidrList(text);
+  return 'error' in parsed ? [] : parsed;
+}
+
 export function overlaps(a: Cidr, b: Cidr): boolean {
   return a.family === b.family && a.first <= b.last && b.first <= a.last;
 }

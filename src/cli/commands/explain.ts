@@ -3,7 +3,7 @@ import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../
 import { masked } from '../../config/masked.ts';
 import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema.ts';
 import { parsePath } from '../../config/set-option.ts';
-import { at, type Segment, type Tree, toJson } from '../../config/tree.ts';
+import { at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import {
@@ -105,8 +105,7 @@ async function kubeletDefault(space: Workspace, cluster: Cluster, path: string, 
 }
 
 function leavesOf(tree: Tree): readonly Tree[] {
-  if (tree.kind === 'scalar') return [tree];
-  const below = tree.kind === 'map' ? [...tree.entries.values()] : tree.items;
+  const below = itemsOf(tree);
   return below.length ? below.flatMap(leavesOf) : [tree];
 }
 

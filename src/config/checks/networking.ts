@@ -1,11 +1,11 @@
 import {
   addressText,
   type Cidr,
+  cidrsIn,
   contains,
   familyOf,
   isAddress,
   overlaps,
-  parseCidrList,
   unusableAddress,
 } from '../../kubernetes/addresses.ts';
 import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
@@ -17,15 +17,10 @@ export function* checkNetworking(spec: MapTree): Generator<Fault> {
   if (port && asText(at(spec, ['networking', 'plugin'])) !== 'flannel')
     yield errorAt(port, 'has no effect without flannel', 'add `plugin: flannel`');
   const [serviceTree, podTree] = [at(spec, ['networking', 'serviceSubnet']), at(spec, ['networking', 'podSubnet'])];
-  const [services, pods] = [cidrs(serviceTree), cidrs(podTree)];
+  const [services, pods] = [cidrsIn(asText(serviceTree) ?? ''), cidrsIn(asText(podTree) ?? '')];
   if (serviceTree) yield* checkServices(spec, serviceTree, services);
   if (podTree && pods.length) yield* checkPods(podTree, pods, services);
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);
-}
-
-function cidrs(tree: Tree | undefined): readonly Cidr[] {
-  const parsed = parseCidrList(asText(tree) ?? '');
-  return 'error' in parsed ? [] : parsed;
 }
 
 function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): Generator<Fault> {

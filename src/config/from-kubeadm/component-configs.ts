@@ -1,13 +1,13 @@
 import kubeletFields from '../../generated/kubelet-fields.json' with { type: 'json' };
-import { nthAddress, parseCidrList } from '../../kubernetes/addresses.ts';
+import { cidrsIn, nthAddress } from '../../kubernetes/addresses.ts';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { availableIn } from '../../kubernetes/history.ts';
 import { KUBE_PROXY_FIELDS, KUBE_PROXY_ZERO_COUNTS } from '../../kubernetes/kube-proxy-fields.ts';
 import { KNOWN_MINORS } from '../../kubernetes/version.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
-import { childPath, type MapTree, mapValues, namesBelow, type Tree, toJson } from '../tree.ts';
-import { type Conversion, isNull, placeOfField, withBoolean } from './sort-fields.ts';
+import { childPath, isNull, type MapTree, mapValues, namesBelow, type Tree, toJson } from '../tree.ts';
+import { type Conversion, placeOfField, withBoolean } from './sort-fields.ts';
 
 /** Values in the rest of the configuration that kubeadm copies into the configurations of the kubelet and kube-proxy. */
 interface KubeadmValues {
@@ -22,8 +22,7 @@ export const KUBEADM_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
 
 /** The fields of a KubeletConfiguration that bootstrap does not render anyway. */
 export function kubeletConfig(document: MapTree, values: KubeadmValues, outcome: Conversion): MapTree {
-  const services = parseCidrList(values.serviceSubnet);
-  const [first] = 'error' in services ? [] : services;
+  const [first] = cidrsIn(values.serviceSubnet);
   // kubeadm's own defaults (componentconfigs/kubelet.go, Default)
   const rendered: Readonly<Record<string, Json>> = {
     staticPodPath: '/etc/kubernetes/manifests',

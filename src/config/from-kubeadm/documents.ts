@@ -1,19 +1,11 @@
 import { canonicalHost, formatHostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../kubernetes/version.ts';
 import { errorAt, type Located } from '../../util/errors.ts';
-import { asNumber, asText, at, fromJson, type Tree, toJson } from '../tree.ts';
+import { asNumber, asText, at, fromJson, isNull, type Tree, toJson } from '../tree.ts';
 import { kubeletConfig, proxyConfig } from './component-configs.ts';
 import { type ExtraNode, placeNodes, readNode } from './nodes.ts';
 import type { KubeadmDocument, KubeadmDocuments } from './read-documents.ts';
-import {
-  type Conversion,
-  type FieldValues,
-  isNull,
-  sortFields,
-  textTree,
-  withBoolean,
-  withoutValue,
-} from './sort-fields.ts';
+import { type Conversion, type FieldValues, sortFields, textTree, withBoolean, withoutValue } from './sort-fields.ts';
 
 /** Command-line options that complete or override a kubeadm configuration. */
 export interface KubeadmOptions {

@@ -1,6 +1,6 @@
 import { errorAt, type Fault, type Located } from '../../util/errors.ts';
 import { oneOf, quote } from '../../util/text.ts';
-import { asText, at, type MapTree, type Tree } from '../tree.ts';
+import { asText, at, isNull, type MapTree, type Tree } from '../tree.ts';
 import { type Kind, KUBEADM_FIELDS, UNSUPPORTED_KINDS } from './fields.ts';
 import type { NotCarried } from './sort-fields.ts';
 
@@ -29,7 +29,7 @@ export function sortDocuments(trees: readonly Tree[]) {
   const documents = new Map<string, MapTree>();
   const joins: KubeadmDocument[] = [];
   for (const tree of trees) {
-    if (tree.kind === 'scalar' && tree.value === null) continue;
+    if (isNull(tree)) continue;
     const kind = asText(at(tree, ['kind'])) ?? '';
     const place = { path: kind, origin: tree.origin };
     const why = UNSUPPORTED_KINDS.get(kind);

@@ -7,6 +7,7 @@ import {
   child,
   childPath,
   fromJson,
+  isNull,
   type MapTree,
   namesBelow,
   type ScalarTree,
@@ -125,10 +126,6 @@ function flags(value: Tree, outcome: Conversion): Tree {
 /** The text of a number or boolean; null means an empty text, as in Go. */
 function flagValue(value: Tree): Tree {
   return value.kind === 'scalar' ? textTree(value, isNull(value) ? '' : value.source) : value;
-}
-
-export function isNull(value: Tree): boolean {
-  return value.kind === 'scalar' && value.value === null;
 }
 
 /** kubeadm reads YAML 1.1, in which these words are booleans. */

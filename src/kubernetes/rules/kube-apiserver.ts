@@ -1,6 +1,6 @@
 import { isIP } from 'node:net';
 import { oneOf, quote } from '../../util/text.ts';
-import { parseCidrList } from '../addresses.ts';
+import { cidrsIn, parseCidrList } from '../addresses.ts';
 import { readRuntimeConfig } from '../api-versions.ts';
 import { goRegexpProblem, parseGoBool } from '../go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
@@ -336,8 +336,7 @@ export const API_SERVER_RULES: FlagRules = {
     },
     'advertise-address': (value, settings) => {
       const address = value.trim();
-      const ranges = parseCidrList(settings.text('service-cluster-ip-range', '10.0.0.0/24'));
-      const family = 'error' in ranges ? undefined : ranges[0]?.family;
+      const family = cidrsIn(settings.text('service-cluster-ip-range', '10.0.0.0/24'))[0]?.family;
       return (
         isIP(address) > 0 &&
         !/^[0:.]+$/.test(address) &&

@@ -1,5 +1,5 @@
 import { isEnvValue, show } from '../../config/masked.ts';
-import { childPath, type MapTree, type ScalarTree, type Tree } from '../../config/tree.ts';
+import { childPath, isNull, itemsOf, type MapTree, type ScalarTree, type Tree } from '../../config/tree.ts';
 import { fieldsOf, type PodField } from '../../kubernetes/pod-fields.ts';
 import { isQuantity } from '../../kubernetes/quantity.ts';
 import { errorAt, type Fault } from '../../util/errors.ts';
@@ -33,11 +33,6 @@ export function eachField(
   }
 }
 
-const itemsOf = (tree: Tree): readonly Tree[] => {
-  if (tree.kind === 'scalar') return [];
-  return tree.kind === 'list' ? tree.items : [...tree.entries.values()];
-};
-
 /**
  * Errors in the structure of a document: unknown fields, which the kubelet silently drops, missing fields, and values of a wrong type,
  * for which it rejects the entire pod.
@@ -64,16 +59,15 @@ function objectFaults(map: MapTree, type: string): readonly Fault[] {
   for (const [name, value] of map.entries) {
     const field = fields.get(name);
     // like in Kubernetes, a field without a value counts as missing
-    const isEmpty = value.kind === 'scalar' && value.value === null;
     if (!field) faults.push(unknown(map, name, type));
-    else if (!isEmpty) faults.push(...fieldFaults(value, field.type));
+    else if (!isNull(value)) faults.push(...fieldFaults(value, field.type));
     // `value` may be empty; other required strings may not
     const mustSay = field?.required && field.type === 'string' && name !== 'value';
     if (mustSay && value.kind === 'scalar' && value.value === '') faults.push(errorAt(value, 'must not be empty'));
   }
   for (const { name, required } of fields.values()) {
     const value = map.entries.get(name);
-    if (!required || (value && !(value.kind === 'scalar' && value.value === null))) continue;
+    if (!required || (value && !isNull(value))) continue;
     faults.push(errorAt({ path: childPath(map.path, name), origin: value?.origin ?? map.origin }, 'is missing'));
   }
   return faults;

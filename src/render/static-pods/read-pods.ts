@@ -1,6 +1,6 @@
 import { show } from '../../config/masked.ts';
 import { readYaml } from '../../config/read-yaml.ts';
-import { at, fromJson, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
+import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
 import { errorAt, type Fault, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
@@ -29,7 +29,7 @@ export function readPods({ file, text }: { readonly file: string; readonly text:
     origin: (place) => ({ kind: 'file', place }),
   });
   if (faults.length) return { pods: [], faults };
-  const trees = documents.filter((tree) => !isEmpty(tree));
+  const trees = documents.filter((tree) => !isNull(tree));
   if (!trees.length) {
     const origin = { kind: 'file', place: { file, line: 1, column: 1 } } as const;
     return { pods: [], faults: [errorAt({ path: '', origin }, 'contains no pod: the file is empty')] };
@@ -43,12 +43,8 @@ export function readPodTrees(trees: readonly Tree[]): ReadPods {
   return { pods: found.flatMap(({ pods }) => pods), faults: uniqueFaults(found.flatMap((one) => one.faults)) };
 }
 
-function isEmpty(tree: Tree): boolean {
-  return tree.kind === 'scalar' && tree.value === null;
-}
-
 /** @param known from the list that contains the object: items of a PodList may omit these fields */
-function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): Found {
+function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   if (tree.kind !== 'map') return refused(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
   const object = {
     ...tree,
@@ -65,7 +61,7 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
         const value = at(object, [field]);
         return errorAt(
           locate(object, [field]),
-          value && !isEmpty(value) ? `must be a text, not ${show(value)}` : 'is missing',
+          value && !isNull(value) ? `must be a text, not ${show(value)}` : 'is missing',
           hint,
         );
       }),
@@ -94,7 +90,7 @@ function scalar(parent: Tree, key: string, value: string): readonly [string, Tre
   return [key, fromJson(value, parent.path ? `${parent.path}.${key}` : key, parent.origin)];
 }
 
-function readList(list: MapTree, known: { readonly apiVersion?: string; readonly kind?: string }): Found {
+function readList(list: MapTree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   const items = at(list, ['items']);
   const others = [...list.entries.keys()].filter((key) => !['apiVersion', 'kind', 'metadata', 'items'].includes(key));
   const faults = others.map((key) =>
@@ -102,14 +98,14 @@ function readList(list: MapTree, known: { readonly apiVersion?: string; readonly
   );
   if (items?.kind !== 'list' || !items.items.length) {
     const problem =
-      items?.kind === 'list' || !items || isEmpty(items) ? 'contains no pod' : `must be a list, not ${show(items)}`;
+      items?.kind === 'list' || !items || isNull(items) ? 'contains no pod' : `must be a list, not ${show(items)}`;
     return { pods: [], faults: [...faults, errorAt(locate(list, ['items']), problem)] };
   }
   const found = items.items.map((item) => readObject(item, known));
   return { pods: found.flatMap(({ pods }) => pods), faults: [...faults, ...found.flatMap((one) => one.faults)] };
 }
 
-function readWorkload(object: MapTree, kind: string, workload: Splittable): Found {
+function readWorkload(object: MapTree, kind: string, workload: Splittable): ReadPods {
   const tree = asKubernetesReads(object);
   const problems = impossibleSettings(tree);
   if (problems.length) return { pods: [], faults: problems };
@@ -123,7 +119,7 @@ function readWorkload(object: MapTree, kind: string, workload: Splittable): Foun
 }
 
 /** Ensures that no object is silently ignored. */
-function certain(object: Tree, found: Found): Found {
+function certain(object: Tree, found: ReadPods): ReadPods {
   if (found.pods.length || found.faults.some(({ severity }) => severity === 'error')) return found;
   return { pods: [], faults: [...found.faults, errorAt(object, 'cannot be converted to a pod')] };
 }
@@ -132,27 +128,22 @@ function versionOf(kind: string): string | undefined {
   return kind === 'Pod' ? 'v1' : WORKLOADS.get(kind)?.apiVersion;
 }
 
-function wrongVersion(object: Tree, kind: string, wanted: string): Found {
+function wrongVersion(object: Tree, kind: string, wanted: string): ReadPods {
   const place = locate(object, ['apiVersion']);
   return refused(
     errorAt(place, `${kind} belongs to ${wanted}, not to ${show(at(object, ['apiVersion']))}`, `use ${wanted}`),
   );
 }
 
-function refused(fault: Fault): Found {
+function refused(fault: Fault): ReadPods {
   return { pods: [], faults: [fault] };
-}
-
-interface Found {
-  readonly pods: readonly StaticPod[];
-  readonly faults: readonly Fault[];
 }
 
 /**
  * Reads an object of kind Pod. Its fields are checked by the caller.
  * @param specAt where its spec is, or should be
  */
-function readPod(object: MapTree, specAt: Located): Found {
+function readPod(object: MapTree, specAt: Located): ReadPods {
   const tree = asKubernetesReads(object);
   const name = textIn(tree, 'metadata', 'name');
   const faults: Fault[] = [];

@@ -1,4 +1,4 @@
-import type { Tree } from '../../config/tree.ts';
+import { isNull, mapValues, type Tree } from '../../config/tree.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { MANIFESTS, STOPPED_PODS } from '../layout.ts';
 import type { hostPathsOf, hostPortsOf } from './parts.ts';
@@ -73,17 +73,8 @@ export function podOfFile(path: string): string {
  * sigs.k8s.io/yaml; `defaultMode: 0644` is 420, not 644).
  */
 export function asKubernetesReads(tree: Tree): Tree {
-  switch (tree.kind) {
-    case 'scalar':
-      if (typeof tree.value !== 'number' || !/^[-+]?0[0-7]+$/.test(tree.source)) return tree;
-      return { ...tree, value: Number.parseInt(tree.source, 8) };
-    case 'list':
-      return { ...tree, items: tree.items.map(asKubernetesReads) };
-    case 'map': {
-      const entries = [...tree.entries].flatMap(([key, value]) =>
-        value.kind === 'scalar' && value.value === null ? [] : [[key, asKubernetesReads(value)] as const],
-      );
-      return { ...tree, entries: new Map(entries) };
-    }
-  }
+  if (tree.kind !== 'scalar')
+    return mapValues(tree, (value) => (tree.kind === 'map' && isNull(value) ? undefined : asKubernetesReads(value)));
+  if (typeof tree.value !== 'number' || !/^[-+]?0[0-7]+$/.test(tree.source)) return tree;
+  return { ...tree, value: Number.parseInt(tree.source, 8) };
 }

@@ -1,6 +1,6 @@
-import { asList, at, locate, type MapTree, type Segment, type Tree } from '../../config/tree.ts';
+import { asList, at, fromJson, locate, type MapTree, type Segment, type Tree } from '../../config/tree.ts';
 import { errorFrom, type Problem } from '../../kubernetes/problem.ts';
-import { type Fault, type Located, warningAt } from '../../util/errors.ts';
+import { type Fault, warningAt } from '../../util/errors.ts';
 import { isTrueIn, keysIn, numberIn, textIn } from './parts.ts';
 
 /** How a workload with a pod template is converted to static pods. */
@@ -31,32 +31,16 @@ export function podOfTemplate(tree: MapTree, { template: path }: Splittable): Ma
   const metadata = at(tree, ['metadata']);
   const ofWorkload = pick(metadata, 'name', 'namespace');
   const ofTemplate = pick(at(template, ['metadata']), 'labels', 'annotations');
-  const scalar = (key: string, value: string): Tree => ({
-    kind: 'scalar',
-    path: key,
-    origin: at(tree, [key])?.origin ?? tree.origin,
-    value,
-    source: value,
-  });
+  const scalar = (key: string, value: string) => fromJson(value, key, at(tree, [key])?.origin ?? tree.origin);
+  const { path: own, origin } = metadata ?? tree;
   const entries: (readonly [string, Tree])[] = [
     ['apiVersion', scalar('apiVersion', 'v1')],
     ['kind', scalar('kind', 'Pod')],
-    [
-      'metadata',
-      {
-        kind: 'map',
-        ...located(metadata ?? tree, 'metadata'),
-        entries: new Map([...ofWorkload, ...ofTemplate]),
-      },
-    ],
+    ['metadata', { kind: 'map', path: own || 'metadata', origin, entries: new Map([...ofWorkload, ...ofTemplate]) }],
   ];
   const spec = at(template, ['spec']);
   if (spec) entries.push(['spec', spec]);
   return { kind: 'map', path: tree.path, origin: tree.origin, entries: new Map(entries) };
-}
-
-function located({ path, origin }: Located, fallback: string): Located {
-  return { path: path || fallback, origin };
 }
 
 function pick(tree: Tree | undefined, ...names: readonly string[]): readonly (readonly [string, Tree])[] {
