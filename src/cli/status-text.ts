@@ -207,11 +207,7 @@ function chosenNodes({ nodes }: Status): { readonly shown: readonly NodeStatus[]
   if (nodes.length <= MOST_ROWS) return { shown: nodes, rest: [] };
   const unhealthy = nodes.filter((node) => !isHealthy(node));
   const shown = unhealthy.slice(0, MOST_ROWS);
-  const revisions = new Map<string, number>();
-  for (const node of nodes.filter(isHealthy)) {
-    const revision = String(node.revision.current ?? 'none');
-    revisions.set(revision, (revisions.get(revision) ?? 0) + 1);
-  }
+  const revisions = grouped(nodes.filter(isHealthy).map(({ node, revision }) => [revision.current ?? 'none', node]));
   const other = shown.length ? 'other ' : '';
   return {
     shown,
@@ -219,7 +215,7 @@ function chosenNodes({ nodes }: Status): { readonly shown: readonly NodeStatus[]
       ...(unhealthy.length > shown.length
         ? [`${unhealthy.length - shown.length} more are unhealthy (-o json lists all)`]
         : []),
-      ...[...revisions].map(([revision, n]) => `${count(n, `${other}node`)} all ok at revision ${revision}`),
+      ...[...revisions].map(([revision, on]) => `${count(on.length, `${other}node`)} all ok at revision ${revision}`),
     ],
   };
 }

@@ -1,3 +1,4 @@
+import { newCache } from '../util/cache.ts';
 import data from './data/pod-fields.json' with { type: 'json' };
 
 export interface PodField {
@@ -14,19 +15,17 @@ export interface PodField {
 
 const TYPES: Readonly<Record<string, Readonly<Record<string, string | readonly (string | number)[]>>>> = data.types;
 
-const parsed = new Map<string, ReadonlyMap<string, PodField>>();
+const parsed = newCache<ReadonlyMap<string, PodField>>();
 
 /** The fields of a type of `k8s.io/api` 1.36 by name, such as `Pod`, `Container` or `Deployment`. Empty for other types. */
 export function fieldsOf(type: string): ReadonlyMap<string, PodField> {
-  const known = parsed.get(type);
-  if (known) return known;
-  const entries = Object.hasOwn(TYPES, type) ? Object.entries(TYPES[type] ?? {}) : [];
-  const pairs = entries.map(([name, entry]): [string, PodField] => {
-    const [text, addedIn] = typeof entry === 'string' ? [entry, 0] : entry;
-    const [, own = '', required = ''] = /^(.*?)(!?)$/.exec(String(text)) ?? [];
-    return [name, { name, type: own, required: required !== '', addedIn: Number(addedIn) }];
+  return parsed(type, () => {
+    const entries = Object.hasOwn(TYPES, type) ? Object.entries(TYPES[type] ?? {}) : [];
+    const pairs = entries.map(([name, entry]): [string, PodField] => {
+      const [text, addedIn] = typeof entry === 'string' ? [entry, 0] : entry;
+      const [, own = '', required = ''] = /^(.*?)(!?)$/.exec(String(text)) ?? [];
+      return [name, { name, type: own, required: required !== '', addedIn: Number(addedIn) }];
+    });
+    return new Map(pairs);
   });
-  const fields = new Map(pairs);
-  parsed.set(type, fields);
-  return fields;
 }

@@ -1,7 +1,8 @@
 import type { Bundle, BundleFile } from '../bundle/bundle.ts';
-import { containerOf, readManifest } from '../kubernetes/manifest.ts';
-import { isList, type Json, type JsonMap, sameJson, withEntries } from '../util/json.ts';
+import { readManifest } from '../kubernetes/manifest.ts';
+import { isList, type Json, type JsonMap, sameJson } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
+import { changeContainer } from './overlay.ts';
 import { manifestPath } from './plan-node.ts';
 import { restampPod, unstampedPod } from './stamp.ts';
 
@@ -44,13 +45,9 @@ function withEtcd(bundle: Bundle, content: (file: BundleFile, pod: JsonMap) => B
 
 /** Replaces the flags of etcd that are only used at the first start. */
 function withFlags(pod: JsonMap, flags: ReadonlyMap<string, string>): JsonMap {
-  const own = containerOf(pod, 'etcd');
-  const spec = pod['spec'] as JsonMap;
-  const containers = spec['containers'] as readonly JsonMap[];
-  if (!own || !isList(own['command'])) return pod;
   const isFirst = (word: Json) => typeof word === 'string' && ONLY_AT_FIRST.has(/^--?([^=]+)=/.exec(word)?.[1] ?? '');
-  const others = own['command'].filter((word) => !isFirst(word));
-  const command = [...others, ...[...flags].map(([name, value]) => `--${name}=${value}`)];
-  const changed = containers.map((each) => (each === own ? withEntries(each, { command }) : each));
-  return withEntries(pod, { spec: withEntries(spec, { containers: changed }) });
+  const added = [...flags].map(([name, value]) => `--${name}=${value}`);
+  return changeContainer(pod, 'etcd', ({ command }) =>
+    isList(command) ? { command: [...command.filter((word) => !isFirst(word)), ...added] } : {},
+  );
 }

@@ -19,7 +19,8 @@ export function overlayPod(pod: JsonMap, component: string, settings: ComponentS
   }));
 }
 
-function changeContainer(
+/** A copy of the pod in which the component's container has the fields that `change` returns. */
+export function changeContainer(
   pod: JsonMap,
   component: string,
   change: (container: JsonMap) => Readonly<Record<string, Json | undefined>>,
@@ -49,21 +50,17 @@ function canonicalResources(resources: Json): Json {
 
 /** By name; the last one of each name applies. */
 function overlayEnv(env: Json | undefined, extra: readonly ExtraEnv[]): Json {
-  const own = extra.map(({ name, value, valueFrom }) =>
-    mapOf([
-      ['name', name],
-      // Kubernetes omits empty values too
-      ...(value ? [['value', value] as const] : []),
-      ...(valueFrom === undefined ? [] : [['valueFrom', valueFrom] as const]),
-    ]),
-  );
+  const own = extra.map(({ name, value, valueFrom }) => ({
+    name,
+    // Kubernetes omits empty values too
+    ...(value && { value }),
+    ...(valueFrom !== undefined && { valueFrom }),
+  }));
   return byName([...(isList(env) ? env : []), ...own]);
 }
 
 function overlayMounts(mounts: Json | undefined, volumes: readonly ExtraVolume[]): Json {
-  const own = volumes.map(({ name, mountPath, readOnly }) =>
-    mapOf([['mountPath', mountPath], ['name', name], ...(readOnly ? [['readOnly', true] as const] : [])]),
-  );
+  const own = volumes.map(({ name, mountPath, readOnly }) => ({ mountPath, name, ...(readOnly && { readOnly }) }));
   return byName([...(isList(mounts) ? mounts : []), ...own]);
 }
 
@@ -71,18 +68,7 @@ function overlayMounts(mounts: Json | undefined, volumes: readonly ExtraVolume[]
 function withVolumes(pod: JsonMap, volumes: readonly ExtraVolume[]): JsonMap {
   const spec = pod['spec'];
   if (!volumes.length || !isMap(spec)) return pod;
-  const own = volumes.map(({ name, hostPath, pathType }) =>
-    mapOf([
-      [
-        'hostPath',
-        mapOf([
-          ['path', hostPath],
-          ['type', pathType],
-        ]),
-      ],
-      ['name', name],
-    ]),
-  );
+  const own = volumes.map(({ name, hostPath, pathType }) => ({ hostPath: { path: hostPath, type: pathType }, name }));
   return withEntries(pod, { spec: withEntries(spec, { volumes: byName([...listAt(spec, 'volumes'), ...own]) }) });
 }
 

@@ -55,11 +55,8 @@ function parseWithLibrary(text: string, template: Template): Json {
 
 /** Line and column refer to the filled text, where blocks may have moved them. */
 function invalid({ file, builtin }: Template, line: number, column: number, problem: string): BootstrapError {
-  const where = builtin ? { file, line: 1, column: 1 } : { file, line, column };
-  const fault = errorAt(
-    templatePlace(where.file, where.line, where.column),
-    `after filling, this is not valid YAML: ${problem}`,
-  );
+  const at = builtin ? templatePlace(file, 1, 1) : templatePlace(file, line, column);
+  const fault = errorAt(at, `after filling, this is not valid YAML: ${problem}`);
   return new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} is invalid`, {
     faults: [fault],
   });

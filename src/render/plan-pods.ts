@@ -3,7 +3,7 @@ import { BootstrapError, type Fault, warningAt } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
 import { checkFlags } from './check/flags.ts';
 import { checkMounts } from './check/mounts.ts';
-import { blamePatches, checkCovers, checkEnvs, checkRequests } from './check/pod.ts';
+import { blamePatches, checkCover, checkEnvs, checkRequests, checkSources } from './check/pod.ts';
 import { checkProbePorts } from './check/probes.ts';
 import { inSettings, type NodeInput, type PlannedPod } from './context.ts';
 import { podFlags } from './flag-use.ts';
@@ -84,7 +84,8 @@ function checkPod(input: NodeInput, pod: PlannedPod): readonly Fault[] {
   return inSettings(input, [
     ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
     ...checkMounts(input, pod),
-    ...checkCovers(input, pod),
+    ...checkCover(input, pod),
+    ...checkSources(input, pod),
     ...checkProbePorts(input, pod),
     ...checkRequests(input, pod),
   ]);

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, textAt, withEntries } from '../util/json.ts';
+import { sha256 } from '../util/sha256.ts';
 import { isWithin } from './view/common.ts';
 
 /** Digest of the files that the pod's process reads only at startup. */
@@ -31,10 +32,7 @@ export function isStartFile(starts: ReadonlySet<string>, path: string): boolean 
  */
 export function stampPod(pod: JsonMap, inputs: string, identity = (stamped: JsonMap): Json => stamped): JsonMap {
   const stamped = annotated(pod, INPUTS_DIGEST, inputs);
-  const digest = createHash('sha256')
-    .update(JSON.stringify(identity(stamped)))
-    .digest('hex');
-  return annotated(stamped, MANIFEST_DIGEST, digest);
+  return annotated(stamped, MANIFEST_DIGEST, sha256(JSON.stringify(identity(stamped))));
 }
 
 /** Sorts the keys of all maps: for the kubelet, their order does not matter. */

@@ -1,11 +1,11 @@
-import { readFileSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { join, resolve } from 'node:path';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { openCopies } from '../../pki/age/keys.ts';
 import { SEALED } from '../../pki/store.ts';
 import { type ServeMetrics, serveMetrics } from '../../publish/serve/metrics.ts';
-import { INDEX, KEY, parseIndex } from '../../publish/serve/published.ts';
+import { INDEX, KEY, publishedIndex } from '../../publish/serve/published.ts';
 import { answer, listen, type PodServer, type ServeState, startServer } from '../../publish/serve/server.ts';
 import { loadTls, type Reading, watchServeDirectory } from '../../publish/serve/snapshot.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -29,7 +29,7 @@ export async function serve(options: ServeOptions): Promise<number> {
 async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number> {
   const dir = servedDir(options);
   const metricsPlace = metricsAt(options);
-  const index = published(dir);
+  const index = publishedIndex(dir);
   const place = listenAt(options, index?.endpoint);
   const sealing = unlocking(io, { show: (path) => path });
   // decrypts the key of the server, if it is encrypted
@@ -79,14 +79,6 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   return 0;
 }
 
-function published(dir: string): ReturnType<typeof parseIndex> | undefined {
-  try {
-    return parseIndex(readFileSync(join(dir, INDEX), 'utf8'));
-  } catch {
-    return undefined;
-  }
-}
-
 function onEvent(io: Io, dir: string, state: ServeState): void {
   if (state.kind === 'doubt') {
     io.warn(`responding with 503: ${dir}: ${state.why}`);
@@ -132,7 +124,7 @@ function untilStopped({ look }: Reading): Promise<void> {
 
 function printUnit(options: ServeOptions, io: Io): number {
   const dir = servedDir(options);
-  const at = listenAt(options, published(dir)?.endpoint);
+  const at = listenAt(options, publishedIndex(dir)?.endpoint);
   metricsAt(options);
   const words = [
     'serve',

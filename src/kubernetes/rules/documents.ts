@@ -1,4 +1,5 @@
 import { DOCUMENTS } from '../../generated/documents.ts';
+import { newCache } from '../../util/cache.ts';
 import { below, isMap, type Json, type JsonMap, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { availabilityIn, type Histories, isCompletelyKnown, type Program } from '../history.ts';
@@ -28,7 +29,7 @@ interface DocumentKind {
 }
 
 let kinds: Readonly<Record<string, DocumentKind>> | undefined;
-const trees = new Map<string, KubeletField>();
+const trees = newCache<KubeletField>();
 
 /** The data is parsed only if a flag refers to a document. */
 function kindOf(name: string): DocumentKind | undefined {
@@ -63,8 +64,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   }
   const key = `${kind} ${version} ${settings.minor}`;
   const { takes = {}, versions: fields = {} } = kindOf(kind) ?? {};
-  const tree = trees.get(key) ?? fieldTree(program, fields[version] ?? {}, takes, first);
-  trees.set(key, tree);
+  const tree = trees(key, () => fieldTree(program, fields[version] ?? {}, takes, first));
   const found = checkTypes(tree, settings.minor, [], data).map(
     ({ path, severity: _, isUnknown = false, ...fault }) => ({
       ...fault,
@@ -76,13 +76,10 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
 }
 
 /** Thousands of nodes can have the same file. */
-const parsed = new Map<string, Parsed>();
+const parsed = newCache<Parsed>();
 
 function parseOnce(text: string, isLenient: boolean): Parsed {
-  const key = `${isLenient} ${text}`;
-  const known = parsed.get(key) ?? parseText(text, isLenient);
-  parsed.set(key, known);
-  return known;
+  return parsed(`${isLenient} ${text}`, () => parseText(text, isLenient));
 }
 
 /** Reads a document like Go; undefined if it is not valid YAML. */

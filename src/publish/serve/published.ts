@@ -202,19 +202,23 @@ function withdraw(dir: string): boolean {
   return true;
 }
 
+/** The index in `dir`; undefined if it is missing or invalid. */
+export function publishedIndex(dir: string): ServedIndex | undefined {
+  try {
+    return parseIndex(readFileSync(join(dir, INDEX), 'utf8'));
+  } catch {
+    return undefined;
+  }
+}
+
 /** The published pods of each node. Unreadable lists are left out, so that they are written again. */
 function publishedLists(dir: string): ReadonlyMap<string, readonly JsonMap[]> {
-  try {
-    const index = parseIndex(readFileSync(join(dir, INDEX), 'utf8'));
-    return new Map(
-      Object.entries(index.nodes).flatMap(([node, { list }]) => {
-        const pods = list && readList(join(dir, listFile(node)));
-        return pods?.length ? [[node, pods] as const] : [];
-      }),
-    );
-  } catch {
-    return new Map();
-  }
+  return new Map(
+    Object.entries(publishedIndex(dir)?.nodes ?? {}).flatMap(([node, { list }]) => {
+      const pods = list && readList(join(dir, listFile(node)));
+      return pods?.length ? [[node, pods] as const] : [];
+    }),
+  );
 }
 
 function readList(path: string): readonly JsonMap[] {

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto';
 import { readdirSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { Document, isScalar, type Node, type ScalarTag, type Tags, visit } from 'yaml';
@@ -7,6 +6,7 @@ import { runProgram } from '../../machines/run-program.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
 import { emitYaml, flowValue, quotedScalar } from '../../util/yaml-emit.ts';
 import { FIRST_BOOT_DIR, type FirstBootFile, INSTALL } from './first-boot.ts';
 
@@ -111,8 +111,7 @@ function isLiteral(text: string): boolean {
  * user's commands again. To repeat a first boot, run `cloud-init clean` on the machine.
  */
 export function instanceId(cluster: string, node: string): string {
-  const hash = createHash('sha256').update(`${cluster}\n${node}\n`);
-  return `bootstrap-${hash.digest('hex').slice(0, 16)}`;
+  return `bootstrap-${sha256(`${cluster}\n${node}\n`).slice(0, 16)}`;
 }
 
 /**

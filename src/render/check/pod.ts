@@ -42,14 +42,8 @@ export function checkRequests({ node }: NodeInput, { component, data }: PlannedP
 /** The directory of the program in all component images. */
 const PROGRAMS = '/usr/local/bin';
 
-/** Volumes that replace rendered files in the container. */
-export const checkCovers = (input: NodeInput, pod: PlannedPod): readonly Fault[] => [
-  ...checkCover(input, pod),
-  ...checkSources(input, pod),
-];
-
 /** Volumes that hide the program, or files that are mounted by default. */
-function checkCover(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+export function checkCover(input: NodeInput, pod: PlannedPod): readonly Fault[] {
   const mounts = mountsOf(pod);
   return mounts.flatMap(({ name, mountPath, hostPath }) => {
     const path = normalPath(mountPath);
@@ -66,7 +60,7 @@ function checkCover(input: NodeInput, pod: PlannedPod): readonly Fault[] {
 }
 
 /** A rendered file on the host is only in the container if a volume maps to it. */
-function checkSources(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+export function checkSources(input: NodeInput, pod: PlannedPod): readonly Fault[] {
   const { cluster, node } = input;
   const { component } = pod;
   const rendered = new Set([

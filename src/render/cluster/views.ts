@@ -3,7 +3,7 @@ import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { canonicalDuration } from '../../kubernetes/duration.ts';
 import { etcdImageTag, minorFacts } from '../../kubernetes/facts.ts';
 import type { Pki } from '../../pki/pki.ts';
-import { below, type Json, type JsonMap, mapOf } from '../../util/json.ts';
+import { below, type Json, type JsonMap, withEntries } from '../../util/json.ts';
 import { authorityOf } from '../kubeconfig.ts';
 import { apiServerUrl, machinesPlace, repositoryOf } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
@@ -169,7 +169,7 @@ function volume({ name, hostPath, mountPath, readOnly, pathType }: ExtraVolume):
 }
 
 function given(entries: Given): JsonMap {
-  return mapOf(Object.entries(entries).flatMap(([key, value]) => (value === undefined ? [] : [[key, value] as const])));
+  return withEntries({}, entries);
 }
 
 function filled(list: readonly Json[]): Json | undefined {
