@@ -43,7 +43,7 @@ test('one command turns a machine into a cluster that runs pods', { timeout: 10 
   const began = performance.now();
   const said = await run('init', '--profile', 'single', '--apply', '--yes', ...SETS.flatMap((set) => ['--set', set]));
   figure('one machine', '`init --profile single --apply`', (performance.now() - began) / 1000, 's');
-  expect(said).toContain('The control plane of kubernetes is up');
+  expect(said).toContain('The control plane of kubernetes is running');
   // CoreDNS tolerates the control-plane taint, but starts only when the node has a pod network
   await until(
     'CoreDNS is running',
