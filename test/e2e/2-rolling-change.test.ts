@@ -1,7 +1,15 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from './bootstrap.ts';
 import { cloudBalancer } from './cloud-balancer.ts';
-import { edit, ensureClusterWith, must, NAMES, NO_SHUTDOWN_DELAY, toggleLogLevel, waitUntilHealthy } from './cluster.ts';
+import {
+  edit,
+  ensureClusterWith,
+  must,
+  NAMES,
+  NO_SHUTDOWN_DELAY,
+  toggleLogLevel,
+  waitUntilHealthy,
+} from './cluster.ts';
 import { figure, speedFigure } from './figures.ts';
 import { etcdMembers, kubeJson } from './kube.ts';
 import type { Watched } from './programs/watcher.ts';

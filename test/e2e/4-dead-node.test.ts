@@ -24,8 +24,8 @@ async function killDuring(which: 'its own step' | "another's step") {
     const killed = performance.now();
     const ran = await running.ended;
     const seconds = (performance.now() - killed) / 1000;
-    if (which === 'its own step') speedFigure('power failure of the changing node until `apply` ends', seconds);
-    else figure(SCENARIO, `killed during ${which}: until \`apply\` ended`, seconds, 's');
+    const node = which === 'its own step' ? 'the changing node' : 'the next node';
+    speedFigure(`power failure of ${node} until \`apply\` ends`, seconds);
     figure(SCENARIO, `killed during ${which}: exit status`, String(ran.status));
     return { ...ran, victim, seen: await watch.found() };
   } finally {
@@ -38,7 +38,7 @@ describe('a control-plane node loses power during a rollout', { timeout: 20 * 60
 
   for (const which of ["another's step", 'its own step'] as const)
     test(`during ${which}: \`apply\` reports it, and continues when the node is back`, {
-      tags: which === 'its own step' ? ['speed'] : [],
+      tags: ['speed'],
     }, async () => {
       const flag = toggleLogLevel('scheduler');
       const { status, stderr, victim, seen } = await killDuring(which);

@@ -31,6 +31,7 @@ const GOALS = {
   'three kube-apiservers are restarted in turn by moving their manifests': undefined,
   '`rotate-ca all` with a worker': 200,
   'power failure of the changing node until `apply` ends': 25,
+  'power failure of the next node until `apply` ends': 25,
   'API address moves when its machine fails: HAProxy and keepalived': 3,
   'API is ready again at that address: HAProxy and keepalived': undefined,
   'API address moves when its machine fails: kube-vip': 8,
