@@ -53,7 +53,8 @@ describe('the command is killed between activation and confirmation', { timeout:
     );
     const { status, stdout } = await bootstrap('status', '-o', 'json');
     expect(status).toBe(2);
-    const said = expect.stringContaining(`it was not confirmed within ${confirm} seconds`);
+    // the shutdown delay of the API server is added, unless an earlier scenario has removed it
+    const said = expect.stringMatching(`it was not confirmed within (${confirm}|${confirm + 30}) seconds`);
     expect(JSON.parse(stdout).problems).toContainEqual(expect.objectContaining({ code: 'reverted', node, what: said }));
     must(await bootstrap('apply', '--yes'));
     await waitUntilHealthy();
