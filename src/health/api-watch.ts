@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events';
 import { posix } from 'node:path';
 import { pause } from '../util/concurrency.ts';
 import { textAt } from '../util/json.ts';
@@ -30,6 +31,7 @@ export function watchObjects(
   const servers = 'request' in apis ? [{ api: async () => apis }] : apis;
   if (!servers.length || targets.length > MOST_WATCHES) return undefined;
   return (onChange, signal) => {
+    setMaxListeners(0, signal);
     const working = new Set<Selection>();
     // each line is an event
     const lines = {

@@ -107,7 +107,7 @@ export class SshTransport implements Transport {
     const began = performance.now();
     const left = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
     let why = '';
-    for (; !signal.aborted; await pause(250, signal)) {
+    for (; !signal.aborted; await pause(1000, signal)) {
       await this.#keep();
       if (this.#connection) continue;
       await this.#connected(AbortSignal.timeout(Math.max(0, left()))).catch((error: unknown) => {

@@ -348,6 +348,16 @@ describe('a watch', () => {
     await expect.poll(() => watches.size, soon).toBe(0);
   });
 
+  test('of many objects prints no warning of Node.js', async () => {
+    const { client, watches } = await watchedApi();
+    const warn = vi.spyOn(process, 'emitWarning');
+    onTestFinished(() => warn.mockRestore());
+    const nodes = Array.from({ length: 16 }, (_, i) => `/api/v1/nodes/w${i}`);
+    start(client, nodes);
+    await expect.poll(() => watches.size, soon).toBe(16);
+    expect(warn).not.toHaveBeenCalled();
+  });
+
   test('moves to the next API server if it breaks', async () => {
     const [first, second] = [await watchedApi(), await watchedApi()];
     const servers = [first, second].map(({ client }) => ({ api: async () => client }));
