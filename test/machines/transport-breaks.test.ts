@@ -78,7 +78,7 @@ describe.runIf(needTool('sshd'))('a monitored connection', () => {
     expect(await ran(transport, ['echo', 'on'])).toEqual([0, 'on\n', '']);
   });
 
-  test('is given up if the node stays silent, including the time until ssh notices it', async () => {
+  test('is closed if the node does not respond, counting the time until ssh detects that', async () => {
     const sshd = await sshdFor();
     const transport = transportTo(sshd);
     await ran(transport, ['true']);
@@ -89,7 +89,7 @@ describe.runIf(needTool('sshd'))('a monitored connection', () => {
     expect((await told(ran(transport, ['true']))).message).toBe('cp1: no response for 15 s');
   }, 60_000);
 
-  test('is given up with the reason if it cannot be reopened', async () => {
+  test('reports the reason if it cannot be reopened in time', async () => {
     const sshd = await sshdFor();
     const transport = transportTo(sshd);
     await ran(transport, ['true']);
