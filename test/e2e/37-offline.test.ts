@@ -7,7 +7,7 @@ import { edit, must, NAMES, newHosts, reinstallHosts, waitUntilHealthy } from '.
 import { figure } from './figures.ts';
 import { allReady, bootWith, OUT } from './first-boot.ts';
 import { kubeJson } from './kube.ts';
-import { needNetworkImages } from './network-images.ts';
+import { imageLayout } from './network-images.ts';
 import { CLUSTER, HOME, KUBE_BIN, OLDER, OLDER_BIN, RIG, ROOT, VERSION } from './places.ts';
 import { admin, inHost, startRig } from './rig.ts';
 import { until } from './until.ts';
@@ -64,7 +64,6 @@ describe('a cluster without internet access', { timeout: 40 * 60_000 }, () => {
   let server: ReturnType<typeof startRig>;
 
   beforeAll(async () => {
-    needNetworkImages(['kube-proxy', 'coredns']);
     await newHosts();
     makeRepositories();
     makeDistribution();
@@ -79,7 +78,7 @@ describe('a cluster without internet access', { timeout: 40 * 60_000 }, () => {
     edit({ 'spec.packages': { repository: 'http://10.99.0.1:8090', key: 'kubernetes.asc' } });
     mkdirSync(join(CLUSTER, 'addons'));
     // with tag and digest, like the images of many addons
-    const [{ digest }] = JSON.parse(readFileSync(join(RIG, 'images/coredns/index.json'), 'utf8')).manifests;
+    const [{ digest }] = JSON.parse(readFileSync(`${imageLayout('coredns')}/index.json`, 'utf8')).manifests;
     writeFileSync(join(CLUSTER, 'addons/web.yaml'), WEB.replace(/image: .*/, `$&@${digest}`));
     for (const version of [OLDER, VERSION])
       must(

@@ -1,3 +1,4 @@
+import { VERSION } from './places.ts';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { kubectl, kubeJson } from './kube.ts';
@@ -27,7 +28,7 @@ const DEPLOYMENT = {
         containers: [
           {
             name: NAME,
-            image: 'registry.k8s.io/kube-controller-manager:v1.36.2',
+            image: `registry.k8s.io/kube-controller-manager:${VERSION}`,
             imagePullPolicy: 'IfNotPresent',
             command: [
               'kube-controller-manager',

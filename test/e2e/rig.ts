@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { KUBE_BIN, RIG, RIG_SCRIPTS, ROOT } from './places.ts';
+import { RIG, RIG_SCRIPTS, ROOT } from './places.ts';
 
 export interface Ran {
   readonly status: number | null;
@@ -13,7 +13,7 @@ const SCRIPT = join(RIG_SCRIPTS, 'rig');
 
 /** Starts the script of the rig, without input unless `stdin` is `pipe`. */
 export function startRig(args: readonly string[], stdin: 'ignore' | 'pipe' = 'ignore', cwd = ROOT): ChildProcess {
-  return spawn(SCRIPT, args, { cwd, env: { ...process.env, RIG, KUBE_BIN }, stdio: [stdin, 'pipe', 'pipe'] });
+  return spawn(SCRIPT, args, { cwd, env: { ...process.env, RIG }, stdio: [stdin, 'pipe', 'pipe'] });
 }
 
 /** Waits until a process exits. */

@@ -2,14 +2,14 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { table } from './figures.ts';
-import { CLUSTER, FIGURES, findMissing, HOME, KEEP, KUBE_BIN, LOGS, RIG, RIG_SCRIPTS, ROOT, TIMES } from './places.ts';
+import { CLUSTER, FIGURES, findMissing, HOME, KEEP, LOGS, RIG, RIG_SCRIPTS, ROOT, TIMES } from './places.ts';
 
 /**
  * `npm run e2e [-- SCENARIO...]`: runs the scenarios of this folder on the rig. Lists everything that is missing before it starts. At the
  * end, it prints the figures and stops the rig, also after a failure.
  */
 const SCRIPT = join(RIG_SCRIPTS, 'rig');
-const rigEnv = { ...process.env, RIG, KUBE_BIN };
+const rigEnv = { ...process.env, RIG };
 const say = (text: string) => process.stderr.write(`${text}\n`);
 
 process.exitCode = await main();

@@ -6,58 +6,20 @@
 DIR contains static builds of agnhost, nnp, sample-apiserver and busybox. Programs that the tests call in containers, such as dig and curl,
 are copied from the root file system of the rig's hosts. The names and tags are from test/utils/image/manifest.go of Kubernetes, and the
 layouts from the Dockerfiles in its test/images."""
-import importlib.util, io, json, os, re, subprocess, sys, tarfile, tempfile
+import json, os, sys, tempfile
 
 if len(sys.argv) != 2:
     sys.exit(__doc__)
 DIR = os.path.realpath(sys.argv[1])
-RIG = os.environ.setdefault("RIG", "/var/lib/rig")
-SCRIPTS = os.environ.get("RIG_SCRIPTS", os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../rig"))
-ROOT = f"{RIG}/rootfs-base"
 
 missing = [name for name in ("agnhost", "nnp", "sample-apiserver", "busybox") if not os.path.exists(f"{DIR}/{name}")]
 if missing:
     sys.exit(f"{', '.join(missing)} not found in {DIR}")
 
-# with this argument, the import builds no image
-sys.argv[1:] = ["-"]
 sys.dont_write_bytecode = True
-spec = importlib.util.spec_from_file_location("rigimages", f"{SCRIPTS}/mkimages.py")
-rig = importlib.util.module_from_spec(spec)
-spec.loader.exec_module(rig)
-
-
-# A file system is a dictionary of entries by path, so `|` puts one on top of another.
-def file(content, mode=0o644):
-    return tarfile.REGTYPE, mode, content
-
-
-def link(target):
-    return tarfile.SYMTYPE, 0o777, target
-
-
-def directory(mode=0o755):
-    return tarfile.DIRTYPE, mode, None
-
-
-def copy(path, mode=0o755):
-    with open(path, "rb") as source:
-        return file(source.read(), mode)
-
-
-def output(*argv):
-    return subprocess.run(argv, capture_output=True, text=True, check=True).stdout
-
-
-def from_hosts(*names):
-    """Returns these programs of the rig's hosts with their libraries."""
-    files = {}
-    for name in names:
-        program = f"/usr/bin/{name}"
-        for path in (program, *re.findall(r"(/\S+) \(0x", output("chroot", ROOT, "ldd", program))):
-            # links can be absolute, so they must be resolved in the root of the hosts
-            files[path[1:]] = copy(ROOT + output("chroot", ROOT, "realpath", path).strip())
-    return files
+sys.path.append(os.environ.get("RIG_SCRIPTS", os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../rig")))
+from images import WELCOME
+from oci import RIG, busybox, copy, directory, file, from_hosts, link, output, write_image
 
 
 def porter_certificate():
@@ -68,27 +30,11 @@ def porter_certificate():
 
 
 def image(name, tag, files, **config):
-    def write(tar):
-        parents = {path[:i]: directory() for path in files for i, letter in enumerate(path) if letter == "/"}
-        for path, (kind, mode, content) in sorted((parents | files).items()):
-            entry = tarfile.TarInfo(path)
-            entry.type, entry.mode = kind, mode
-            if kind == tarfile.SYMTYPE:
-                entry.linkname = content
-            if kind == tarfile.REGTYPE:
-                entry.size = len(content)
-            tar.addfile(entry, io.BytesIO(content) if kind == tarfile.REGTYPE else None)
-        return None, None
-
-    rig.base = write
     # the label gives each tag its own image ID, for tests that update the image of a container
-    rig.build(f"conformance-{name}-{tag}", [f"registry.k8s.io/e2e-test-images/{name}:{tag}"], [], {"Labels": {"version": tag}, **config})
+    write_image(f"conformance-{name}-{tag}", [f"registry.k8s.io/e2e-test-images/{name}:{tag}"], files, {"Labels": {"version": tag}, **config})
 
 
-BUSYBOX = {
-    **{f"bin/{applet}": link("busybox") for applet in output(f"{DIR}/busybox", "--list").split()},
-    "bin/busybox": copy(f"{DIR}/busybox"),
-    "usr/bin/env": link("/bin/busybox"),
+BUSYBOX = busybox(f"{DIR}/busybox") | {
     "etc/passwd": file(b"root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/home:/bin/false\n"),
     "etc/group": file(b"root:x:0:\nnobody:x:65534:\n"),
     "etc/nsswitch.conf": file(b"hosts: files dns\n"),
@@ -96,7 +42,7 @@ BUSYBOX = {
     "tmp": directory(0o1777),
 }
 # The shell of Debian's static busybox prefers its own applets to programs in PATH, but the tests need the options of OpenBSD's nc.
-TOOLS = BUSYBOX | from_hosts("bash", "curl", "dig", "getent", "nc", "ss") | {f"bin/{name}": link("/usr/bin/bash") for name in ("sh", "bash")}
+TOOLS = BUSYBOX | from_hosts(*(f"/usr/bin/{name}" for name in "bash curl dig getent nc ss".split())) | {f"bin/{name}": link("/usr/bin/bash") for name in ("sh", "bash")}
 AGNHOST = TOOLS | porter_certificate() | {
     "agnhost": copy(f"{DIR}/agnhost"),
     "agnhost-2": link("agnhost"),
@@ -106,7 +52,7 @@ AGNHOST = TOOLS | porter_certificate() | {
     # the ImageVolume test recognizes the mounted image by the words "Alpine Linux" in this file
     "etc/os-release": file(b'NAME="Replacement of the rig for an image based on Alpine Linux"\n'),
 }
-NGINX = BUSYBOX | {"usr/sbin/nginx": copy(f"{RIG}/bin/static-web"), "usr/share/nginx/html/index.html": file(rig.NGINX)}
+NGINX = BUSYBOX | {"usr/sbin/nginx": copy(f"{RIG}/bin/static-web"), "usr/share/nginx/html/index.html": file(WELCOME)}
 
 image("busybox", "1.37.0-1", BUSYBOX, Cmd=["sh"])
 image("glibc-dns-testing", "2.0.0", TOOLS, Cmd=["bash"])

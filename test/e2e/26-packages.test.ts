@@ -7,13 +7,13 @@ import { bootstrap } from './bootstrap.ts';
 import { edit, must, NAMES, newHosts } from './cluster.ts';
 import { figure } from './figures.ts';
 import { kubeJson } from './kube.ts';
-import { CLUSTER, HOME, KUBE_BIN, OLDEST, OLDEST_BIN, RIG, ROOT, VERSION } from './places.ts';
+import { CLUSTER, HOME, KUBE_BIN, OLDER, OLDER_BIN, RIG, ROOT, VERSION } from './places.ts';
 import { inHost, startRig } from './rig.ts';
 import { expectNoClientErrors } from './rotation.ts';
 import { withTestClients } from './test-clients.ts';
 import { newHost } from './worker.ts';
 
-const SCENARIO = `new machines, and upgrade from ${OLDEST} to ${VERSION}`;
+const SCENARIO = `new machines, and upgrade from ${OLDER} to ${VERSION}`;
 const SHELF = join(HOME, 'packages');
 const WORKER = 'w2';
 const ALL = [...NAMES, WORKER];
@@ -34,7 +34,7 @@ rm -f /usr/bin/kubelet /usr/lib/systemd/system/kubelet.service; systemctl daemon
     rmSync(SHELF, { recursive: true, force: true });
     mkdirSync(SHELF, { recursive: true });
     const kubelets = [
-      [OLDEST, OLDEST_BIN],
+      [OLDER, OLDER_BIN],
       [VERSION, KUBE_BIN],
     ].map(([version = '', dir = '']) => `${version.slice(1)}=${join(dir, 'kubelet')}`);
     execFileSync('sh', [join(ROOT, 'test/e2e/programs/packages.sh'), SHELF, ...kubelets]);
@@ -46,7 +46,7 @@ rm -f /usr/bin/kubelet /usr/lib/systemd/system/kubelet.service; systemctl daemon
       .update(readFileSync(join(CLUSTER, 'containerd.deb')))
       .digest('hex');
     edit({
-      'spec.kubernetesVersion': OLDEST,
+      'spec.kubernetesVersion': OLDER,
       'spec.packages': {
         repository: 'http://10.99.0.1:8090',
         key: 'kubernetes.asc',
@@ -66,16 +66,16 @@ rm -f /usr/bin/kubelet /usr/lib/systemd/system/kubelet.service; systemctl daemon
   test('are installed by the first `apply`', async () => {
     const ran = must(await bootstrap('apply', '--yes'));
     figure(SCENARIO, 'control plane on new machines', ran.seconds, 's');
-    expect(await kubelets()).toEqual(NAMES.map(() => OLDEST));
+    expect(await kubelets()).toEqual(NAMES.map(() => OLDER));
     must(await bootstrap('nodes', 'add', `${WORKER}=10.99.0.102`, '--role', 'worker', '--yes'));
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });
 
-  test('are upgraded by three minor versions with one command, and etcd by one; the kubelets last', async () => {
+  test('are upgraded with one command, after Kubernetes and etcd', async () => {
     const seen = await withTestClients(async () => {
       const up = must(await bootstrap('upgrade', '--to', VERSION, '--yes'));
-      figure(SCENARIO, 'upgrade by three minor versions', up.seconds, 's');
-      expect(await kubelets()).toEqual(ALL.map(() => OLDEST));
+      figure(SCENARIO, 'upgrade of the control plane', up.seconds, 's');
+      expect(await kubelets()).toEqual(ALL.map(() => OLDER));
       const ran = must(await bootstrap('upgrade', '--finish', '--yes'));
       figure(SCENARIO, '`--finish`, which drains and upgrades four kubelets', ran.seconds, 's');
     });

@@ -1,0 +1,141 @@
+#!/usr/bin/env python3
+"""images.py DIR: creates the images of the rig whose programs are in DIR.
+
+Each image has the user, entrypoint, file capabilities and programs of its upstream Dockerfile, and no more: a manifest that works here
+must work with the real image. Of a base like Debian or Alpine, only the shell and the listed programs are included. Programs that are
+linked dynamically also get their libraries. Tags are those that `bootstrap` and kubeadm use for the Kubernetes version in DIR, so only the
+tags of Kubernetes itself are the versions of the programs."""
+import os, re, sys, tempfile
+
+sys.dont_write_bytecode = True
+from oci import NET_BIND_SERVICE, RIG, ROOT, busybox, copy, directory, file, from_hosts, libraries, link, output, write_image
+
+WELCOME = b"<!DOCTYPE html>\n<html><head><title>Welcome to nginx!</title></head><body><h1>Welcome to nginx!</h1></body></html>\n"
+USERS = {"root": 0, "haproxy": 99, "nonroot": 65532, "nobody": 65534}
+
+
+def certificates():
+    return {"etc/ssl/certs/ca-certificates.crt": copy(f"{ROOT}/etc/ssl/certs/ca-certificates.crt", 0o644)}
+
+
+def distroless():
+    return certificates() | {
+        "etc/passwd": file("".join(f"{name}:x:{id}:{id}::/:/sbin/nologin\n" for name, id in USERS.items()).encode()),
+        "etc/group": file("".join(f"{name}:x:{id}:\n" for name, id in USERS.items()).encode()),
+        "etc/nsswitch.conf": file(b"hosts: files dns\n"),
+        "root": directory(0o700),
+        "tmp": directory(0o1777),
+    }
+
+
+def alpine():
+    return distroless() | busybox(f"{RIG}/bin/busybox")
+
+
+def netfilter():
+    tables = [f"/usr/sbin/{family}tables{kind}{end}" for family in ("ip", "ip6") for kind in ("", "-nft") for end in ("", "-save", "-restore")]
+    return from_hosts(*tables, "/usr/lib/x86_64-linux-gnu/xtables", "/usr/sbin/nft", "/etc/protocols")
+
+
+def distroless_iptables():
+    return distroless() | netfilter() | from_hosts("/usr/sbin/conntrack", "/usr/sbin/ipset", "/usr/sbin/modprobe")
+
+
+def haproxy():
+    entrypoint = {"usr/local/bin/docker-entrypoint.sh": file(b'#!/bin/sh\nexec "$@"\n', 0o755), "bin/sh": link("/usr/bin/dash")}
+    return distroless() | entrypoint | from_hosts("/usr/bin/dash", "/usr/sbin/haproxy")
+
+
+def keepalived():
+    # curl is removed after the build, so `wget` and `ip` are those of BusyBox; Debian's keepalived does not start without its options
+    return alpine() | from_hosts("/usr/sbin/keepalived", "/etc/keepalived/keepalived.config-opts")
+
+
+def nginx():
+    return distroless() | {"usr/share/nginx/html/index.html": file(WELCOME)}
+
+
+def has_etcdutl(tag):
+    """Until 3.5.21 and 3.6.4, Kubernetes built etcd's image itself. Later tags are copies of etcd's own (kubernetes/k8s.io#8530)."""
+    minor, patch = map(int, re.match(r"3\.(\d+)\.(\d+)", tag).groups())
+    return patch > {5: 21, 6: 4}.get(minor, -1)
+
+
+def image(repository, source, base, programs, entrypoint=None, *, cmd=None, user=None, setcap=None, tags=(), when=lambda tag: True):
+    """programs: their paths in the image, or PATH=NAME if the name in DIR differs. setcap: the one with cap_net_bind_service=+ep."""
+    config = {"Entrypoint": entrypoint and [entrypoint], "Cmd": cmd and [cmd], "User": user}
+    names = {path.split("=")[0]: re.split("[/=]", path)[-1] for path in programs.split()}
+    return repository, source, base, names, {key: value for key, value in config.items() if value}, setcap, tags, when
+
+
+K8S = "registry.k8s.io"
+SERVER = "kubernetes/kubernetes: build/server-image/Dockerfile"
+RUNNER = "/go-runner=kube-log-runner"
+BIN = "/usr/local/bin"
+
+# repository, upstream Dockerfile, base, programs, entrypoint
+IMAGES = [
+    image(f"{K8S}/kube-apiserver", "kubernetes/kubernetes: build/server-image/kube-apiserver/Dockerfile",
+          distroless, f"{BIN}/kube-apiserver {RUNNER}", "/go-runner", setcap="kube-apiserver"),
+    image(f"{K8S}/kube-controller-manager", SERVER,
+          distroless, f"{BIN}/kube-controller-manager {RUNNER}", "/go-runner"),
+    image(f"{K8S}/kube-scheduler", SERVER,
+          distroless, f"{BIN}/kube-scheduler {RUNNER}", "/go-runner"),
+    image(f"{K8S}/kube-proxy", f"{SERVER}, on kubernetes/release: images/build/distroless-iptables",
+          distroless_iptables, f"{BIN}/kube-proxy {RUNNER}", "/go-runner"),
+    image(f"{K8S}/pause", "kubernetes/kubernetes: build/pause/Dockerfile",
+          dict, "/pause", "/pause", user="65535:65535", tags=("3.8", "3.10", "3.10.1", "3.10.2")),
+    image(f"{K8S}/etcd", "etcd-io/etcd: Dockerfile",
+          distroless, f"{BIN}/etcd {BIN}/etcdctl {BIN}/etcdutl", cmd=f"{BIN}/etcd", when=has_etcdutl),
+    image(f"{K8S}/etcd", "kubernetes/kubernetes: cluster/images/etcd, until 1.34",
+          distroless, f"{BIN}/etcd {BIN}/etcdctl", when=lambda tag: not has_etcdutl(tag)),
+    image(f"{K8S}/coredns/coredns", "coredns/coredns: Dockerfile",
+          distroless, "/coredns", "/coredns", user="nonroot:nonroot", setcap="coredns"),
+    image("ghcr.io/kube-vip/kube-vip", "kube-vip/kube-vip: Dockerfile",
+          certificates, "/kube-vip", "/kube-vip", tags=("v1.2.3",)),
+    image("ghcr.io/flannel-io/flannel", "flannel-io/flannel: images/Dockerfile",
+          lambda: alpine() | netfilter(), "/opt/bin/flanneld /opt/bin/install-conf", "/opt/bin/flanneld", tags=("v0.28.9",)),
+    image("ghcr.io/flannel-io/flannel-cni-plugin", "flannel-io/flannel: Documentation/kube-flannel.yml, which copies /flannel with `cp`",
+          alpine, "/flannel", tags=("v1.9.1-flannel3",)),
+    image("docker.io/library/haproxy", "docker-library/haproxy: Dockerfile.template",
+          haproxy, "", "docker-entrypoint.sh", user="haproxy", tags=("3.4.4",)),
+    image("docker.io/osixia/keepalived", "osixia/container-keepalived: Dockerfile, without the service manager of its base",
+          keepalived, "", tags=("2.3.4",)),
+    image("quay.io/brancz/kube-rbac-proxy", "brancz/kube-rbac-proxy: Dockerfile",
+          distroless, f"{BIN}/kube-rbac-proxy", f"{BIN}/kube-rbac-proxy", user="65532:65532", tags=("v0.22.1",)),
+    # workloads of the scenarios: no manifest of `bootstrap` uses them
+    image("docker.io/prom/prometheus", "prometheus/prometheus: Dockerfile",
+          alpine, "/bin/prometheus", "/bin/prometheus", user="nobody", tags=("v3.5.0",)),
+    image(f"{K8S}/kms-plugin", "none: any KMS v2 plugin",
+          distroless, "/kms-plugin", "/kms-plugin", tags=("e2e",)),
+    image("docker.io/library/nginx", "none: static-web/ serves the welcome page",
+          nginx, f"{BIN}/nginx=static-web", f"{BIN}/nginx", tags=("latest",)),
+]
+
+
+def used_by_default(programs):
+    """Returns the images that kubeadm and `bootstrap` use for the Kubernetes version of these programs."""
+    version = output(f"{programs}/kubelet", "--version").split()[1]
+    bootstrap = ["node", os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../dist/bootstrap.cjs")]
+    with tempfile.TemporaryDirectory() as cluster:
+        output(*bootstrap, "init", "--dir", cluster, "--node", "cp1=10.0.0.11", "--set", f"spec.kubernetesVersion={version}")
+        ours = output(*bootstrap, "images", "list", "--dir", cluster)
+    return (ours + output(f"{programs}/kubeadm", "config", "images", "list", "--kubernetes-version", version)).split()
+
+
+def main(programs):
+    used = used_by_default(programs)
+    for repository, _, base, names, config, setcap, tags, when in IMAGES:
+        tags = tags or sorted({name.split(":")[1] for name in used if name.startswith(f"{repository}:")})
+        tags = list(filter(when, tags))
+        if not tags or not all(os.path.exists(f"{programs}/{name}") for name in names.values()):
+            continue
+        files = base()
+        for path, name in names.items():
+            source = f"{programs}/{name}"
+            files |= libraries(source) | {path[1:]: copy(source, attributes=NET_BIND_SERVICE if name == setcap else None)}
+        write_image(f"{os.path.basename(repository)}:{tags[-1]}", [f"{repository}:{tag}" for tag in tags], files, config)
+
+
+if __name__ == "__main__":
+    main(os.path.realpath(sys.argv[1])) if len(sys.argv) == 2 else sys.exit(__doc__)
