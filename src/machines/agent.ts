@@ -55,6 +55,8 @@ export interface ActivateOptions {
   readonly kubelet: KubeletAction;
   /** Do not restart the kubelet yet. The revision can be committed only after activating it again without this option. */
   readonly later?: boolean;
+  /** The etcd member is a learner, so the API server is not started yet: `apiServer('start')` or the next activation does that. */
+  readonly isLearner?: boolean | undefined;
   /** The node rolls back automatically if the revision is not committed within this time; 0 = never. */
   readonly confirmSeconds: number;
 }

@@ -61,7 +61,8 @@ const SECONDS = {
   'await-restore': 30,
   'prepare-restore': 900,
   'place-restored': 60,
-  manifests: 60,
+  manifests: STOPPING_SECONDS,
+  apiserver: STOPPING_SECONDS,
   'end-restore': 150,
 } as const;
 
@@ -80,8 +81,8 @@ const MAX_BYTES: Partial<Record<Verb, number>> = {
   'container-logs': 64 * MEBIBYTE,
 };
 
-/** These verbs are fast and also run after an interruption. */
-const ENDING: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock']);
+/** These verbs also run after an interruption. */
+const ENDING: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock', 'apiserver']);
 
 interface AgentOptions {
   /** The root of the package, which contains `templates/`. */
@@ -178,9 +179,10 @@ export function openAgent(transport: Transport, options: AgentOptions) {
       return ask('stage', revisionNumber, [token, digest, by], tar);
     },
     /** Installs the files of a revision. Repeat the call to resume after an interruption. */
-    async activate(revision: number, { kubelet, later, confirmSeconds }: ActivateOptions) {
+    async activate(revision: number, { kubelet, later, isLearner, confirmSeconds }: ActivateOptions) {
       const action = `${kubelet}${later ? '-later' : ''}`;
-      const answer = await call('activate', [token, String(revision), String(Math.ceil(confirmSeconds)), action]);
+      const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
+      const answer = await call('activate', isLearner ? [...args, 'learner'] : args);
       const records = recordsIn(answer);
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
@@ -287,6 +289,8 @@ export function openAgent(transport: Transport, options: AgentOptions) {
     placeRestored: async () => String(await call('place-restored', [token])).trimEnd() || undefined,
     /** Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped. */
     moveManifests: (how: 'hide' | 'show', paths: readonly string[]) => change('manifests', how, ...paths),
+    /** Takes the API server out of service gracefully and waits until it has exited, or lets the kubelet start it again. */
+    apiServer: (what: 'stop' | 'start') => change('apiserver', what),
     /** Restarts the kubelet and deletes the state of the restore. */
     endRestore: () => change('end-restore'),
     /** The last log lines of a container in this pod, or of the kubelet if `pod` is `kubelet`; '' if there are none. */

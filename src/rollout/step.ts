@@ -34,6 +34,8 @@ export interface Step {
   readonly hasBefore: boolean;
   /** The kubelet was active before. */
   readonly wasActive: boolean;
+  /** Its etcd member is not promoted yet, so the API server must wait. */
+  readonly isLearner?: boolean;
 }
 
 /** What the readiness checks must know about a step, in addition to the bundle. */
@@ -220,7 +222,7 @@ async function activateAndProve(
   { heartbeat, isLost = () => false }: PutOptions,
   turn: Turn,
 ): Promise<{ readonly pending: readonly string[]; readonly hasFailed: boolean }> {
-  const { node, plan, revision } = step;
+  const { node, plan, revision, isLearner } = step;
   const { name, bundle, agent } = node;
   const later = turn === 'pods';
   const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
@@ -236,7 +238,7 @@ async function activateAndProve(
     tries += 1;
     // discarding its certificate also restarts the kubelet: once is enough
     const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
-    const { placed, removed } = await agent.activate(revision, { kubelet, later, confirmSeconds });
+    const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
     if (plan.givesUpIdentity) await agent.renewKubelet();
     isPlaced = true;
     // the second turn is only reported if it restarts the kubelet

@@ -42,7 +42,7 @@ nl='
 '
 # Directories of node_exporter's textfile collector: Debian's and the usual one.
 METRICS='/var/lib/prometheus/node-exporter /var/lib/node_exporter'
-user='' held='' staging='' said='' failure='' at_exit='' at_boot='' has_script=''
+user='' held='' staging='' said='' failure='' at_exit='' at_boot='' has_script='' is_learner=''
 verb=${1:-}
 [ $# = 0 ] || shift
 
@@ -201,6 +201,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/revisions.sh"
 . "${0%/*}/parts/compare.sh"
 . "${0%/*}/parts/kubelet.sh"
+. "${0%/*}/parts/apiserver.sh"
 . "${0%/*}/parts/manifests.sh"
 . "${0%/*}/parts/place.sh"
 . "${0%/*}/parts/timers.sh"

@@ -1,6 +1,7 @@
+import { execFileSync } from 'node:child_process';
 import { appendFileSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { CLUSTER, LOGS, PROGRAM } from './places.ts';
+import { CLUSTER, HOME, LOGS, PROGRAM, ROOT } from './places.ts';
 import { ended, type Ran, startRig } from './rig.ts';
 import { startedBy } from './started-by.ts';
 
@@ -18,10 +19,21 @@ export interface Running {
 }
 
 /** Starts `bootstrap` in the cluster directory with access to all hosts. Its output is also written to the logs. */
-export function startBootstrap(...args: readonly string[]): Running {
+export const startBootstrap = (...args: readonly string[]): Running => startProgram(PROGRAM, args);
+
+/** Builds the release of this commit. @returns a function that runs it like `bootstrap` */
+export function earlierRelease(commit: string): typeof bootstrap {
+  const dir = join(HOME, commit);
+  const build =
+    'mkdir -p "$2" && git archive "$1" | tar x -C "$2" && ln -sfT "$PWD/node_modules" "$2/node_modules" && cd "$2" && npm run build';
+  execFileSync('sh', ['-c', build, 'sh', commit, dir], { cwd: ROOT, stdio: 'pipe' });
+  return (...args) => startProgram([process.execPath, join(dir, 'dist/bootstrap.cjs')], args).ended;
+}
+
+function startProgram(program: readonly string[], args: readonly string[]): Running {
   const began = performance.now();
   const log = logFile(args);
-  const child = startRig(['admin', ...PROGRAM, ...args], 'ignore', CLUSTER);
+  const child = startRig(['admin', ...program, ...args], 'ignore', CLUSTER);
   const lines: string[] = [];
   const waiting = new Set<() => void>();
   let rest = '';

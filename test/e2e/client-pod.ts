@@ -1,8 +1,7 @@
-import { VERSION } from './places.ts';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { kubectl, kubeJson } from './kube.ts';
-import { HOME } from './places.ts';
+import { HOME, VERSION } from './places.ts';
 import { inHost, type Ran, tryRig } from './rig.ts';
 import { until } from './until.ts';
 

@@ -7,7 +7,9 @@ import { until } from './until.ts';
 
 const [ADDRESS, PORT] = ['10.99.0.10', 7443];
 
-const CONFIG = `defaults
+export const BALANCER = `${ADDRESS}:${PORT}`;
+
+const config = (seconds: number) => `defaults
     mode tcp
     timeout connect 5s
     timeout check 5s
@@ -18,20 +20,20 @@ listen kube-apiserver
     bind ${ADDRESS}:${PORT}
     option httpchk GET /readyz
     http-check expect status 200
-    default-server check check-ssl verify none inter 10s fall 2 rise 2
-${Object.entries(NODE_ADDRESSES)
+    default-server check check-ssl verify none inter ${seconds}s fall 2 rise 2
+${Object.entries({ ...NODE_ADDRESSES, cp4: '10.99.0.14' })
   .map(([name, address]) => `    server ${name} ${address}:6443\n`)
   .join('')}`;
 
 /**
- * Starts a load balancer like those of clouds: it checks its servers every 10 s, stops using a server after two failed checks, and does
+ * Starts a load balancer like those of clouds: it checks `/readyz` every few seconds, stops using a server after two failed checks, and does
  * not retry connections. It uses the HAProxy of the rig's hosts.
  * @returns a kubeconfig that connects through it
  */
-export async function cloudBalancer(): Promise<{ readonly kubeconfig: string; stop(): void }> {
+export async function cloudBalancer(seconds = 10): Promise<{ readonly kubeconfig: string; stop(): void }> {
   const dir = join(HOME, 'cloud-balancer');
   mkdirSync(dir, { recursive: true, mode: 0o700 });
-  writeFileSync(join(dir, 'haproxy.cfg'), CONFIG);
+  writeFileSync(join(dir, 'haproxy.cfg'), config(seconds));
   const kubeconfig = join(dir, 'admin.conf');
   const through = readFileSync(join(CLUSTER, 'admin.conf'), 'utf8').replace(
     /server: \S+/,

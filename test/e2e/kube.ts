@@ -61,14 +61,11 @@ interface KubePod {
 /** Returns the leader and the number of healthy members according to etcdctl. */
 export async function etcdMembers(): Promise<{ readonly leader: string | undefined; readonly healthy: number }> {
   const urls = Object.entries(NODE_ADDRESSES).map(([name, address]) => ({ name, url: `https://${address}:2379` }));
-  const dir = join(CLUSTER, 'nodes/cp1/etc/kubernetes/pki/etcd');
-  const text = await admin(
-    join(KUBE_BIN, 'etcdctl'),
-    `--endpoints=${urls.map(({ url }) => url).join(',')}`,
-    `--cacert=${dir}/ca-bundle.crt`,
-    `--cert=${dir}/healthcheck-client.crt`,
-    `--key=${dir}/healthcheck-client.key`,
-    ...['endpoint', 'status', '-w', 'json'],
+  const dir = '/etc/kubernetes/pki/etcd';
+  const credentials = `--cacert=$(ls ${dir}/ca*.crt | head -n 1) --cert=${dir}/healthcheck-client.crt --key=${dir}/healthcheck-client.key`;
+  const text = await inHost(
+    'cp1',
+    `etcdctl --endpoints=${urls.map(({ url }) => url).join(',')} ${credentials} endpoint status -w json`,
   );
   const all: readonly EtcdctlStatus[] = JSON.parse(text);
   const leads = all.find(({ Status }) => Status.leader === Status.header.member_id);

@@ -12,5 +12,7 @@ export function imageLayout(name: string): string | undefined {
 export function needNetworkImages(names: readonly string[] = ['kube-vip', 'flannel', 'flannel-cni-plugin']): void {
   const missing = names.filter((name) => !imageLayout(name));
   if (missing.length)
-    throw new Error(`the rig has no images for ${missing.join(', ')}; add their programs to OTHER_BIN, and run test/rig/build`);
+    throw new Error(
+      `the rig has no images for ${missing.join(', ')}; add their programs to OTHER_BIN, and run test/rig/build`,
+    );
 }

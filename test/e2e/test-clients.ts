@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { NODE_ADDRESSES } from './cluster.ts';
 import { CLUSTER, ROOT } from './places.ts';
 import type { Followed } from './programs/follower.ts';
+import type { Requests } from './programs/no-retries.ts';
 import type { Visited } from './programs/visitor.ts';
 import type { Watched } from './programs/watcher.ts';
 import type { Written } from './programs/writer.ts';
@@ -40,6 +41,21 @@ export async function withTestClients<T>(
     follower.stop();
     visitor.stop();
     watcher.stop();
+  }
+}
+
+/** Runs some work while a client writes to these servers, such as `10.99.0.11:6443`, and does not retry. */
+export async function withoutRetries<T>(servers: readonly string[], work: () => Promise<T>) {
+  const client = await startProgram<Requests>('no-retries', join(CLUSTER, 'admin.conf'), ...servers);
+  try {
+    const did = await work();
+    const { writes, checks } = await client.found();
+    const failedOf = (requests: Requests['writes']) => requests.filter(({ error }) => error !== undefined);
+    const [failed, slowest] = [failedOf(writes), Math.max(...writes.map(({ seconds }) => seconds))];
+    const summary = `${failed.length} of ${writes.length} writes failed; the slowest took ${slowest.toFixed(1)} s`;
+    return { did, failed, slowest, summary, unready: failedOf(checks) };
+  } finally {
+    client.stop();
   }
 }
 

@@ -50,7 +50,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     const { cluster } = loaded;
     const applied = await showing(options)(
       run,
-      { ...request, force, ...(willReset && { tasks: REMOVE_AND_RESET }) },
+      { ...request, force, removed: targets, ...(willReset && { tasks: REMOVE_AND_RESET }) },
       change,
     );
     if (!willReset) return applied;

@@ -110,10 +110,10 @@ function auditLogDir({ leastPrivilege }: Cluster, node: ClusterNode): string | n
 }
 
 /**
- * The local etcd member comes first, then the others: with only the local one, the API server would hang while that member restarts, but
- * still report that it is ready.
+ * Only the member of the same node, as with kubeadm. etcd's client uses all listed members in turn, and each of its connections notices a
+ * dead one separately, so one failed machine would make writes fail on all others (kubernetes/kubernetes#128812).
  */
-function etcdOf({ etcd, nodes }: ViewInput['cluster'], node: ClusterNode) {
+function etcdOf({ etcd }: ViewInput['cluster'], node: ClusterNode) {
   if (etcd.kind === 'external') {
     return {
       etcdCAFile: etcd.caFile || null,
@@ -126,7 +126,7 @@ function etcdOf({ etcd, nodes }: ViewInput['cluster'], node: ClusterNode) {
     etcdCAFile: `${ETCD_PKI}/ca-bundle.crt`,
     etcdCertFile: `${PKI}/apiserver-etcd-client.crt`,
     etcdKeyFile: `${PKI}/apiserver-etcd-client.key`,
-    etcdServers: [node, ...nodes.filter((other) => other !== node)].map((member) => etcdClientURL(member, node)),
+    etcdServers: [etcdClientURL(node, node)],
   };
 }
 
@@ -160,10 +160,7 @@ const API_SERVER_SOURCES: ViewSources<ReturnType<typeof apiServerView>> = {
   etcdCAFile: [['spec', 'etcd', 'external', 'caFile']],
   etcdCertFile: [['spec', 'etcd', 'external', 'certFile']],
   etcdKeyFile: [['spec', 'etcd', 'external', 'keyFile']],
-  etcdServers: [
-    { firstOf: [EXTERNAL_ETCD, ['block', 'etcd', 'extraArgs', 'advertise-client-urls']] },
-    { firstOf: [EXTERNAL_ETCD, ['spec', 'nodes']] },
-  ],
+  etcdServers: [{ firstOf: [EXTERNAL_ETCD, ['block', 'etcd', 'extraArgs', 'advertise-client-urls'], ADDRESS] }],
   encryptionConfig: [['spec', 'encryption']],
   hostDirs: [
     ['spec', 'hostCACertDirs'],

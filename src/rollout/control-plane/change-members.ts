@@ -30,20 +30,22 @@ export async function addMember(
   onEvent({ kind: 'member', node, state: 'learner' });
 }
 
-/** Promotes the learner of a node to a voter if it has caught up. Call it repeatedly until then. */
+/** Promotes the learner of a node if it has caught up. Call it repeatedly until then. @returns whether it is a voter */
 export async function promoteWhenReady(
   { observer, onEvent }: ApplyContext,
   { node, peerUrls }: PendingMember,
-): Promise<void> {
+): Promise<boolean> {
   const { members } = (await observer.cluster()).etcd;
   const own = members.find((member) => member.peerUrls.some((url) => peerUrls.includes(url)));
-  if (!own?.learner || !own.healthy) return;
+  if (!own?.learner || !own.healthy) return own?.voter === true;
   try {
     await observer.changeMembers((etcd) => promoteMember(etcd, own.id));
     onEvent({ kind: 'member', node, state: 'voter' });
+    return true;
   } catch (error) {
     // the leader rejects it while the learner is behind; the readiness check reports that it is still a learner
     if (!(error instanceof BootstrapError)) throw error;
+    return false;
   }
 }
 

@@ -10,10 +10,10 @@ import { mayStart } from '../changes/etcd.ts';
 import { type Running, runningWith } from '../changes/running.ts';
 import { releaseIn } from '../changes/versions.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
-import { nodeChanges } from '../plan/make-plan.ts';
+import { nodeChanges, STOPS_BEFORE } from '../plan/make-plan.ts';
 import { modeOf } from '../plan/order.ts';
 import { observedDigest } from '../plan/plan-document.ts';
-import type { Mode, NodePlan, Plan } from '../plan.ts';
+import type { FileChange, Mode, NodePlan, Plan } from '../plan.ts';
 import {
   commitStep,
   isHealthyAfterRollback,
@@ -84,10 +84,7 @@ async function takePlanned(context: ApplyContext, request: RolloutRequest, plann
 const mendsExpired = (plan: NodePlan, { nodes }: Survey): boolean =>
   Boolean(nodes.get(plan.node)?.expired.certificates.length) && !changesBesidesRenewal(plan).length;
 
-/**
- * A step that only restores missing files. Rolling it back would not help. Its kube-apiserver, which crashed while etcd was down,
- * may take up to five more minutes to restart (kubelet, MaxContainerBackOff).
- */
+/** A step that only restores missing files. Rolling it back would not help. */
 function bringsBack({ changes, drift }: NodePlan): boolean {
   const isMissing = (path: string) => drift.some((each) => each.path === path && each.what === 'missing');
   return changes.length > 0 && changes.every(({ kind, path }) => kind === 'create' && isMissing(path));
@@ -271,7 +268,7 @@ export async function rollOut(context: ApplyContext, fleet: Fleet, steps: readon
     // an earlier run has started them together, because there was no quorum to lose
     const ours = new Set(rest.filter((each) => isInProgress(each.plan)).map((each) => each.node.name));
     // an earlier run has done everything but the readiness checks and the commit: nothing is restarted
-    const isSettled = plan.unfinished?.state === 'placed' && !plan.changes.length;
+    const isSettled = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     if (!isSettled) {
       await askGateProgram(context, node.name);
       await passGates(context, fleet, node.name, ours, joining);
@@ -282,10 +279,14 @@ export async function rollOut(context: ApplyContext, fleet: Fleet, steps: readon
     else if (etcd && etcd.kind !== 'start') await moveLeader(context, node.name);
     const moveBack = etcd && (await moveMember(context, node));
     const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
+    let learner = joining;
     const checks: NodeChecks = {
       ...own,
       isProven: async () => {
-        if (joining) await promoteWhenReady(context, joining);
+        if (learner && (await promoteWhenReady(context, learner))) {
+          await node.agent.apiServer('start');
+          learner = undefined;
+        }
         return own.isProven();
       },
       mustKeep: async (pending) => {
@@ -304,11 +305,15 @@ export async function rollOut(context: ApplyContext, fleet: Fleet, steps: readon
     };
     // no automatic rollback to a revision that can no longer start
     const confirmSeconds = hasBefore && !leap?.isLast ? context.confirmSeconds : 0;
-    return takeStep({ ...context, confirmSeconds }, checks, step);
+    return takeStep({ ...context, confirmSeconds }, checks, { ...step, isLearner: joining !== undefined });
   };
   const each = steps.map((step, i) => ({ node: step.node.name, take: () => take(step, steps.slice(i + 1)) }));
   await takeSteps(each, signal);
 }
+
+/** A manifest that is hidden until the etcd member of its node is a voter. */
+const awaitsPromotion = ({ kind, effect }: FileChange): boolean =>
+  kind === 'create' && effect.kind === 'manifest' && STOPS_BEFORE.has(effect.pod);
 
 const NOT_UP = [
   'the control plane did not start',

@@ -2,6 +2,7 @@ import { type Bundle, type BundleFile, bundleDigest } from '../../bundle/bundle.
 import { driftOf, straysOf } from '../../health/drift.ts';
 import { podNameIn } from '../../health/manifest.ts';
 import { fileTexts, shutdownDelay } from '../../health/process.ts';
+import { manifestsOf } from '../../health/wanted.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
@@ -148,6 +149,12 @@ export const allPlans = ({ nodes, workers }: Pick<Plan, 'nodes' | 'workers'>): r
   ...workers,
 ];
 
+/** Pods that stop before another pod of their node is replaced, and return after it (templates/node/parts/apiserver.sh). */
+export const STOPS_BEFORE: ReadonlyMap<string, { readonly other: string; readonly why: string }> = new Map([
+  ['kube-apiserver', { other: 'etcd', why: 'it leaves service while its etcd member restarts' }],
+  ['kube-vip', { other: 'kube-apiserver', why: 'it gives up the API address while its API server restarts' }],
+]);
+
 /** How the changes affect static pods, sorted by name. */
 function podChanges(
   { bundle, contents, facts }: FileChangesInput,
@@ -166,10 +173,21 @@ function podChanges(
     const written = writtenPod(effect.pod, change, file, old, changes);
     return written ? [{ path, ...written }] : [];
   });
+  const all = merged(found);
+  for (const [pod, { other, why }] of STOPS_BEFORE) {
+    const path = `${MANIFESTS}/${pod}.yaml`;
+    const isAffected = all.some((change) => change.pod === other && change.kind !== 'stop');
+    if (isAffected && wanted.has(path) && facts.files.has(path) && !all.some((change) => change.pod === pod))
+      all.push({ pod, kind: 'restart', why: [why] });
+  }
   const paths = found.map(({ path }) => path);
-  const delay = shutdownDelay(fileTexts(paths, contents));
+  // a manifest that was not read is unchanged
+  const delay = shutdownDelay([
+    ...fileTexts(paths, contents),
+    ...manifestsOf(bundle).filter(({ path }) => !paths.includes(path)),
+  ]);
   const isDelayed = ({ pod, kind }: PodChange) => pod === 'kube-apiserver' && kind !== 'start' && delay > 0;
-  return merged(found)
+  return all
     .map((change) => (isDelayed(change) ? { ...change, shutdownDelay: delay } : change))
     .sort((a, b) => (a.pod < b.pod ? -1 : 1));
 }

@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto';
 import { type Bundle, bundleDigest } from '../../bundle/bundle.ts';
+import type { ClusterNode } from '../../config/cluster.ts';
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { loadUnifiedDiff } from '../../config/unified-diff.ts';
 import type { ApiClient } from '../../health/api-client.ts';
@@ -51,6 +52,8 @@ export interface PlanRequest extends Pick<RolloutRequest, 'createsNewEtcd' | 'ke
   readonly chosen: ReadonlySet<string>;
   /** Also evicts pods that lose data or have no controller, and adds machines that fail the preflight checks. */
   readonly force?: boolean | undefined;
+  /** Nodes that were just removed from the cluster file, with their SSH settings. */
+  readonly removed?: readonly ClusterNode[];
   /** Write nothing to the cluster directory. Its subdirectories `serve/` and `snapshots/` are used if they exist. */
   readonly frozen?: boolean | undefined;
   /** With `frozen`: apply a git commit that is older than the last applied one. */

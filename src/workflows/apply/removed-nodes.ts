@@ -1,6 +1,13 @@
-import { allNodes } from '../../config/cluster.ts';
+import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import type { ApiClient } from '../../health/api-client.ts';
+import { ETCD_MANIFEST } from '../../health/managed-node.ts';
+import { etcdSetting, processOf } from '../../health/process.ts';
+import type { EtcdMemberView } from '../../health/quorum.ts';
+import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
 import { nameOf, nodeAddresses } from '../../kubernetes/manifest.ts';
+import type { NodeAgent } from '../../machines/agent.ts';
+import { withNodeLocks } from '../../machines/node-locks.ts';
+import { openAgent } from '../../machines/open-agent.ts';
 import { CONTROL_PLANE_LABEL, nodePath } from '../../render/cluster/object.ts';
 import { removeEtcdMember } from '../../rollout/control-plane/change-members.ts';
 import { drainNode, removeNodeObject } from '../../rollout/drain.ts';
@@ -8,7 +15,7 @@ import type { PlanPart } from '../../rollout/plan.ts';
 import { type JsonMap, textsAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
-import { readyApi } from '../connections.ts';
+import { readyApi, withTransports } from '../connections.ts';
 import type { Run } from '../run.ts';
 import type { Findings, Site, Task } from './plan.ts';
 
@@ -51,25 +58,67 @@ export async function listRemovedNodes(
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
-async function removeNodes(
-  { run, context, times: { proofSeconds: seconds } }: Site,
-  { connections, controlPlane, force = false, loaded }: Findings,
-  nodes: readonly string[],
-  willStay: boolean,
-): Promise<void> {
+async function removeNodes(site: Site, found: Findings, nodes: readonly string[], willStay: boolean): Promise<void> {
+  const { run, times } = site;
+  const { connections, controlPlane, force = false, loaded } = found;
   const { signal } = run;
   const api = await readyApi(connections);
   for (const node of nodes) {
-    const unended = await drain(run, api, node, { seconds, force });
+    const unended = await drain(run, api, node, { seconds: times.proofSeconds, force });
     if (unended.length) run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
   }
-  for (const member of controlPlane?.planned.members.leaving ?? []) await removeEtcdMember(context, member);
+  for (const member of controlPlane?.planned.members.leaving ?? []) await removeMember(site, found, member);
   for (const node of nodes) {
     const object = await api.get(nodePath(node.toLowerCase())).catch(() => undefined);
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
     if (willStay) run.warn(...cleanupWarning(node, object, loaded.cluster.loadBalancer.type === 'haproxy-keepalived'));
   }
+}
+
+/** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
+async function removeMember({ run, context }: Site, found: Findings, member: EtcdMemberView): Promise<void> {
+  const node = member.healthy ? machineOf(found, member) : undefined;
+  if (!node) return removeEtcdMember(context, member);
+  const { name } = node;
+  const cluster = { ...found.loaded.cluster, nodes: [], workers: [node] };
+  await withTransports(
+    run,
+    { cluster, machines: new Set([name]), needed: new Set() },
+    async (transports, unreachable) => {
+      const transport = unreachable.has(name) ? undefined : transports.get(name);
+      const agent = transport && openAgent(transport, { packageDir: found.space.packageDir, signal: run.signal });
+      if (!agent || !(await runsMember(agent, member))) {
+        const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
+        run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
+        return removeEtcdMember(context, member);
+      }
+      await withNodeLocks([{ agent }], run.who, async () => {
+        await agent.apiServer('stop');
+        run.note('its API server was stopped', name);
+        await removeEtcdMember(context, member).catch(async (error: unknown) => {
+          await agent.apiServer('start');
+          throw error;
+        });
+      });
+    },
+  );
+}
+
+/** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */
+function machineOf({ removed = [], loaded }: Findings, { name, peerUrls: [url = ''] }: EtcdMemberView) {
+  const [first] = loaded.cluster.nodes;
+  const host = parseEtcdUrl(url)?.host;
+  const isIts = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
+  if (!first || !host) return undefined;
+  return removed.find(isIts) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
+}
+
+async function runsMember(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
+  const files = await agent.read([ETCD_MANIFEST]).catch(() => undefined);
+  const process = processOf(String(files?.get(ETCD_MANIFEST) ?? ''), 'etcd');
+  const own = typeof process === 'string' ? undefined : etcdSetting(process, 'initial-advertise-peer-urls');
+  return peerUrls.some((url) => own?.split(',').includes(url));
 }
 
 /** Evicts the pods of a node and reports progress. @returns pods that may still run, because the kubelet does not respond */

@@ -1,10 +1,12 @@
-# Uses: etcd-data transaction revisions compare kubelet place timers rollback
+# Uses: etcd-data transaction revisions compare kubelet apiserver place timers rollback
 
-# TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later]: with `-later`, the kubelet is not restarted yet. A restarted kubelet does not
-# wait for old pods to terminate before it starts the pods of changed manifests, so both would run at the same time. If a revision changes
-# both, the pods are replaced first.
+# TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later] [learner]: with `-later`, the kubelet is not restarted yet. A restarted kubelet
+# does not wait for old pods to terminate before it starts the pods of changed manifests, so both would run at the same time. If a revision
+# changes both, the pods are replaced first. With `learner`, the API server stays hidden until a call without it.
 do_activate() {
-  [ $# = 4 ] && is_number "$2" && is_number "$3" || usage
+  is_learner=${5:-}
+  [ "$#$is_learner" = 4 ] || [ "$#$is_learner" = 5learner ] || usage
+  is_number "$2" && is_number "$3" || usage
   action=${4%-later}
   set_rank "$action"
   begin_change "$1"
@@ -38,6 +40,7 @@ do_activate() {
     trap 'exit 143' HUP INT TERM
   else
     start_rollback_timer "$tx_confirm" || fail "$(describe_error 'the rollback timer cannot be started' "$state")"
+    [ -n "$is_learner" ] || try start_apiserver || fail "the manifest of kube-apiserver cannot be moved: $said"
   fi
   schedule_backup || abort_activation "the timer that takes snapshots of etcd cannot be started: $said"
   link_kubelet_identity || fail "revision $2 is installed, but $(describe_error "$(shown "$identity") cannot become a link" "${identity%/*}")"
@@ -81,6 +84,7 @@ resume_activation() {
 
 # WHAT: rolls back a failed activation.
 abort_activation() {
+  is_learner=
   text=$(describe_error "$1" "$spot")
   if [ "$tx_state" = preparing ] && [ -e "$tx/state-preparing" ]; then
     discard_transaction || fail "$text; nothing was changed, but the prepared files could not be removed: $said"

@@ -65,8 +65,12 @@ find_changes() {
         paths=$paths$path$nl
         if [ -n "$have" ]; then
           case $nl$unlike in *"$nl$target$nl"*) have= ;; esac
-          # reinstalling the manifest corrects the owner of the data
-          case $path in */manifests/etcd.yaml) ! cannot_read_data "$target" || have= ;; esac
+          case $path:$changes in
+            # reinstalling the manifest corrects the owner of the data
+            */manifests/etcd.yaml:*) ! cannot_read_data "$target" || have= ;;
+            # these pods stop before the other one, so the journal must restore them too; the index is sorted
+            */manifests/kube-apiserver.yaml:*/manifests/etcd.yaml"$nl"* | */manifests/kube-vip.yaml:*/manifests/kube-apiserver.yaml"$nl"*) have= ;;
+          esac
           has_desired_rights || add_change change "$kind" "$mode" "$owner" "$sha" "$path"
         elif [ -d "$target" ]; then
           [ "$kind" = seed ] || refuse "$path: is a directory on this node, where a file belongs; nothing was changed"

@@ -1,10 +1,39 @@
-# Uses: etcd-data pods transaction kubelet
+# Uses: etcd-data pods transaction kubelet apiserver
 
-# MANIFEST…: replaces them by their hidden new versions. The kubelet starts the new pod when the old one has terminated, but checks that
-# only every 10 to 15 s (pkg/kubelet/pod_workers.go, allowPodStart). If the old manifest is removed first, and the new one added when the
-# pod has terminated, this takes 8 s instead of 18. If one fails, the others are still replaced, so that no more pods are missing than
-# necessary.
+# MANIFEST…: replaces them by their hidden new versions. kube-vip stops before the API server and that before etcd, and they return in the
+# opposite order. Next to a learner, which does not serve clients, the API server does not return yet.
 replace_manifests() {
+  given=$nl$(printf '%s\n' "$@")$nl
+  stopped=$nl pod=''
+  stop_before "$KUBE_VIP" "$API_SERVER" && stop_before "$API_SERVER" "$ETCD" || return 1
+  had_pod=$pod
+  for manifest; do
+    shift
+    case $stopped in *"$nl$manifest$nl"*) ;; *) set -- "$@" "$manifest" ;; esac
+  done
+  swap_manifests "$@"
+  if [ "$stopped" != "$nl" ] && [ -z "$is_learner" ]; then
+    case $stopped in *"$API_SERVER$nl"*) [ -z "$had_pod" ] || ! is_kubelet_active || await_etcd ;; esac
+    start_apiserver || failed=yes
+  fi
+  [ -z "$failed" ]
+}
+
+# MANIFEST OTHER: if both are replaced, stops the pod of the first one, and adds it to $stopped.
+stop_before() {
+  for manifest; do
+    case $given in *"$nl$manifest$nl"*) ;; *) return 0 ;; esac
+  done
+  stopped=$stopped$1$nl
+  pod_of "$1"
+  [ -z "$pod$is_learner" ] || stop_pod "$1"
+}
+
+# MANIFEST…: replaces them at the same time. The kubelet starts the new pod when the old one has terminated, but checks that only every 10
+# to 15 s (pkg/kubelet/pod_workers.go, allowPodStart). If the old manifest is removed first, and the new one added when the pod has
+# terminated, this takes 8 s instead of 18. If one fails, this sets $failed, but the others are still replaced, so that no more pods are
+# missing than necessary.
+swap_manifests() {
   ending='' latest=''
   for manifest; do
     pod_of "$manifest"
@@ -39,7 +68,6 @@ replace_manifests() {
     [ -z "$ending" ] || sleep 0.1
     now
   done
-  [ -z "$failed" ]
 }
 
 # FILE: replaces it by its hidden new version.
@@ -59,7 +87,7 @@ give_data_to_etcd() (
     cd -- "$root$place" || exit 1
     rm -f -- "$manifest" && sync -- "${manifest%/*}" || exit 1
     now
-    latest=${latest:-$((uptime + ENDING))} # replace_manifests may have waited already
+    latest=${latest:-$((uptime + ENDING))} # swap_manifests may have waited already
     while has_etcd "${whose%:*}"; do
       now
       [ "$uptime" -lt "$latest" ] || fail "etcd still runs, so the owner of its data in $place cannot be changed"
@@ -102,6 +130,7 @@ do_manifests() {
   begin_change "$1"
   which=$2
   shift 2
+  case $which:$* in hide:*/kube-apiserver.yaml*) try stop_apiserver || fail "kube-apiserver cannot be stopped: $said" ;; esac
   for manifest; do
     set_hidden "$root$manifest"
     case $which in
@@ -110,4 +139,5 @@ do_manifests() {
       *) usage ;;
     esac || fail "$manifest cannot be moved: $said"
   done
+  case $which:$* in show:*/kube-apiserver.yaml*) try start_apiserver || fail "kube-vip cannot be started: $said" ;; esac
 }

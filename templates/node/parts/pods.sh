@@ -238,3 +238,19 @@ pod_of() {
     [ -z "$groups" ] || pod=$uid nearest=$logs
   done
 }
+
+# NAME: sets $process to the ID of that program in the pod $pod.
+find_process() {
+  [ -n "$pod" ] || return 1
+  pod_cgroups "$pod"
+  lines
+  for group in $groups; do
+    words
+    # shellcheck disable=SC2013 # each line is a process ID
+    for process in $(cat -- "$group"/cgroup.procs "$group"/*/cgroup.procs 2>/dev/null); do
+      { read -r name <"/proc/$process/comm"; } 2>/dev/null && [ "$name" = "$1" ] && return 0
+    done
+  done
+  words
+  return 1
+}

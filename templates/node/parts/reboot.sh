@@ -1,40 +1,37 @@
-# Uses: transaction pods
+# Uses: transaction pods apiserver
 
-# TOKEN: restarts the machine. When it shuts down, systemd kills kube-apiserver before load balancers have stopped using it. So it is
-# terminated first, without a kubelet that would start it again. A kubelet with shutdownGracePeriod does this itself: it delays the shutdown.
+# TOKEN: restarts the machine. At a shutdown, systemd or the kubelet would stop etcd and kube-apiserver together, before load balancers have
+# stopped using them. So the API server is terminated first, without a kubelet that would start it again. A kubelet with
+# shutdownGracePeriod keeps running, because it delays the shutdown for the other pods; it starts no pods from then on.
 do_reboot() {
   [ $# = 1 ] || usage
   begin_change "$1"
-  pod_of "$root/etc/kubernetes/manifests/kube-apiserver.yaml"
-  ! find_tool systemd-inhibit || case $("$tool" --list 2>/dev/null) in *kubelet*) pod= ;; esac
-  if [ -n "$pod" ]; then
+  pod_of "$API_SERVER"
+  if [ -n "$pod" ] && delays_shutdown; then
+    at_exit=start_apiserver
+    try stop_apiserver && try start_apiserver || fail "the manifest of kube-apiserver cannot be moved: $said"
+  elif [ -n "$pod" ]; then
     at_exit=start_kubelet
     systemd stop kubelet.service || fail "the kubelet cannot be stopped: $said"
-    end_apiserver
+    end_process "$KUBE_VIP" kube-vip
+    end_process "$API_SERVER" kube-apiserver
   fi
   systemd reboot || fail "this machine cannot be restarted: $said"
   at_exit=
 }
 
+delays_shutdown() { find_tool systemd-inhibit && case $("$tool" --list 2>/dev/null) in *kubelet*) ;; *) false ;; esac; }
+
 start_kubelet() { systemd start kubelet.service; }
 
-# Terminates kube-apiserver in the pod $pod, and waits until it has exited.
-end_apiserver() {
-  pod_cgroups "$pod"
+# MANIFEST NAME: terminates that program in its pod, and waits until it has exited.
+end_process() {
+  pod_of "$1"
+  find_process "$2" && kill "$process" || return 0
   now
   latest=$((uptime + ENDING))
-  lines
-  for group in $groups; do
-    words
-    # shellcheck disable=SC2013 # each line is a process ID
-    for process in $(cat -- "$group"/cgroup.procs "$group"/*/cgroup.procs 2>/dev/null); do
-      { read -r name <"/proc/$process/comm"; } 2>/dev/null && [ "$name" = kube-apiserver ] || continue
-      kill "$process"
-      while [ -d "/proc/$process" ] && [ "$uptime" -lt "$latest" ]; do
-        sleep 0.2
-        now
-      done
-    done
+  while [ -d "/proc/$process" ] && [ "$uptime" -lt "$latest" ]; do
+    sleep 0.2
+    now
   done
-  words
 }

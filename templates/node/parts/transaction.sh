@@ -3,6 +3,9 @@
 # Seconds until a pod has terminated: the default grace period of 30, and what the kubelet does after it.
 ENDING=40
 [ -z "$root" ] || ENDING=3
+# Seconds for which an API server waits for its restarted etcd member.
+STARTING=30
+[ -z "$root" ] || STARTING=3
 KEEP=5
 
 # TOKEN: the beginning of every verb that changes the node.
@@ -10,7 +13,7 @@ begin_change() {
   [ -r /proc/uptime ] || fail '/proc is not mounted'
   renew "$1"
   allow_for_apiserver
-  hold busy "$((ENDING + 15))" # pods terminate while files are installed
+  hold busy "$((ENDING + STARTING + 15))" # pods terminate while files are installed
   tidy
   finish_interrupted_commit
 }

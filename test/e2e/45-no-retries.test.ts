@@ -1,0 +1,71 @@
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { bootstrap, earlierRelease } from './bootstrap.ts';
+import { BALANCER, cloudBalancer } from './cloud-balancer.ts';
+import { edit, must, NAMES, newHosts, waitUntilHealthy } from './cluster.ts';
+import { figure } from './figures.ts';
+import { OLDER, OLDER_BIN, VERSION } from './places.ts';
+import { inHost, rig } from './rig.ts';
+import { withoutRetries } from './test-clients.ts';
+
+const RELEASE = 'bd70f61';
+const SCENARIO = 'without retries';
+
+/** Runs commands while a client writes through the load balancer, and checks that none of its writes fails. */
+async function expectNoFailedWrite(what: string, ...commands: readonly string[]): Promise<string> {
+  const began = performance.now();
+  const { did, failed, summary } = await withoutRetries([BALANCER], async () => {
+    let output = '';
+    for (const command of commands) output += must(await bootstrap(...command.split(' '), '--yes')).stderr;
+    return output;
+  });
+  figure(SCENARIO, what, `${Math.round((performance.now() - began) / 1000)} s; ${summary}`);
+  expect.soft(failed.map(({ at, error }) => `${new Date(at).toISOString()} ${error}`)).toEqual([]);
+  return did;
+}
+
+const etcdServersOf = (node: string) =>
+  inHost(node, 'tr "\\0" "\\n" </proc/$(pgrep -xo kube-apiserver)/cmdline | grep etcd-servers=');
+
+describe('no write fails behind a load balancer that checks /readyz', { timeout: 30 * 60_000 }, () => {
+  let balancer: Awaited<ReturnType<typeof cloudBalancer>>;
+
+  beforeAll(async () => {
+    await newHosts();
+    for (const node of NAMES) await rig('push', node, join(OLDER_BIN, 'kubelet'), '/usr/bin/kubelet');
+    // two failed checks, 2 s apart, and a margin
+    edit({ 'spec.kubernetesVersion': OLDER, 'spec.loadBalancer.shutdownDelay': '6s' });
+    must(await earlierRelease(RELEASE)('apply', '--yes'));
+    balancer = await cloudBalancer(2);
+  });
+  afterAll(() => balancer?.stop());
+
+  test(`when a cluster of release ${RELEASE} gets API servers that use only their own etcd member`, async () => {
+    expect(await etcdServersOf('cp1')).toContain(',');
+    await expectNoFailedWrite(`first \`apply\` after release ${RELEASE}`, 'apply');
+    for (const node of NAMES) expect(await etcdServersOf(node)).toBe('--etcd-servers=https://127.0.0.1:2379\n');
+  });
+
+  test('when a flag of etcd changes', async () => {
+    edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
+    await expectNoFailedWrite('a flag of etcd', 'apply');
+  });
+
+  test('when Kubernetes and etcd are upgraded', async () => {
+    await expectNoFailedWrite(`upgrade from ${OLDER} to ${VERSION}`, `upgrade --to ${VERSION}`, 'upgrade --finish');
+  });
+
+  test('when all CAs are rotated', async () => {
+    await expectNoFailedWrite('`rotate-ca all`', 'certs rotate-ca all --apply --restart-workloads --settle 20s');
+  });
+
+  test('when a member is replaced', async () => {
+    await rig('new', 'cp4');
+    await rig('start', 'cp4');
+    edit({ 'spec.nodes.2': { name: 'cp4', addresses: ['10.99.0.14'] } });
+    const output = await expectNoFailedWrite('cp4 replaces cp3', 'apply');
+    expect(output).toMatch(/cp3 +its API server was stopped/);
+    await rig('kill', 'cp3');
+    await waitUntilHealthy();
+  });
+});

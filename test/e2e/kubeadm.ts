@@ -1,0 +1,72 @@
+import { randomBytes } from 'node:crypto';
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { ENDPOINT, NAMES, NODE_ADDRESSES } from './cluster.ts';
+import { CLUSTER, VERSION } from './places.ts';
+import { inHost, rig } from './rig.ts';
+
+const TOKEN = 'abcdef.0123456789abcdef';
+
+/** The drop-in of the kubeadm package. */
+const DROP_IN = `[Service]
+Environment="KUBELET_KUBECONFIG_ARGS=--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf --kubeconfig=/etc/kubernetes/kubelet.conf"
+Environment="KUBELET_CONFIG_ARGS=--config=/var/lib/kubelet/config.yaml"
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+ExecStart=
+ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS
+`;
+
+const configuration = (certificateKey: string): string => `apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: ${VERSION}
+controlPlaneEndpoint: ${ENDPOINT}
+networking: {serviceSubnet: 10.32.0.0/16, podSubnet: 10.244.0.0/16}
+apiServer: {extraArgs: [{name: audit-log-maxage, value: "7"}]}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+certificateKey: ${certificateKey}
+bootstrapTokens: [{token: ${TOKEN}}]
+localAPIEndpoint: {advertiseAddress: ${NODE_ADDRESSES.cp1}}
+---
+apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+failCgroupV1: false
+---
+apiVersion: kubeproxy.config.k8s.io/v1alpha1
+kind: KubeProxyConfiguration
+conntrack: {maxPerCore: 0}
+`;
+
+/** Writes a file on a host. */
+async function put(host: string, path: string, content: string): Promise<void> {
+  const file = join(CLUSTER, 'pushed');
+  writeFileSync(file, content, { mode: 0o600 });
+  await rig('push', host, file, path);
+  rmSync(file);
+}
+
+/** Starts three new hosts like those with the packages of kubeadm. */
+export async function newKubeadmHosts(): Promise<void> {
+  await rig('down');
+  await rig('up', '3');
+  rmSync(CLUSTER, { recursive: true, force: true });
+  mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
+  for (const name of NAMES) {
+    await put(name, '/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf', DROP_IN);
+    await inHost(name, 'sysctl -qw net.ipv4.ip_forward=1; systemctl daemon-reload; systemctl enable -q kubelet');
+  }
+}
+
+/** Runs `kubeadm init` and two `join`, and copies admin.conf to the cluster directory. */
+export async function createWithKubeadm(): Promise<void> {
+  const key = randomBytes(32).toString('hex');
+  await put('cp1', '/root/kubeadm.yaml', configuration(key));
+  await inHost('cp1', 'kubeadm init --config /root/kubeadm.yaml --upload-certs --ignore-preflight-errors=all 2>&1');
+  for (const name of NAMES.slice(1)) {
+    const options = `--discovery-token-unsafe-skip-ca-verification --control-plane --certificate-key ${key}`;
+    const where = `--apiserver-advertise-address ${NODE_ADDRESSES[name]} --ignore-preflight-errors=all`;
+    await inHost(name, `kubeadm join ${ENDPOINT} --token ${TOKEN} ${options} ${where} 2>&1`);
+  }
+  await rig('pull', 'cp1', '/etc/kubernetes/admin.conf', join(CLUSTER, 'admin.conf'));
+}
