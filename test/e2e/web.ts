@@ -1,3 +1,6 @@
+import { minorFacts } from '../../src/kubernetes/facts.ts';
+import { MINOR } from './places.ts';
+
 /** A Deployment with a Service. CoreDNS also serves HTTP, for its health checks, so its image can be used as a web server. */
 export const WEB = `apiVersion: v1
 kind: ConfigMap
@@ -18,7 +21,7 @@ spec:
       - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}
       containers:
       - name: web
-        image: registry.k8s.io/coredns/coredns:v1.14.2
+        image: registry.k8s.io/coredns/coredns:${minorFacts(MINOR).coreDnsTag}
         args: [-conf, /etc/coredns/Corefile]
         readinessProbe: {httpGet: {path: /health, port: 8080}}
         volumeMounts: [{name: config, mountPath: /etc/coredns}]

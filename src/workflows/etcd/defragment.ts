@@ -1,6 +1,7 @@
 import { defragment as defragmentMember, disarm, endpointStatus } from '../../health/etcd-client.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
+import { withNodeLocks } from '../../machines/node-locks.ts';
 import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords } from '../../util/text.ts';
@@ -19,6 +20,13 @@ export type DefragResult = {
 
 /** Enough for a database of 8 GiB, the maximum that etcd recommends, on a slow disk. */
 const DEFRAGMENT_SECONDS = 900;
+const START_SECONDS = 300;
+
+/**
+ * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for less
+ * than a second (docs/figures.md), which disturbs clients less than a restart.
+ */
+const LONG_PAUSE = 64 * 2 ** 20;
 
 /**
  * Defragments the databases of these nodes' members, one at a time and the leader last. A member does not respond in the
@@ -32,10 +40,14 @@ export async function defragment(
 ): Promise<readonly DefragResult[]> {
   const { connections, look } = etcd;
   const { signal } = run;
-  const members = (await look()).members.filter(({ endpointNode = '' }) => chosen.has(endpointNode));
+  const all = (await look()).members;
+  const members = all.filter(({ endpointNode = '' }) => chosen.has(endpointNode));
+  // with fewer members all API servers wait anyway, and with an alarm all writes fail
+  const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
   const gains: DefragResult[] = [];
-  for (const { name, endpointNode: node = name } of members.toSorted((a, b) => Number(a.leader) - Number(b.leader))) {
-    await run.step(`defragmenting ${name}`, async () => {
+  for (const member of members.toSorted((a, b) => Number(a.leader) - Number(b.leader))) {
+    const { name, endpointNode: node = name, dbSizeInUse = 0 } = member;
+    const work = async () => {
       await passGate(run, look, node);
       const leader = await connections.observer.moveLeader(node);
       if (leader !== undefined) run.note(`${leader} leads etcd now`, node);
@@ -45,9 +57,39 @@ export async function defragment(
       const { dbSize: after } = await endpointStatus(client, { signal });
       run.note(`${bytesInWords(before)} before, ${bytesInWords(after)} now`, node);
       gains.push({ member: name, before, after });
-    });
+    };
+    const isLong = canSpare && dbSizeInUse >= LONG_PAUSE;
+    await run.step(`defragmenting ${name}`, isLong ? () => withoutApiServer(run, etcd, node, work) : work);
   }
   return gains;
+}
+
+/** Takes the API server of a node out of service during `work`, if another one is ready. It also returns if an earlier run has stopped it. */
+async function withoutApiServer(run: Run, { connections, look }: OpenedEtcd, name: string, work: () => Promise<void>) {
+  const { controlPlane, observer } = connections;
+  const node = controlPlane.find((each) => each.name === name);
+  const { readyApis } = await observer.cluster();
+  if (!node || ![...readyApis].some((other) => other !== name)) return work();
+  await withNodeLocks(controlPlane, run.who, async () => {
+    await passGate(run, look, name);
+    try {
+      run.waiting(`${name}: its API server leaves service`);
+      await node.agent.apiServer('stop');
+      await work();
+    } finally {
+      await node.agent.apiServer('start');
+    }
+    await observer.refresh(node);
+    const isReady = async () => {
+      const { ok, seen } = await clientOf(connections, name).health('kube-apiserver');
+      return checkResult(ok ? [] : [seen]);
+    };
+    const onPending = ([first = '']: readonly string[]) => run.waiting(`${name}: waiting for kube-apiserver: ${first}`);
+    const [problem] = await waitFor(isReady, { seconds: START_SECONDS, signal: run.signal, onPending });
+    if (problem === undefined) return;
+    const message = `the API server of ${name} is not ready after the defragmentation: ${problem}`;
+    throw new BootstrapError('failed', message, { hint: '`bootstrap status` shows more' });
+  });
 }
 
 /** Runs the usual checks before a step, but ignores the NOSPACE alarm, which defragmenting can resolve. */

@@ -74,6 +74,10 @@ find_installed() {
   for place in $METRICS; do
     [ ! -f "$root$place/etcd_backup.prom" ] || generated=$generated$root$place/etcd_backup.prom$nl
   done
+  # those of a stopped API server
+  for file in "$root"/etc/kubernetes/manifests/.*.bootstrap-new; do
+    [ ! -f "$file" ] || generated=$generated$file$nl
+  done
   set -- /var/lib/kubelet/config.yaml
   case $(print_files "$state"/revisions/[0-9]*/index) in *"$tab$1$nl"*) ;; *) return 0 ;; esac
   [ ! -e "$root$1" ] || case $installed in *"$tab$1$nl"*) ;; *) return 0 ;; esac # it was replaced by a different program

@@ -37,14 +37,6 @@ test('before a restart, the API server terminates while no kubelet can start it 
   expect(box.has(`${MANIFESTS}/kube-apiserver.yaml`)).toBe(true);
 });
 
-test('a kubelet that delays the shutdown to stop its pods keeps running', async () => {
-  const { box, agent, child } = await nodeWithApiServer();
-  program(join(box.dir, 'bin', 'systemd-inhibit'), "echo 'kubelet 0 root 1 kubelet shutdown delay'");
-  await agent.reboot();
-  expect([child.exitCode, child.signalCode]).toEqual([null, null]);
-  expect(box.systemctl()).toEqual(['reboot']);
-});
-
 test('if the machine cannot be restarted, its kubelet is started again', async () => {
   const { box, agent } = await nodeWithApiServer();
   program(

@@ -134,6 +134,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     awaitRestore: () => act(node, 'await-restore', undefined),
     prepareRestore: () => act(node, 'prepare-restore', undefined),
     placeRestored: () => act(node, 'place-restored', undefined),
+    apiServer: (what) => act(node, `apiserver ${what}`, undefined),
     moveManifests: () => act(node, 'manifests', undefined),
     endRestore: () => act(node, 'end-restore', undefined),
   });

@@ -222,6 +222,7 @@ export function fakeHost(name: string, wanted: Bundle, current?: Bundle) {
       awaitRestore: () => act('await-restore', () => undefined),
       prepareRestore: () => act('prepare-restore', () => undefined),
       placeRestored: () => act('place-restored', () => undefined),
+      apiServer: () => act('apiserver', () => undefined),
       moveManifests: () => act('manifests', () => undefined),
       endRestore: () => act('end-restore', () => undefined),
     },
