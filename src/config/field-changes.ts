@@ -64,9 +64,9 @@ export const FIELD_CHANGES = {
   },
 
   'spec.nodes[]': {
-    restarts: ['kube-apiserver', 'load balancer'],
-    only: 'if a control-plane node is added or removed: every API server is configured with all etcd members, and every HAProxy with all API servers',
-    note: 'etcd members join and leave one at a time, with a quorum at every step; the machine of a removed node is not changed: `bootstrap reset` cleans it',
+    restarts: ['load balancer'],
+    only: 'if a control-plane node is added or removed: every HAProxy is configured with all API servers',
+    note: 'etcd members join and leave one at a time, with a quorum at every step; the API server of a removed node is stopped, and `bootstrap reset` cleans its machine',
   },
   'spec.nodes[].name': {
     restarts: [],
@@ -225,7 +225,7 @@ export const FIELD_CHANGES = {
   'spec.controllerManager': { restarts: ['kube-controller-manager'] },
   'spec.scheduler': { restarts: ['kube-scheduler'] },
 
-  'spec.etcd.local': { restarts: ['etcd'] },
+  'spec.etcd.local': { restarts: ['etcd', 'kube-apiserver'] },
   'spec.etcd.local.dataDir': {
     restarts: [],
     refused: {
@@ -234,7 +234,7 @@ export const FIELD_CHANGES = {
     },
   },
   'spec.etcd.local.imageTag': {
-    restarts: ['etcd'],
+    restarts: ['etcd', 'kube-apiserver'],
     refused: {
       when: 'it skips a minor version, goes back a minor version, or the current patch is too old for the next minor version',
       why: 'etcd members would not start, or would be incompatible',
@@ -249,7 +249,7 @@ export const FIELD_CHANGES = {
     },
   },
   'spec.etcd.local.extraArgs.initial-advertise-peer-urls': {
-    restarts: ['etcd'],
+    restarts: ['etcd', 'kube-apiserver'],
     note: 'the peer URL of the etcd member is changed first',
   },
   'spec.etcd.local.serverCertSANs': { restarts: [] },

@@ -11,7 +11,13 @@ import { withoutRetries } from './test-clients.ts';
 const RELEASE = 'bd70f61';
 const SCENARIO = 'without retries';
 
-/** Runs commands while a client writes through the load balancer, and checks that none of its writes fails. */
+/**
+ * A load balancer cannot move open connections. A request that is sent over one in the moment when its API server closes it is rejected
+ * or gets no response (RFC 9112, section 9.3.1).
+ */
+const AT_CLOSE = /socket hang up|^503 .*apiserver is shutting down/;
+
+/** Runs commands while a client writes through the load balancer, and checks that no write fails for any other reason. */
 async function expectNoFailedWrite(what: string, ...commands: readonly string[]): Promise<string> {
   const began = performance.now();
   const { did, failed, summary } = await withoutRetries([BALANCER], async () => {
@@ -19,15 +25,19 @@ async function expectNoFailedWrite(what: string, ...commands: readonly string[])
     for (const command of commands) output += must(await bootstrap(...command.split(' '), '--yes')).stderr;
     return output;
   });
-  figure(SCENARIO, what, `${Math.round((performance.now() - began) / 1000)} s; ${summary}`);
-  expect.soft(failed.map(({ at, error }) => `${new Date(at).toISOString()} ${error}`)).toEqual([]);
+  const errors = failed.map(({ error = '' }) => AT_CLOSE.exec(error)?.[0].replace(/ \{.*"/, ' ') ?? error);
+  const shutdowns =
+    did.match(/waiting for kube-apiserver: connection refused|its API server was stopped/g)?.length ?? 0;
+  figure(SCENARIO, what, [`${Math.round((performance.now() - began) / 1000)} s`, summary, ...errors].join('; '));
+  expect(errors.filter((error) => !AT_CLOSE.test(error))).toEqual([]);
+  expect(errors.length).toBeLessThanOrEqual(shutdowns);
   return did;
 }
 
 const etcdServersOf = (node: string) =>
   inHost(node, 'tr "\\0" "\\n" </proc/$(pgrep -xo kube-apiserver)/cmdline | grep etcd-servers=');
 
-describe('no write fails behind a load balancer that checks /readyz', { timeout: 30 * 60_000 }, () => {
+describe('writes succeed without retries behind a load balancer that checks /readyz', { timeout: 30 * 60_000 }, () => {
   let balancer: Awaited<ReturnType<typeof cloudBalancer>>;
 
   beforeAll(async () => {

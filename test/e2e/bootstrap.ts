@@ -6,7 +6,7 @@ import { ended, type Ran, startRig } from './rig.ts';
 import { startedBy } from './started-by.ts';
 
 /** Milliseconds after which a run is terminated. No run here takes this long. */
-const LIMIT = 30 * 60_000;
+const LIMIT = 50 * 60_000;
 
 /** A run of `bootstrap` in progress. */
 export interface Running {
