@@ -1,18 +1,20 @@
 import {
+  type Alias,
   type Document,
   isAlias,
   isMap,
-  isPair,
   isScalar,
   isSeq,
-  LineCounter,
   type Node,
   type Pair,
   parseAllDocuments,
   type Scalar,
+  visit,
   type YAMLMap,
-  type YAMLParseError,
+  YAMLParseError,
 } from 'yaml';
+import { linesOf } from '../kubernetes/yaml/data.ts';
+import { parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
 import {
   BootstrapError,
   errorAt,
@@ -21,12 +23,17 @@ import {
   type Origin,
   type Place,
   placedError,
+  warningAt,
 } from '../util/errors.ts';
+import { bytesInWords, quote } from '../util/text.ts';
 import { childPath, type MapTree, mapValues, type ScalarTree, type Tree } from './tree.ts';
 
 /** Enough for thousands of nodes; an anchor bomb exceeds it within its first few levels. */
 const MAX_VALUES = 200_000;
 const MAX_DEPTH = 64;
+/** The length of all values, and of all their paths, after resolving aliases. */
+const MAX_TEXT = 16 << 20;
+const MAX_SYNTAX_FAULTS = 20;
 
 export interface YamlSource {
   readonly file: string;
@@ -39,38 +46,101 @@ export interface YamlResult {
   /** One tree for each document; empty if there are faults. */
   readonly documents: readonly Tree[];
   readonly faults: readonly Fault[];
+  /** Only for files of Kubernetes: parts that have no effect. */
+  readonly warnings?: readonly Fault[];
 }
 
 /** The last file. Most commands read the cluster file more than once. */
 let last: { readonly source: YamlSource; readonly result: YamlResult } | undefined;
 
-/** Parses YAML text into trees. Never throws on invalid input: returns faults with their positions. */
+/** Parses YAML 1.2 into trees. Never throws on invalid input: returns faults with their positions. */
 export function readYaml(source: YamlSource): YamlResult {
-  if (source.origin) return parsed(source);
-  if (last?.source.file !== source.file || last.source.text !== source.text) last = { source, result: parsed(source) };
+  if (source.origin) return parsed(source, ownTrees);
+  if (last?.source.file !== source.file || last.source.text !== source.text)
+    last = { source, result: parsed(source, ownTrees) };
   return last.result;
 }
 
-function parsed({ file, text, origin = (place) => ({ kind: 'file', place }) }: YamlSource): YamlResult {
-  const lines = new LineCounter();
-  const originAt = (offset: number): Origin => {
+/** Like `readYaml`, for a file that was written for Kubernetes: with its syntax and its values, such as `yes` for true. */
+export function readKubernetesYaml(source: YamlSource): YamlResult {
+  return parsed({ ...source, text: source.text.replace(/\r\n?/g, '\n').replace(/^\ufeff/, '') }, kubernetesTrees);
+}
+
+/** Plain values that Kubernetes reads as a boolean or a number, but YAML 1.2 as a text: `on`, `1_000`, `0b1`. */
+const TEXT_IN_YAML_12 = /^(?:y|yes|on|n|no|off)$|_|^[-+]?0b|^[-+]0[ox]/i;
+
+/** For a field that must be a text: such a value as it is written. */
+export function wordAsText(tree: Tree): Tree {
+  return tree.kind === 'scalar' && TEXT_IN_YAML_12.test(tree.source) ? { ...tree, value: tree.source } : tree;
+}
+
+type At = (offset: number) => Located;
+
+function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult): YamlResult {
+  const { file, text, origin = (place) => ({ kind: 'file', place }) } = source;
+  const lines = linesOf(text);
+  const at: At = (offset) => {
     const { line, col } = lines.linePos(offset);
-    return origin({ file, line: Math.max(line, 1), column: Math.max(col, 1) });
+    return { path: '', origin: origin({ file, line, column: col }) };
   };
   try {
-    const parsed = parseAllDocuments(text, { lineCounter: lines, prettyErrors: false, uniqueKeys: true });
-    const documents: readonly Document.Parsed[] = 'empty' in parsed ? [] : parsed;
-    const at = (offset: number): Located => ({ path: '', origin: originAt(offset) });
-    const syntax = documents.flatMap((doc) => doc.errors.map((e) => syntaxFault(e, at, text)));
-    if (syntax.length) return { documents: [], faults: markerFaults(text, at) ?? syntax.slice(0, 20) };
-    return { documents: documents.map((doc) => treeOf(doc, originAt)), faults: [] };
+    return read(text, at);
   } catch (error) {
     if (error instanceof BootstrapError) return { documents: [], faults: error.faults };
+    if (error instanceof YAMLParseError) return withSyntaxErrors([error], text, at);
     // recursion limit of the parser or of this file: caused by the input, not a bug
     const message =
       error instanceof RangeError ? 'is nested too deeply' : `cannot be read as YAML: ${(error as Error).message}`;
-    return { documents: [], faults: [errorAt({ path: '', origin: originAt(0) }, message)] };
+    return { documents: [], faults: [errorAt(at(0), message)] };
   }
+}
+
+function ownTrees(text: string, at: At): YamlResult {
+  // the library's check of keys takes quadratic time
+  const documents: readonly Document.Parsed[] = parseAllDocuments(text, { prettyErrors: false, uniqueKeys: false });
+  const errors = documents.flatMap((document) => document.errors);
+  if (errors.length) return withSyntaxErrors(errors, text, at);
+  const roots = documents.map(({ contents }) => contents);
+  const { trees, duplicates } = treesOf(roots, new Map(documents.flatMap(aliasTargets)), at);
+  const faults = duplicates
+    .slice(0, MAX_SYNTAX_FAULTS)
+    .map(({ key, offset }) => errorAt(at(offset), `duplicate key ${quote(key)}`, 'remove one of them'));
+  return { documents: faults.length ? [] : trees, faults };
+}
+
+function kubernetesTrees(text: string, at: At): YamlResult {
+  const documents = [...parseKubernetesYaml(text)];
+  const roots = documents.map(({ contents }) => contents);
+  const { trees, duplicates } = treesOf(roots, new Map(), at);
+  const warnings = [
+    ...duplicates.map(({ key, offset }) => duplicateKeyWarning(at(offset), key)),
+    ...documents.flatMap(({ ignored }) => (ignored === undefined ? [] : ignoredTextWarning(at(ignored)))),
+  ];
+  return { documents: trees, faults: [], warnings };
+}
+
+export const duplicateKeyWarning = (at: Located, key: string): Fault =>
+  warningAt(at, `duplicate key ${quote(key)}: the last one applies`);
+
+export const ignoredTextWarning = (at: Located): Fault =>
+  warningAt(at, 'the rest of this document is ignored', 'check the indentation and the brackets before it');
+
+/** Resolves all aliases in one pass; the library searches the document for each of them. */
+function aliasTargets(document: Document): readonly (readonly [Alias, Node | undefined])[] {
+  const anchors = new Map<string, Node>();
+  const targets: [Alias, Node | undefined][] = [];
+  visit(document, {
+    Node: (_, node) => {
+      if (isAlias(node)) targets.push([node, anchors.get(node.source)]);
+      else if (node.anchor) anchors.set(node.anchor, node);
+    },
+  });
+  return targets;
+}
+
+function withSyntaxErrors(errors: readonly YAMLParseError[], text: string, at: At): YamlResult {
+  const first = errors.slice(0, MAX_SYNTAX_FAULTS);
+  return { documents: [], faults: markerFaults(text, at) ?? first.map((error) => syntaxFault(error, at, text)) };
 }
 
 /** Conflict markers left by git after a merge. */
@@ -92,10 +162,6 @@ export function syntaxFault(
   const space = spaceFault(/^.*/.exec(text.slice(start))?.[0] ?? '', (index) => place(start + index));
   if (space) return space;
   const at = place(pos[0]);
-  if (code === 'DUPLICATE_KEY') {
-    const key = /^(?:"([^"]*)"|'([^']*)'|([^:\s]+))/.exec(here)?.slice(1).find(Boolean) ?? '';
-    return errorAt(at, `duplicate key ${JSON.stringify(key)}`, 'remove one of them');
-  }
   const spaced = code === 'MULTILINE_IMPLICIT_KEY' || code === 'MISSING_CHAR' ? withSpace(here) : undefined;
   return spaced ? errorAt(at, NO_SPACE, `write ${spaced}`) : errorAt(at, yamlMessage(code, message));
 }
@@ -128,24 +194,37 @@ export function withSpace(text: string): string | undefined {
 /** Converts an error of the YAML parser to a message that follows the position. */
 function yamlMessage(code: string, message: string): string {
   if (/call stack/i.test(message)) return 'is nested too deeply';
+  if (code === 'RESOURCE_EXHAUSTION') return message;
   if (code === 'TAB_AS_INDENT') return 'tab used as indentation; YAML allows only spaces';
   const text = message.replace(/\s+/g, ' ').trim();
   return `not valid YAML: ${text.length > 200 ? `${text.slice(0, 197)}...` : text}`;
 }
 
-/** Converts a parsed document. @throws BootstrapError with the first fault */
-function treeOf(doc: Document.Parsed, originAt: (offset: number) => Origin): Tree {
-  let values = 0;
+/**
+ * Converts parsed documents. The last of duplicate keys applies.
+ * @throws BootstrapError with the first fault
+ */
+function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, Node | undefined>, at: At) {
+  const originAt = (offset: number) => at(offset).origin;
+  /** By the offset of the key, so that aliases do not repeat them. */
+  const duplicates = new Map<number, string>();
+  let [values, textLength, pathLength] = [0, 0, 0];
 
   function treeAt(node: Node | null | undefined, path: string, parent: Origin, depth: number): Tree {
     const origin = node?.range ? originAt(node.range[0]) : parent;
+    if (isScalar(node)) textLength += node.source?.length ?? 0;
+    pathLength += path.length;
+    if (Math.max(textLength, pathLength) > MAX_TEXT) {
+      const message = `contains more than ${bytesInWords(MAX_TEXT)} of text after resolving its aliases and nested keys`;
+      throw placedError({ path: '', origin }, message, 'use fewer aliases of long texts, and shorter keys');
+    }
     if (++values > MAX_VALUES) {
       throw placedError({ path, origin }, `contains more than ${MAX_VALUES} values after resolving its aliases`);
     }
     if (depth > MAX_DEPTH) throw placedError({ path, origin }, `is nested more than ${MAX_DEPTH} levels deep`);
     if (!node) return { kind: 'scalar', path, origin, value: null, source: '' };
     if (isAlias(node)) {
-      const target = node.resolve(doc);
+      const target = targets.get(node);
       if (!target) throw placedError({ path, origin }, `no anchor "&${node.source}" before this alias`);
       return treeAt(target, path, origin, depth + 1);
     }
@@ -169,6 +248,7 @@ function treeOf(doc: Document.Parsed, originAt: (offset: number) => Origin): Tre
         merged.push(...mergedMaps(value, path));
         continue;
       }
+      if (entries.has(key.text)) duplicates.set((pair.key as Node).range?.[0] ?? 0, key.text);
       entries.set(key.text, value);
       keys.set(key.text, key.origin);
     }
@@ -187,14 +267,15 @@ function treeOf(doc: Document.Parsed, originAt: (offset: number) => Origin): Tre
   }
 
   function keyOf(pair: Pair, path: string, parent: Origin): { text: string; origin: Origin; merge: boolean } {
-    const key = isPair(pair) && isAlias(pair.key) ? pair.key.resolve(doc) : pair.key;
+    const key = isAlias(pair.key) ? targets.get(pair.key) : pair.key;
     if (!isScalar(key)) throw placedError({ path, origin: parent }, 'a key must be a plain value, not a map or a list');
     const { origin } = scalarAt(key, path, key.range ? originAt(key.range[0]) : parent);
     return { text: scalarSource(key), origin, merge: key.type === 'PLAIN' };
   }
 
   function scalarAt(node: Scalar, path: string, origin: Origin): ScalarTree {
-    const { value, range } = node;
+    const { range } = node;
+    const value = typeof node.value === 'bigint' ? Number(node.value) : node.value;
     if (value === HIDDEN) {
       const hint = 'write the secret itself, or take the value from the original file';
       throw placedError({ path, origin }, `is ${HIDDEN}, which bootstrap prints instead of secrets`, hint);
@@ -210,14 +291,14 @@ function treeOf(doc: Document.Parsed, originAt: (offset: number) => Origin): Tre
     throw placedError({ path, origin }, 'is not a text, number, boolean or null');
   }
 
-  return treeAt(doc.contents, '', originAt(0), 0);
+  const trees = roots.map((root) => treeAt(root, '', originAt(0), 0));
+  return { trees, duplicates: [...duplicates].map(([offset, key]) => ({ key, offset })) };
 }
 
-/** Booleans in one spelling, numbers and strings as written. */
-function scalarSource(node: Scalar): string {
-  if (typeof node.value === 'string') return node.value;
-  if (typeof node.value === 'number') return (node.source ?? String(node.value)).trim();
-  return String(node.value);
+/** True, false and null in one spelling, everything else as written. */
+function scalarSource({ value, source = String(value) }: Scalar): string {
+  if (typeof value === 'string') return value;
+  return value === null || /^(?:true|false)$/i.test(source) ? String(value) : source.trim();
 }
 
 /** Copies a value to a different path. */

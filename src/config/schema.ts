@@ -1,3 +1,4 @@
+import { grouped } from '../util/text.ts';
 import schema from './cluster.schema.json' with { type: 'json' };
 import { childPath, type Segment, type Tree } from './tree.ts';
 
@@ -64,15 +65,24 @@ export function* formattedScalars(
  * override for a single node.
  */
 export function fieldPaths(name: string): readonly string[] {
+  pathsByName ??= shortestPaths();
+  return pathsByName.get(name) ?? [];
+}
+
+let pathsByName: ReadonlyMap<string, readonly string[]> | undefined;
+
+function shortestPaths(): ReadonlyMap<string, readonly string[]> {
+  const found = new Map<string, readonly string[]>();
   let level: readonly (readonly [path: string, node: SchemaNode])[] = [['', root]];
   for (let depth = 0; depth < 8; depth++) {
-    const found = level.flatMap(([path]) => (path.endsWith(`.${name}`) ? [path] : []));
-    if (found.length) return found;
+    const nested = level.map(([path]) => path).filter((path) => path.includes('.'));
+    const byName = grouped(nested.map((path) => [path.slice(path.lastIndexOf('.') + 1), path]));
+    for (const [name, paths] of byName) if (!found.has(name)) found.set(name, paths);
     level = level.flatMap(([path, node]) => {
       const { properties = {}, items } = resolved(node);
       const fields = Object.entries(properties).map(([key, field]) => [childPath(path, key), field] as const);
       return items ? [[`${path}[]`, items] as const] : fields;
     });
   }
-  return [];
+  return found;
 }

@@ -3,8 +3,6 @@ import { BootstrapError, type Origin } from '../util/errors.ts';
 import { moved, readYaml } from './read-yaml.ts';
 import { asList, at, childPath, fromJson, type Segment, setAt, type Tree } from './tree.ts';
 
-const MAX_INDEX = 10_000;
-
 /**
  * Parses a path in the notation of messages: `spec.nodes[0].labels["a.b/c"]`.
  * @throws BootstrapError `usage`
@@ -22,7 +20,7 @@ export function parsePath(text: string): readonly Segment[] {
       });
     }
     if (match[1] !== undefined) segments.push(match[1]);
-    else if (match[2] !== undefined) segments.push(Math.min(Number(match[2]), MAX_INDEX));
+    else if (match[2] !== undefined) segments.push(Number(match[2]));
     else segments.push(JSON.parse(match[3] ?? '""') as string);
   }
   return segments;

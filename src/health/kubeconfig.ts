@@ -1,6 +1,6 @@
 import { dirname, resolve } from 'node:path';
 import { readTextFile } from '../config/read-file.ts';
-import { readYaml } from '../config/read-yaml.ts';
+import { readKubernetesYaml } from '../config/read-yaml.ts';
 import { toJson } from '../config/tree.ts';
 import { contains, type HostPort, isAddress, parseCidr } from '../kubernetes/addresses.ts';
 import { BootstrapError, describeFault } from '../util/errors.ts';
@@ -22,7 +22,7 @@ export function readKubeconfig(
   hint = HINT,
 ): Omit<ApiOptions, 'what' | 'reach'> & { readonly server: string; readonly reach: HostPort } {
   const fail = (what: string) => new BootstrapError('usage', `${shown}: ${what}`, { hint });
-  const read = readYaml({ file: shown, text: readTextFile(file, shown), origin: (place) => ({ kind: 'file', place }) });
+  const read = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) });
   const [fault] = read.faults;
   if (fault) throw new BootstrapError('usage', describeFault(fault), { hint });
   const config = read.documents[0] && toJson(read.documents[0]);

@@ -28,7 +28,7 @@ export function parseGoInt(text: string): bigint | undefined {
 }
 
 function parseGoDecimal(text: string): number | undefined {
-  return /^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$/.test(text) ? Number(text) : undefined;
+  return /^[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?$/.test(text) ? Number(text) : undefined;
 }
 
 /** strconv.ParseFloat, without hexadecimal numbers. */
@@ -39,7 +39,13 @@ export function parseGoFloat(text: string): number | undefined {
   return undefined;
 }
 
-const YAML_WORDS = new Map<string, boolean | null>([
+const YAML_WORDS = new Map<string, boolean | number | null>([
+  ...['.inf', '.Inf', '.INF'].flatMap((word) => [
+    [word, Infinity] as const,
+    [`+${word}`, Infinity] as const,
+    [`-${word}`, -Infinity] as const,
+  ]),
+  ...['.nan', '.NaN', '.NAN'].map((word) => [word, NaN] as const),
   ...['', '~', 'null', 'Null', 'NULL'].map((word) => [word, null] as const),
   ...['y', 'Y', 'yes', 'Yes', 'YES', 'true', 'True', 'TRUE', 'on', 'On', 'ON'].map((word) => [word, true] as const),
   ...['n', 'N', 'no', 'No', 'NO', 'false', 'False', 'FALSE', 'off', 'Off', 'OFF'].map((word) => [word, false] as const),
@@ -51,8 +57,11 @@ export function parseYamlScalar(text: string): string | number | bigint | boolea
   if (word !== undefined) return word;
   if (!/^[-+.\d]/.test(text)) return text;
   const digits = text.replaceAll('_', '');
-  const integer = parseGoInt(digits);
-  return integer === undefined ? (parseGoDecimal(digits) ?? text) : exactInteger(integer);
+  const integer = digits.length > 100 ? undefined : parseGoInt(digits);
+  if (integer !== undefined && integer >= -(2n ** 63n) && integer < 2n ** 64n) return exactInteger(integer);
+  // after a leading dot, underscores must be between digits
+  const float = /^\.(?:.*\D)?_|^\..*_(?!\d)/.test(text) ? undefined : parseGoDecimal(digits);
+  return float !== undefined && Number.isFinite(float) ? float : text;
 }
 
 /** Parses a CSV record like encoding/csv, which pflag uses for comma-separated lists; undefined if it is invalid. */

@@ -1,7 +1,6 @@
-import { type DocumentOptions, type ParseOptions, parseAllDocuments, type SchemaOptions } from 'yaml';
-import { readBlockYaml } from '../util/block-yaml.ts';
 import { newCache } from '../util/cache.ts';
 import { isList, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../util/json.ts';
+import { firstDocument } from './yaml/data.ts';
 
 /** The kubelet's limit is ten times as high (pkg/kubelet/config/file.go), but no real manifest is that long. */
 const MAX_LENGTH = 1 << 20;
@@ -14,8 +13,7 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
   if (content.length > MAX_LENGTH) return `is longer than ${MAX_LENGTH} bytes`;
   const text = content.toString();
   return parsed(text, () => {
-    const block = readBlockYaml(text);
-    const read = block === undefined ? firstDocument(text, {}) : { data: block };
+    const read = firstDocument(text, true);
     if ('problem' in read) return read.problem;
     return isMap(read.data) ? read.data : 'is not a map';
   });
@@ -30,31 +28,11 @@ export function readManifest(content: string | Buffer): JsonMap | undefined {
   return typeof manifest === 'string' ? undefined : manifest;
 }
 
-export type Parsed = { readonly data: Json } | { readonly problem: string };
-
-/** Parses the first document of a text; by default as YAML 1.2. */
-export function firstDocument(text: string, options: ParseOptions & DocumentOptions & SchemaOptions): Parsed {
-  try {
-    const [document] = parseAllDocuments(text, { logLevel: 'silent', ...options });
-    if (!document || !('errors' in document)) return { problem: 'is empty' };
-    const [error] = document.errors;
-    if (error) return { problem: `is not valid YAML: ${error.message.split('\n')[0]?.replace(/:$/, '')}` };
-    return { data: document.toJS({ maxAliasCount: 20 }) as Json };
-  } catch {
-    return { problem: 'is not valid YAML: its aliases cannot be resolved' };
-  }
-}
-
-/**
- * Whether two manifests are equal for the kubelet, which compares decoded pods: comments, white space and key order do not matter.
- * They must be equal as YAML 1.2 and as YAML 1.1, which Go mostly follows.
- */
+/** Whether two manifests are equal for the kubelet, which compares decoded pods: comments, white space and key order do not matter. */
 export function sameManifest(a: Buffer, b: Buffer): boolean {
   if (a.equals(b)) return true;
   const [before, after] = [readManifest(a), readManifest(b)];
-  if (!before || !after || !sameJson(before, after)) return false;
-  const [one, other] = [a, b].map((manifest) => firstDocument(manifest.toString(), { version: '1.1' }));
-  return one !== undefined && 'data' in one && other !== undefined && 'data' in other && sameJson(one.data, other.data);
+  return before !== undefined && sameJson(before, after);
 }
 
 export function nameOf(object: JsonMap): string {

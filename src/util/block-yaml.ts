@@ -2,26 +2,17 @@ import { type Json, mapOf } from './json.ts';
 import { flowValue } from './yaml-emit.ts';
 
 /**
- * Parses the subset of YAML that the templates and most generated files use: block maps and lists, scalars of all styles, and JSON for
- * everything else. It exists because parsing twelve manifests takes 110 ms of CPU with `yaml` (js-yaml: 35 ms; this: 2 ms), more than
- * the rest of a run, and a large CustomResourceDefinition more than a second. For any other syntax it returns undefined, and the
- * caller uses the library. Tests compare the results of both.
- * @param values how to convert scalars without quotes, and lists and maps in brackets that are not JSON; by default, only scalars that
- * all versions of YAML read in the same way are converted
+ * Parses the subset of YAML that the templates use: block maps and lists, scalars that all versions of YAML read in the same way, and JSON
+ * for everything else. It exists because parsing twelve manifests takes 110 ms of CPU with `yaml` (js-yaml: 35 ms; this: 2 ms), more than
+ * the rest of a run. For any other syntax it returns undefined, and the caller uses the library. Tests compare the results of both.
  */
-export function readBlockYaml(text: string, values: Values = { plain: unambiguous }): Json | undefined {
+export function readBlockYaml(text: string): Json | undefined {
   try {
-    return new Reader(text, values).document();
+    return new Reader(text).document();
   } catch (error) {
     if (error instanceof GiveUp) return undefined;
     throw error;
   }
-}
-
-interface Values {
-  readonly plain: (source: string) => Json;
-  /** Returns undefined to give up. */
-  readonly flow?: (source: string) => Json | undefined;
 }
 
 class GiveUp extends Error {}
@@ -42,16 +33,14 @@ const IPV4 = /^\d{1,3}(?:\.\d{1,3}){3}$/;
 
 class Reader {
   readonly #lines: readonly string[];
-  readonly #values: Values;
   /** Index of the line after `#line`. */
   #next = 0;
   /** The current line with content; undefined at the end. */
   #line: Line | undefined;
 
-  constructor(text: string, values: Values) {
+  constructor(text: string) {
     if (/[^\S \t\n]|\u0085/.test(text)) throw new GiveUp();
     this.#lines = text.split('\n');
-    this.#values = values;
     this.#advance();
   }
 
@@ -136,15 +125,14 @@ class Reader {
     }
     if (/^[[{]/.test(source)) {
       this.#advance();
-      const value = this.#values.flow?.(source);
-      return value === undefined ? json(source) : value;
+      return json(source);
     }
     if (/^[\]},#&*!|>%@`?]|^-(?: |$)/.test(source)) throw new GiveUp();
     const comment = source.search(/ +#/);
     if (comment > 0) this.#advance();
     const all = comment > 0 ? source.slice(0, comment) : this.#folded(source, parent);
     if (/:(?:\s|$)|\s#/.test(all)) throw new GiveUp();
-    return this.#values.plain(all);
+    return unambiguous(all);
   }
 
   /**

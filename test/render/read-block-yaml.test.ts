@@ -167,12 +167,10 @@ describe('readBlockYaml', () => {
     let read = 0;
     fc.assert(
       fc.property(text, (document) => {
-        // without quotes, everything is a string
-        const value = readBlockYaml(document, { plain: (source) => source });
+        const value = readBlockYaml(document);
         if (value === undefined) return;
         read++;
-        const found = parse(document, { schema: 'failsafe', logLevel: 'error' }) as unknown;
-        expect(JSON.stringify(value).replaceAll('null', '""')).toBe(JSON.stringify(found).replaceAll('null', '""'));
+        expect(plain(value)).toEqual(library(document));
       }),
       { numRuns: 20_000 },
     );

@@ -6,8 +6,9 @@ import { KUBE_PROXY_FIELDS, KUBE_PROXY_ZERO_COUNTS } from '../../kubernetes/kube
 import { KNOWN_MINORS } from '../../kubernetes/version.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
-import { childPath, isNull, type MapTree, mapValues, namesBelow, type Tree, toJson } from '../tree.ts';
-import { type Conversion, placeOfField, withBoolean } from './sort-fields.ts';
+import { wordAsText } from '../read-yaml.ts';
+import { childPath, isNull, type MapTree, namesBelow, type Tree, toJson } from '../tree.ts';
+import { type Conversion, placeOfField } from './sort-fields.ts';
 
 /** Values in the rest of the configuration that kubeadm copies into the configurations of the kubelet and kube-proxy. */
 interface KubeadmValues {
@@ -74,10 +75,9 @@ interface ConfigFields {
 function changedFields(document: MapTree, { kind, types, zeroCounts, rendered }: ConfigFields, outcome: Conversion) {
   const visit = (map: MapTree, parent: string): MapTree => {
     const entries = new Map<string, Tree>();
-    for (const [key, given] of map.entries) {
+    for (const [key, value] of map.entries) {
       const path = childPath(parent, key);
       const type = types.get(path);
-      const value = type === 'map<string,boolean>' ? mapValues(given, withBoolean) : given;
       const fixed = FIXED.get(path);
       const at = placeOfField(map, key, value);
       if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), rendered[path])) continue;
@@ -90,7 +90,7 @@ function changedFields(document: MapTree, { kind, types, zeroCounts, rendered }:
         const below = visit(value, path);
         if (below.entries.size) entries.set(key, below);
       } else if (!isNull(value) && (zeroCounts.has(path) || !isZero(value))) {
-        entries.set(key, type === 'boolean' ? withBoolean(value) : value);
+        entries.set(key, type === 'string' ? wordAsText(value) : value);
       }
     }
     return { ...map, entries };

@@ -1,4 +1,4 @@
-import { readYaml, type YamlResult } from '../read-yaml.ts';
+import { readKubernetesYaml, type YamlResult } from '../read-yaml.ts';
 import { asList, asText, at, type Tree } from '../tree.ts';
 
 /** The keys under which the ConfigMaps `kubeadm-config`, `kubelet-config` and `kube-proxy` store their configuration. */
@@ -15,7 +15,7 @@ export interface Source {
  * in these are relative to their beginning.
  */
 export function readConfigMaps(source: Source): YamlResult {
-  const read = readYaml(source);
+  const read = readKubernetesYaml(source);
   const inner = read.documents.flatMap(items).map((tree): YamlResult => {
     const texts =
       asText(at(tree, ['kind'])) === 'ConfigMap' ? KEYS.flatMap((key) => at(tree, ['data', key]) ?? []) : [];
@@ -27,6 +27,7 @@ export function readConfigMaps(source: Source): YamlResult {
   });
   return {
     documents: inner.flatMap(({ documents }) => documents),
+    warnings: read.warnings ?? [],
     faults: [...read.faults, ...inner.flatMap(({ faults }) => faults)],
   };
 }

@@ -1,13 +1,14 @@
 import { Document, isNode, isScalar, visit } from 'yaml';
 import { describeOrigin, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { clusterFileError } from '../load.ts';
+import { wordAsText } from '../read-yaml.ts';
 import { CLUSTER_SCHEMA, definition, resolved, type SchemaNode, schemaChild } from '../schema.ts';
 import { applySet, parsePath, parseSet, withSets } from '../set-option.ts';
 import { asText, at, childPath, fromJson, mapValues, setAt, type Tree, toJson } from '../tree.ts';
 import { readConfigMaps, type Source } from './config-maps.ts';
 import { type KubeadmOptions, type PlacedValue, resolveDocuments } from './documents.ts';
 import { type KubeadmDocuments, sortDocuments } from './read-documents.ts';
-import { type Conversion, type NotCarried, withBoolean, withoutValue } from './sort-fields.ts';
+import { type Conversion, type NotCarried, withoutValue } from './sort-fields.ts';
 
 /** The kubeadm configuration: one or more YAML documents, and its file name for messages. */
 export interface KubeadmInput extends Source, KubeadmOptions {
@@ -48,7 +49,7 @@ export function convertKubeadm(input: KubeadmInput) {
     faults: outcome.faults,
     /** Every field without a counterpart in the cluster file, and every unknown field. */
     notCarried: outcome.notCarried,
-    warnings: warningsOf(documents, start, setBy),
+    warnings: [...documents.warnings, ...warningsOf(documents, start, setBy)],
   };
 }
 
@@ -72,14 +73,15 @@ function warningsOf({ cluster, init, proxy }: KubeadmDocuments, start: Located, 
   return [warningAt(cluster.at, message, `if the cluster runs without kube-proxy, pass --set ${path}=true`)];
 }
 
-function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located): KubeadmDocuments {
+function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located) {
   const read = [{ file, text }, ...others].map(readConfigMaps);
   const unreadable = read.flatMap(({ faults }) => faults);
   if (unreadable.length) throw clusterFileError(file, unreadable);
   const documents = sortDocuments(read.flatMap((each) => each.documents));
-  if (documents.cluster || documents.init) return documents;
+  const warnings = read.flatMap((each) => each.warnings ?? []);
+  if (documents.cluster || documents.init) return { ...documents, warnings };
   // a document with a fault may be the missing one
-  if (documents.faults.length) throw clusterFileError(file, documents.faults);
+  if (documents.faults.length) throw clusterFileError(file, [...warnings, ...documents.faults]);
   const fault = errorAt(
     start,
     'contains no ClusterConfiguration and no InitConfiguration',
@@ -99,10 +101,10 @@ function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
   return sorted.reduce((tree, { path, tree: value }) => setAt(tree, parsePath(path), value), head);
 }
 
-/** Like kubeadm, accepts the booleans of YAML 1.1 and ignores unknown fields of list items. */
+/** Keeps words such as `on` in fields for texts. Like kubeadm, ignores unknown fields of list items. */
 function adapted(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
   const { type, properties, items, additionalProperties } = resolved(schema);
-  if (type === 'boolean') return withBoolean(tree);
+  if (type === 'string') return wordAsText(tree);
   // anything is allowed below
   if (!properties && !items && typeof additionalProperties !== 'object') return tree;
   return mapValues(tree, (value, segment) => {

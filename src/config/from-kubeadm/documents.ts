@@ -5,7 +5,7 @@ import { asNumber, asText, at, fromJson, isNull, type Tree, toJson } from '../tr
 import { kubeletConfig, proxyConfig } from './component-configs.ts';
 import { type ExtraNode, placeNodes, readNode } from './nodes.ts';
 import type { KubeadmDocument, KubeadmDocuments } from './read-documents.ts';
-import { type Conversion, type FieldValues, sortFields, textTree, withBoolean, withoutValue } from './sort-fields.ts';
+import { type Conversion, type FieldValues, sortFields, textTree, withoutValue } from './sort-fields.ts';
 
 /** Command-line options that complete or override a kubeadm configuration. */
 export interface KubeadmOptions {
@@ -209,7 +209,7 @@ function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly Pla
   if (own && gate) outcome.notCarried.push({ at: own.at, why: 'the feature gate PublicKeysECDSA overrides it' });
   const path = 'spec.pki.algorithm';
   const usual = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });
-  const isOn = gate && toJson(withBoolean(gate.tree));
+  const isOn = gate && toJson(gate.tree);
   const algorithm = isOn ? 'ECDSA-P256' : 'RSA-2048';
   const ofGate = gate && typeof isOn === 'boolean' ? textTree(gate.at, algorithm) : gate?.tree;
   const tree = ofGate ?? own?.tree ?? usual;

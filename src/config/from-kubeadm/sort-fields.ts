@@ -6,7 +6,6 @@ import {
   asText,
   child,
   childPath,
-  fromJson,
   isNull,
   type MapTree,
   namesBelow,
@@ -126,17 +125,6 @@ function flags(value: Tree, outcome: Conversion): Tree {
 /** The text of a number or boolean; null means an empty text, as in Go. */
 function flagValue(value: Tree): Tree {
   return value.kind === 'scalar' ? textTree(value, isNull(value) ? '' : value.source) : value;
-}
-
-/** kubeadm reads YAML 1.1, in which these words are booleans. */
-const BOOLEANS: ReadonlyMap<string, boolean> = new Map([
-  ...['y', 'yes', 'on'].map((word) => [word, true] as const),
-  ...['n', 'no', 'off'].map((word) => [word, false] as const),
-]);
-
-export function withBoolean(value: Tree): Tree {
-  const read = BOOLEANS.get(asText(value)?.toLowerCase() ?? '');
-  return read === undefined ? value : fromJson(read, value.path, value.origin);
 }
 
 export function textTree(at: Located, value: string): ScalarTree {

@@ -4,8 +4,8 @@ import { below, isMap, type Json, type JsonMap, textAt } from '../../util/json.t
 import { quote } from '../../util/text.ts';
 import { availabilityIn, type Histories, isCompletelyKnown, type Program } from '../history.ts';
 import { checkFields as checkTypes, fieldTree, type KubeletField } from '../kubelet-config.ts';
-import { firstDocument, type Parsed } from '../manifest.ts';
 import type { Problem } from '../problem.ts';
+import { firstDocument, type Parsed } from '../yaml/data.ts';
 import { checkFields, type FieldCheck, type FieldChecks, type Flaw, flaw, valuesAt } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
 
@@ -79,7 +79,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
 const parsed = newCache<Parsed>();
 
 function parseOnce(text: string, isLenient: boolean): Parsed {
-  return parsed(`${isLenient} ${text}`, () => parseText(text, isLenient));
+  return parsed(`${isLenient} ${text}`, () => firstDocument(text, isLenient));
 }
 
 /** Reads a document like Go; undefined if it is not valid YAML. */
@@ -95,20 +95,6 @@ export function checkFile(reading: Reading, file: KnownFile, settings: Settings)
   if (text === undefined) return file.data === undefined ? [] : checkData(reading, file.data, settings);
   const read = parseOnce(text, reading.isLenient === true);
   return 'problem' in read ? [flaw([], read.problem)] : checkData(reading, read.data, settings);
-}
-
-/** Values that Go reads as strings (sigs.k8s.io/yaml), unlike other programs for YAML 1.1. */
-const NOT_IN_GO = /timestamp|binary|omap|set|pairs/;
-
-/** Parses the first document like Go, which mostly follows YAML 1.1. */
-function parseText(text: string, isLenient: boolean): Parsed {
-  if (!text.trim()) return { problem: 'is empty' };
-  return firstDocument(text, {
-    version: '1.1',
-    uniqueKeys: !isLenient,
-    customTags: (tags) =>
-      tags.filter((tag) => typeof tag === 'string' || !(NOT_IN_GO.test(tag.tag) || /TIME/.test(String(tag.format)))),
-  });
 }
 
 /**

@@ -1,5 +1,6 @@
 import { isEnvValue, show } from '../../config/masked.ts';
-import { childPath, isNull, itemsOf, type MapTree, type ScalarTree, type Tree } from '../../config/tree.ts';
+import { wordAsText } from '../../config/read-yaml.ts';
+import { childPath, isNull, itemsOf, type MapTree, mapValues, type ScalarTree, type Tree } from '../../config/tree.ts';
 import { fieldsOf, type PodField } from '../../kubernetes/pod-fields.ts';
 import { isQuantity } from '../../kubernetes/quantity.ts';
 import { errorAt, type Fault } from '../../util/errors.ts';
@@ -31,6 +32,16 @@ export function eachField(
       eachField(value, field.type, visit);
     }
   }
+}
+
+/** Keeps words such as `on` and `no` in fields for texts; the rendered manifest has them in quotes. */
+export function withTexts(tree: Tree, type: string): Tree {
+  if (tree.kind === 'scalar') {
+    const isText = type === 'string' || (type === 'int-or-string' && typeof tree.value === 'boolean');
+    return isText ? wordAsText(tree) : tree;
+  }
+  const ofItem = /^(?:\[\]|\{\})(.*)/.exec(type)?.[1];
+  return mapValues(tree, (value, name) => withTexts(value, ofItem ?? fieldsOf(type).get(String(name))?.type ?? 'any'));
 }
 
 /**

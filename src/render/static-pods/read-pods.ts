@@ -1,10 +1,10 @@
 import { show } from '../../config/masked.ts';
-import { readYaml } from '../../config/read-yaml.ts';
+import { readKubernetesYaml } from '../../config/read-yaml.ts';
 import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
 import { errorAt, type Fault, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
-import { fieldFaults } from './field-faults.ts';
+import { fieldFaults, withTexts } from './field-faults.ts';
 import { hostPathsOf, hostPortsOf, isSetIn, textIn } from './parts.ts';
 import { asKubernetesReads, type StaticPod } from './static-pod.ts';
 import { impossibleSettings, lossOf, podOfTemplate, type Splittable, WORKLOADS } from './workloads.ts';
@@ -22,19 +22,15 @@ export interface ReadPods {
  * @param file name for messages
  */
 export function readPods({ file, text }: { readonly file: string; readonly text: string }): ReadPods {
-  const { documents, faults } = readYaml({
-    file,
-    // JSON may be indented with tabs, which YAML does not allow
-    text: /^\s*[{[]/.test(text) ? text.replaceAll('\t', ' ') : text,
-    origin: (place) => ({ kind: 'file', place }),
-  });
+  const { documents, faults, warnings = [] } = readKubernetesYaml({ file, text });
   if (faults.length) return { pods: [], faults };
   const trees = documents.filter((tree) => !isNull(tree));
   if (!trees.length) {
     const origin = { kind: 'file', place: { file, line: 1, column: 1 } } as const;
     return { pods: [], faults: [errorAt({ path: '', origin }, 'contains no pod: the file is empty')] };
   }
-  return readPodTrees(trees);
+  const found = readPodTrees(trees);
+  return { pods: found.pods, faults: uniqueFaults([...warnings, ...found.faults]) };
 }
 
 /** Reads pods from parsed documents, such as a part of the cluster file. */
@@ -81,8 +77,9 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
   if (!wanted) return refused(unknownKind(object, kind));
   if (apiVersion !== wanted) return wrongVersion(object, kind, wanted);
   const workload = WORKLOADS.get(kind);
-  const problems = fieldFaults(object, kind);
-  const found = workload ? readWorkload(object, kind, workload) : readPod(object, locate(object, ['spec']));
+  const typed = withTexts(object, kind) as MapTree;
+  const problems = fieldFaults(typed, kind);
+  const found = workload ? readWorkload(typed, kind, workload) : readPod(typed, locate(object, ['spec']));
   return certain(object, { pods: found.pods, faults: [...problems, ...found.faults] });
 }
 

@@ -1,0 +1,198 @@
+import { type ErrorCode, YAMLParseError } from 'yaml';
+
+/** kubectl also splits a file at `---#`. */
+const DOCUMENT_MARKER = /(?<=^|\n)(?:---(?=[ \t\n#])|\.\.\.(?=[ \t\n]))/y;
+const BLANKS = /[ \t]*/y;
+const SPACES = / */y;
+const WHITE_SPACE = /[ \t\n]*/y;
+const COMMENT = /#[^\n]*/y;
+const REST_OF_LINE = /[^\n]*/y;
+const PLAIN_END = /:[ \t\n]|[ \t]#|\n/g;
+const PLAIN_END_IN_BRACKETS = /:[ \t\n[{]|[ \t]#|[\n,[\]{}]/g;
+const SINGLE_QUOTED_TEXT = /[^' \t\n]*/y;
+const DOUBLE_QUOTED_TEXT = /[^"\\ \t\n]*/y;
+const CODE_POINT = /x[\da-fA-F]{2}|u[\da-fA-F]{4}|U00(?:0[\da-fA-F]|10)[\da-fA-F]{4}/y;
+const BLOCK_HEADER = /[|>](?:[1-9][+-]?|[+-][1-9]?)?/y;
+
+const ESCAPES: Readonly<Record<string, string>> = {
+  '0': '\0',
+  a: '\x07',
+  b: '\b',
+  t: '\t',
+  n: '\n',
+  v: '\v',
+  f: '\f',
+  r: '\r',
+  e: '\x1b',
+  N: '\u0085',
+  _: '\u00a0',
+  L: '\u2028',
+  P: '\u2029',
+};
+const ESCAPED_AS_ITSELF = /["'\\/ \t]/y;
+
+/** A position in YAML text, which reads white space and scalars by the rules of go.yaml.in/yaml/v2 (scannerc.go). */
+export class Scanner {
+  readonly #text: string;
+  offset = 0;
+
+  constructor(text: string) {
+    // kubectl terminates the last line, which matters for a block scalar
+    this.#text = text.endsWith('\n') ? text : `${text}\n`;
+  }
+
+  /** The next character; '' at the end. */
+  get char(): string {
+    return this.#text.charAt(this.offset);
+  }
+
+  get column(): number {
+    return this.offset === 0 ? 0 : this.offset - this.#text.lastIndexOf('\n', this.offset - 1) - 1;
+  }
+
+  /** The white space before the position; undefined if the line has other text before it. */
+  get indentation(): string | undefined {
+    let start = this.offset;
+    while (isBlank(this.#text[start - 1])) start--;
+    return start === 0 || this.#text[start - 1] === '\n' ? this.#text.slice(start, this.offset) : undefined;
+  }
+
+  get isAtDocumentEnd(): boolean {
+    return this.char === '' || this.sees(DOCUMENT_MARKER);
+  }
+
+  /** @param pattern must be sticky */
+  sees(pattern: RegExp): boolean {
+    pattern.lastIndex = this.offset;
+    return pattern.test(this.#text);
+  }
+
+  /** Consumes the text that matches a sticky pattern; '' if it does not match. */
+  take(pattern: RegExp): string {
+    const start = this.offset;
+    if (this.sees(pattern)) this.offset = pattern.lastIndex;
+    return this.#text.slice(start, this.offset);
+  }
+
+  /** Skips white space and comments. After a quote or a bracket, a comment needs no space before it. */
+  skip(): void {
+    do this.take(WHITE_SPACE);
+    while (this.take(COMMENT));
+  }
+
+  error(message: string, offset = this.offset, code: ErrorCode = 'UNEXPECTED_TOKEN'): YAMLParseError {
+    return new YAMLParseError([offset, offset + 1], code, message);
+  }
+
+  /** @param parent the indentation that further lines must exceed; undefined in brackets, where any is allowed */
+  plain(parent: number | undefined): string {
+    let text = this.#plainLine(parent);
+    for (;;) {
+      const end = this.offset;
+      const gap = this.take(WHITE_SPACE);
+      const continues = gap.includes('\n') && this.char !== '#' && !this.isAtDocumentEnd;
+      const isIndented = continues && (parent === undefined || this.#spacesBefore() > parent);
+      const line = isIndented ? this.#plainLine(parent) : '';
+      if (!line) {
+        this.offset = end;
+        return text;
+      }
+      text += folded(gap) + line;
+    }
+  }
+
+  #spacesBefore(): number {
+    return `${this.indentation}\t`.indexOf('\t');
+  }
+
+  #plainLine(parent: number | undefined): string {
+    const start = this.offset;
+    const end = parent === undefined ? PLAIN_END_IN_BRACKETS : PLAIN_END;
+    end.lastIndex = start;
+    this.offset = end.exec(this.#text)?.index ?? start;
+    while (this.offset > start && isBlank(this.#text[this.offset - 1])) this.offset--;
+    return this.#text.slice(start, this.offset);
+  }
+
+  /** A text in single or double quotes. Its lines can have any indentation. */
+  quoted(): string {
+    const start = this.offset;
+    const quote = this.char;
+    this.offset++;
+    let text = '';
+    for (;;) {
+      if (this.isAtDocumentEnd) throw this.error(`the closing ${quote} is missing`, start);
+      text += this.take(quote === '"' ? DOUBLE_QUOTED_TEXT : SINGLE_QUOTED_TEXT);
+      if (this.char === '\\') text += this.#escape();
+      else if (this.char !== quote) text += folded(this.take(WHITE_SPACE));
+      else {
+        this.offset++;
+        if (quote === '"' || !this.take(/'/y)) return text;
+        text += "'";
+      }
+    }
+  }
+
+  #escape(): string {
+    this.offset++;
+    if (this.char === '\n') return '\n'.repeat(lineBreaks(this.take(WHITE_SPACE)) - 1);
+    const code = this.take(CODE_POINT);
+    if (code) return String.fromCodePoint(Number.parseInt(code.slice(1), 16));
+    const named = ESCAPES[this.char];
+    if (named !== undefined) this.offset++;
+    const char = named ?? this.take(ESCAPED_AS_ITSELF);
+    if (char) return char;
+    throw this.error(`\\${this.char} is not a valid escape sequence; write \\\\ for a backslash`, this.offset - 1);
+  }
+
+  /** A text after `|` or `>`. @param parent the indentation of the key or dash before it */
+  blockScalar(parent: number): string {
+    const header = this.take(BLOCK_HEADER);
+    this.take(BLANKS);
+    this.take(COMMENT);
+    if (!this.take(/\n/y)) throw this.error(`the text after ${header} must start on the next line`);
+    const given = Number(/\d/.exec(header)?.[0] ?? 0);
+    const indent = given ? Math.max(parent, 0) + given : Math.max(this.#firstIndentation(), parent + 1, 1);
+    let text = '';
+    let previous = '';
+    let gap = '';
+    while (this.char) {
+      const start = this.offset;
+      const spaces = this.take(SPACES).length;
+      if (spaces < indent && this.char !== '\n') {
+        this.offset = start;
+        break;
+      }
+      this.offset = start + Math.min(spaces, indent);
+      const line = this.take(REST_OF_LINE);
+      if (line) {
+        const isFolded = header.startsWith('>') && previous !== '' && !isBlank(previous[0]) && !isBlank(line[0]);
+        text += (isFolded ? folded(gap) : gap) + line;
+        [previous, gap] = [line, ''];
+      }
+      gap += '\n';
+      this.offset++;
+    }
+    if (header.includes('+')) return text + gap;
+    return header.includes('-') || !text ? text : `${text}\n`;
+  }
+
+  /** The widest indentation up to the first line with text. */
+  #firstIndentation(): number {
+    const start = this.offset;
+    let widest = 0;
+    do widest = Math.max(widest, this.take(SPACES).length);
+    while (this.take(/\n/y));
+    this.offset = start;
+    return widest;
+  }
+}
+
+const isBlank = (char: string | undefined): boolean => char === ' ' || char === '\t';
+
+const lineBreaks = (gap: string): number => gap.split('\n').length - 1;
+
+/** White space between words: one line break becomes a space, and each empty line a line break. */
+function folded(gap: string): string {
+  return gap.includes('\n') ? '\n'.repeat(lineBreaks(gap) - 1) || ' ' : gap;
+}
