@@ -3,6 +3,7 @@ import { cidrsIn, parseEndpoint } from '../kubernetes/addresses.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
+import { hostCACertDirs } from './ca-directories.ts';
 import {
   type Cluster,
   type ClusterEtcd,
@@ -247,23 +248,6 @@ function shutdownDelay(spec: MapTree): string {
   if (at(spec, ['loadBalancer', 'bgp'])) return '15s';
   // HAProxy checks every second. kube-proxy takes as long to remove the endpoint from the Service `kubernetes`.
   return '3s';
-}
-
-/** Debian's CA certificate directories that kubeadm mounts. */
-export const USR_CA_CERT_DIRS: readonly string[] = ['/usr/share/ca-certificates', '/usr/local/share/ca-certificates'];
-
-/**
- * Debian's directories below /usr are mounted only if the cluster file refers to a file in them: Fedora CoreOS and Flatcar
- * do not have them, and their /usr is read-only.
- */
-function hostCACertDirs(spec: MapTree, { files, patches }: SpecContents): readonly string[] {
-  const tree = at(spec, ['hostCACertDirs']);
-  if (tree?.origin.kind !== 'default') return asStrings(tree);
-  const texts = [toJson(spec), ...patches.map(({ patch }) => patch)].map((value) => JSON.stringify(value));
-  const named = USR_CA_CERT_DIRS.filter(
-    (dir) => texts.some((text) => text.includes(dir)) || files.some(({ content }) => content.includes(dir)),
-  );
-  return [...asStrings(tree), ...named];
 }
 
 function settingsOf(blocks: MapTree): NodeSettings {

@@ -1,6 +1,7 @@
 import { dirname } from 'node:path';
 import { BootstrapError, errorAt, type Fault, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
 import { buildCluster } from './build-cluster.ts';
+import { checkCertificateLinks } from './ca-directories.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
@@ -9,7 +10,7 @@ import { type GivenSources, readContents } from './contents.ts';
 import { withDefaults, withName } from './defaults.ts';
 import { wrongFileKind } from './mistaken-file.ts';
 import { checkRequires, type Profile, type ProfileFolder, resolveProfiles } from './profiles.ts';
-import { readTextFile } from './read-file.ts';
+import { checkNewClusterFile, readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
 import { applySet, parsePath } from './set-option.ts';
 import {
@@ -91,6 +92,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkNetworking(spec),
     ...checkSettings(spec),
     ...checkRequires(spec, profiles),
+    ...checkCertificateLinks(sound, contents),
     ...contents.faults,
   ];
   const names = profiles.map((profile) => profile.name);
@@ -135,8 +137,9 @@ export function atSource(fault: Fault, clusterFile: string, tree: Tree): Fault {
   return isThere ? { ...fault, at: locate(tree, parsePath(place.path)) } : fault;
 }
 
-function readClusterFile({ file, shown, text = readTextFile(file, shown), sets = [] }: LoadOptions): Tree {
-  const { documents, faults } = readYaml({ file: shown, text });
+function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
+  if (text !== undefined) checkNewClusterFile(text, shown);
+  const { documents, faults } = readYaml({ file: shown, text: text ?? readTextFile(file, shown) });
   if (faults.length) throw clusterFileError(shown, faults);
   const start: Origin = { kind: 'file', place: { file: shown, line: 1, column: 1 } };
   const [document = fromJson(null, '', start), second] = documents;

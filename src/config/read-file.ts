@@ -34,6 +34,14 @@ export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string 
   return text.replace(/\r\n?/g, '\n').replace(/^\ufeff/gm, '');
 }
 
+/** Rejects the text of a cluster file that could not be read after it is written. @throws BootstrapError `cluster-file` */
+export function checkNewClusterFile(text: string, shown: string): void {
+  const bytes = Buffer.byteLength(text);
+  if (bytes <= MAX_BYTES) return;
+  const hint = 'list fewer workers; any number of them can join with `bootstrap user-data` or `bootstrap token create`';
+  throw invalid(shown, `would have ${bytes} bytes, more than the limit of ${bytesInWords(MAX_BYTES)}`, hint);
+}
+
 function checkSize(bytes: number, shown: string, limit: number): void {
   if (bytes > limit) throw invalid(shown, `is ${bytesInWords(bytes)}, larger than ${bytesInWords(limit)}`);
 }

@@ -1,5 +1,5 @@
 import { type Bundle, type BundleFile, makeBundle } from '../bundle/bundle.ts';
-import { USR_CA_CERT_DIRS } from '../config/build-cluster.ts';
+import { USR_CA_CERT_DIRS } from '../config/ca-directories.ts';
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import { at } from '../config/tree.ts';
 import { patchObject, retryFor } from '../health/api-retry.ts';

@@ -1,9 +1,9 @@
-import { USR_CA_CERT_DIRS } from '../config/build-cluster.ts';
+import { USR_CA_CERT_DIRS } from '../config/ca-directories.ts';
 import type { ClusterNode, ExtraVolume } from '../config/cluster.ts';
 import { KUBEADM_RESOLV_CONF } from '../config/from-kubeadm/component-configs.ts';
 import type { PlacedValue } from '../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../config/from-kubeadm/sort-fields.ts';
-import { readYaml } from '../config/read-yaml.ts';
+import { readKubernetesYaml } from '../config/read-yaml.ts';
 import { at, childPath, fromJson, locate, type Segment, type Tree, toJson } from '../config/tree.ts';
 import { flagsIn, valuesByName, wordsOf } from '../kubernetes/command-line.ts';
 import { containerOf, parseManifest } from '../kubernetes/manifest.ts';
@@ -118,7 +118,7 @@ async function readNode(
   const treeOf = (path: string): Tree | undefined => {
     const [file, text] = [`${node.name}:${path}`, files.get(path)];
     if (text === undefined) return undefined;
-    return readYaml({ file, text, origin: (place) => ({ kind: 'file', place }) }).documents[0];
+    return readKubernetesYaml({ file, text }).documents[0];
   };
   const manifests = pods.flatMap((pod) => {
     const found = treeOf(manifestPath(pod.component));

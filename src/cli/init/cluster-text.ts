@@ -9,7 +9,7 @@ import type { KubeadmOptions, PlacedValue } from '../../config/from-kubeadm/docu
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
 import { atSource, clusterFileError } from '../../config/load.ts';
 import { resolveProfiles } from '../../config/profiles.ts';
-import { readTextFile } from '../../config/read-file.ts';
+import { checkNewClusterFile, readTextFile } from '../../config/read-file.ts';
 import { readYaml } from '../../config/read-yaml.ts';
 import { applySet, withSets } from '../../config/set-option.ts';
 import { asList, asStrings, asText, at, type Tree } from '../../config/tree.ts';
@@ -63,6 +63,8 @@ export async function clusterText(space: Workspace, options: InitOptions, io: Io
   const inProfiles = (...path: readonly string[]) =>
     profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
   const content = newClusterText(described, inProfiles);
+  // the next steps take long for a text of this size
+  checkNewClusterFile(content, shown);
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
   const [tree] = readYaml({ file: shown, text: content, origin: () => origin }).documents;
   const sets = options.set ?? [];
