@@ -61,7 +61,7 @@ export async function runForEach(
     return mapConcurrent(
       dirs,
       async (dir): Promise<Outcome> => {
-        const own = words.map((word) => word.replaceAll('{dir}', dir));
+        const own = words.map((word) => word.replaceAll('{dir}', () => dir));
         const [program, ...script] = ownProgram();
         const argv = [program, ...process.execArgv, ...script, ...own, `--output=${format}`, `--dir=${dir}`];
         const ran = await runProgram(argv, { opensKeys: true, signal: run.signal, maxBytes: 64 * MEBIBYTE });

@@ -74,10 +74,10 @@ const LISTED = /^next\b/im;
 export function advisedAs(text: string, program: string): string {
   if (program === 'bootstrap') return text;
   const quoted = text.replaceAll(/`[^`\n]+`/g, (command) =>
-    command.replaceAll(/(?<=^`|&& |\| |sudo )bootstrap (?=[a-z-])/g, `${program} `),
+    command.replaceAll(/(?<=^`|&& |\| |sudo )bootstrap (?=[a-z-])/g, () => `${program} `),
   );
   const list = LISTED.exec(quoted)?.index ?? quoted.length;
-  const listed = quoted.slice(list).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, `${program} `);
+  const listed = quoted.slice(list).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
   return quoted.slice(0, list) + listed;
 }
 

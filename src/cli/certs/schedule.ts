@@ -122,6 +122,11 @@ function cronLines(jobs: readonly Job[]): readonly string[] {
  * it to the shell, which removes it only outside quotes.
  */
 function cronWord(word: string): string {
+  if (/[\n\r]/.test(word)) {
+    throw new BootstrapError('usage', `${JSON.stringify(word)} contains a line break, which a crontab cannot contain`, {
+      hint: 'remove the line break, or leave out --cron to get a systemd timer',
+    });
+  }
   const parts = word.split('%').map((part) => (part === '' ? '' : posixQuoted(part)));
   return parts.join('\\%') || "''";
 }
