@@ -1,6 +1,6 @@
 import { validateCluster, validateProfile } from '../generated/validate-cluster.ts';
 import { errorAt, type Fault, type Located } from '../util/errors.ts';
-import { didYouMean } from '../util/text.ts';
+import { didYouMean, grouped } from '../util/text.ts';
 import { FORMATS } from './formats.ts';
 import { KUBEADM_FIELDS } from './from-kubeadm/fields.ts';
 import { isEnvValue, show } from './masked.ts';
@@ -45,11 +45,16 @@ interface SchemaError {
   readonly params: Readonly<Record<string, unknown>>;
 }
 
+let kubeadmPlaces: ReadonlyMap<string, readonly string[]> | undefined;
+
 /** The place of a field of kubeadm that has a different name or place here. */
 function placeOfKubeadm(name: string): string | undefined {
-  for (const [path, field] of Object.values(KUBEADM_FIELDS).flatMap((fields) => [...fields]))
-    if ('to' in field && path.split('.').includes(name)) return field.to;
-  return undefined;
+  kubeadmPlaces ??= grouped(
+    Object.values(KUBEADM_FIELDS)
+      .flatMap((fields) => [...fields])
+      .flatMap(([path, field]) => ('to' in field ? path.split('.').map((part) => [part, field.to] as const) : [])),
+  );
+  return kubeadmPlaces.get(name)?.[0];
 }
 
 /** Checks every value that has a format in the schema; `node` is the schema of `tree`. */
@@ -82,6 +87,7 @@ function schemaFault(error: SchemaError, tree: Tree, schema: SchemaNode): Fault 
     case 'minLength':
       return errorAt(where, 'must not be empty');
     case 'maxItems':
+    case 'maxProperties':
       return errorAt(where, `has more than ${error.params['limit']} entries`);
     case 'minimum':
     case 'maximum':

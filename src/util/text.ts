@@ -82,8 +82,11 @@ export function secondsText(seconds: number): string {
   return seconds <= 120 ? `${Math.ceil(seconds)} s` : `${Math.round(seconds / 60)} min`;
 }
 
-/** Optimal string alignment distance: insertions, deletions, substitutions and transpositions cost one each. */
-function distance(a: string, b: string): number {
+/**
+ * Optimal string alignment distance: insertions, deletions, substitutions and transpositions cost one each.
+ * @param limit returned as soon as the distance cannot be lower
+ */
+function distance(a: string, b: string, limit: number): number {
   let beforeLast: number[] = [];
   let last = Array.from({ length: b.length + 1 }, (_, j) => j);
   for (let i = 1; i <= a.length; i++) {
@@ -96,6 +99,7 @@ function distance(a: string, b: string): number {
       }
       row.push(cost);
     }
+    if (Math.min(...row) >= limit) return limit;
     beforeLast = last;
     last = row;
   }
@@ -109,7 +113,7 @@ export function nearest(name: string, candidates: Iterable<string>): string | un
   let bestDistance = Math.max(1, Math.floor(wanted.length / 3)) + 1;
   for (const candidate of candidates) {
     if (Math.abs(candidate.length - wanted.length) >= bestDistance) continue;
-    const d = distance(wanted, candidate.toLowerCase());
+    const d = distance(wanted, candidate.toLowerCase(), bestDistance);
     if (d < bestDistance) [best, bestDistance] = [candidate, d];
   }
   return best;

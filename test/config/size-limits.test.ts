@@ -18,6 +18,13 @@ test('each of many unknown keys is reported', () => {
   expect(faultsOf(file([THREE, ...keys].join('\n')))).toHaveLength(2000);
 });
 
+test('more flags than any component has are one error', () => {
+  const flags = Array.from({ length: 1001 }, (_, i) => `flag-${i}: 1`);
+  expect(faultsOf(file(`${THREE}\nscheduler: {extraArgs: {${flags.join(', ')}}}`))).toEqual([
+    expect.stringContaining('spec.scheduler.extraArgs: has more than 1000 entries'),
+  ]);
+});
+
 test('a duplicate key is reported once, even if aliases repeat it', () => {
   expect(messagesOf('a: &a {b: 1, "b": 2}\nc: *a')).toEqual(['duplicate key "b"']);
 });

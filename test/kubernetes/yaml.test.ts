@@ -29,7 +29,7 @@ const SAMPLES: readonly (readonly [string, Json])[] = [
 
 describe('YAML for Kubernetes', () => {
   test.each(SAMPLES)('has the values that Go reads: %j', (text, v) => {
-    expect(firstDocument(text, true)).toEqual({ data: expect.objectContaining({ v }) });
+    expect(firstDocument(text, true)).toMatchObject({ data: { v: v as unknown } });
     expect(addon(HEAD + text).objects[0]?.data['v']).toEqual(v);
   });
 
