@@ -11,6 +11,7 @@ import {
 import type { Json } from '../util/json.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { count } from '../util/text.ts';
+import { withSlowHint } from '../util/timeouts.ts';
 import type { CommonOptions } from './command-parts.ts';
 import type { Io, TextOptions } from './io.ts';
 
@@ -198,7 +199,8 @@ export function reportError(error: unknown, io: Io, verbose: boolean): void {
       io.err(fault.severity === 'warning' ? `${describeFault(fault)} (warning)` : describeFault(fault));
     }
     io.err(`${io.color.red('error:')} ${error.message}`);
-    if (error.hint) io.err(`  ${error.hint}`);
+    const hint = withSlowHint(error.message, error.hint);
+    if (hint) io.err(`  ${hint}`);
     return;
   }
   const { name, message, stack } = error instanceof Error ? error : new Error(String(error));
@@ -213,8 +215,9 @@ export function reportError(error: unknown, io: Io, verbose: boolean): void {
 /** Prints the error as data for `-o json` and `-o yaml`, so that scripts always find data on stdout. */
 export function reportErrorData(error: unknown, io: Io): void {
   if (!io.isData) return;
-  const { code, message, hint, faults } =
+  const { code, message, faults, ...known } =
     error instanceof BootstrapError ? error : new BootstrapError('internal', String(error));
+  const hint = withSlowHint(message, known.hint);
   const data: Json = { code, message, ...(hint && { hint }), faults: uniqueFaults(faults).map(faultData) };
   io.result({ error: data }, () => '');
 }

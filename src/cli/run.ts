@@ -5,6 +5,7 @@ import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
+import { checkTimeoutFactor, withSlowHint } from '../util/timeouts.ts';
 import { renderClusterDirectory } from '../workflows/cluster-directory.ts';
 import type { Workspace } from '../workflows/load-cluster.ts';
 import { type Run, startRun } from '../workflows/run.ts';
@@ -36,6 +37,7 @@ interface RunOptions {
  */
 export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) => Promise<T>): Promise<T> {
   const { command, locked, saying = 'stopping' } = options;
+  checkTimeoutFactor();
   const lock = locked && acquireLock(locked.dir, command, new Date());
   const controller = new AbortController();
   // every pending request to a node adds a listener
@@ -119,11 +121,13 @@ function showProgress(io: Io): Run['onEvent'] {
         return io.progress(cutLine(io, event.text));
       case 'note':
         return event.about === undefined ? say(event.text) : line(event.about, event.text);
-      case 'warning':
+      case 'warning': {
         io.progress('');
         io.warn(event.text);
-        if (event.hint !== undefined) io.err(`  ${event.hint}`);
+        const hint = withSlowHint(event.text, event.hint);
+        if (hint) io.err(`  ${hint}`);
         return;
+      }
       case 'faults':
         io.progress('');
         return reportFaults(event.faults, io);

@@ -129,7 +129,9 @@ export function notOk(seen: string, problem?: ProbeProblem): Health {
 export async function listens(transport: Transport, port: number, signal?: AbortSignal): Promise<boolean | undefined> {
   // without IPv6, `cat` fails for the missing file, but still prints the other one
   const argv = ['cat', '/proc/net/tcp', '/proc/net/tcp6'];
-  const { stdout } = await transport.run(argv, { seconds: 10, ...(signal && { signal }) });
+  const { status, stdout } = await transport.run(argv, { seconds: 10, ...(signal && { signal }) });
+  // after a timeout or a signal, the port may be in the part of the table that is missing
+  if (status > 1) return undefined;
   return listensIn(stdout.toString('latin1'), port);
 }
 

@@ -19,6 +19,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { logged } from '../util/log.ts';
 import type { SecretPem } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
+import { scaled } from '../util/timeouts.ts';
 import { failureOf, ProbeError } from './probe-error.ts';
 
 interface HttpTarget {
@@ -35,7 +36,7 @@ interface HttpRequest {
   readonly path: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | undefined;
-  /** Timeout for the entire request; with `take`, for each piece of the response. */
+  /** Timeout for the entire request; with `take`, for each piece of the response. It is `scaled` here. */
   readonly milliseconds: number;
   readonly signal?: AbortSignal | undefined;
   /** Use a new connection, and close it afterwards. */
@@ -114,7 +115,8 @@ class StaleConnection extends Error {
 
 async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRequest): Promise<HttpAnswer> {
   const { what, reach, tls } = target;
-  const { milliseconds, signal, take } = request;
+  const { signal, take } = request;
+  const milliseconds = scaled(request.milliseconds);
   let ready = false;
   let connection: Socket | undefined;
   let answered = false;
@@ -300,7 +302,8 @@ export async function servedLeaf(what: string, options: LeafOptions): Promise<Ce
  * @throws ProbeError; the signal's reason if aborted
  */
 export async function servedCertificate(what: string, options: LeafOptions): Promise<Certificate> {
-  const { reach, name = '', client, seconds = 5, signal } = options;
+  const { reach, name = '', client, signal } = options;
+  const seconds = scaled(options.seconds ?? 5);
   const late = new ProbeError(what, 'timeout', `no TLS handshake within ${seconds} s`);
   const socket = connectTo(reach, tlsSettings(what, { server: undefined, ...(client && { client }) }, name));
   // errors after the handshake do not matter

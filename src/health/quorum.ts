@@ -1,4 +1,5 @@
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
+import { reportsTimeout } from '../util/timeouts.ts';
 import type { EtcdMember } from './etcd-client.ts';
 import type { MemberReport } from './etcd-report.ts';
 
@@ -17,6 +18,8 @@ export interface EtcdView {
   readonly disagreements: readonly string[];
   /** Nodes on which no etcd listens. */
   readonly deadNodes: readonly string[];
+  /** Nodes on which a request to etcd timed out. */
+  readonly slowNodes: readonly string[];
 }
 
 /** Number of healthy members needed for writes. */
@@ -44,6 +47,7 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
     leader,
     disagreements: disagreementsOf(reports, list),
     deadNodes: reports.filter(({ isDead }) => isDead).map(({ node }) => node),
+    slowNodes: reports.filter(({ problem = '' }) => reportsTimeout(problem)).map(({ node }) => node),
   };
 }
 

@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logged } from '../util/log.ts';
 import { grouped } from '../util/text.ts';
+import { FACTOR_VARIABLE, scaled, timeoutFactor } from '../util/timeouts.ts';
 import { MEBIBYTE } from './run-program.ts';
 import type { CommandResult, Transport } from './transport.ts';
 
@@ -54,7 +55,9 @@ export function scriptRun(
   args: readonly string[],
   payload: Buffer = Buffer.alloc(0),
 ): { readonly argv: readonly string[]; readonly input: Buffer } {
-  const start = `s=$(dd bs=${script.length} count=1 iflag=fullblock status=none) && eval "$s"; exit 70`;
+  // sudo does not pass the environment on
+  const factor = timeoutFactor() > 1 ? `${FACTOR_VARIABLE}=${timeoutFactor()}; ` : '';
+  const start = `${factor}s=$(dd bs=${script.length} count=1 iflag=fullblock status=none) && eval "$s"; exit 70`;
   return { argv: ['sh', '-c', start, 'bootstrap', verb, ...args], input: Buffer.concat([script, payload]) };
 }
 
@@ -110,7 +113,7 @@ export function scriptError(
   { status, stderr }: Pick<CommandResult, 'status' | 'stderr'>,
 ): BootstrapError {
   if (status === 124)
-    return new BootstrapError('failed', `${node}: ${command} took longer than ${seconds} s on the node`, {
+    return new BootstrapError('failed', `${node}: ${command} took longer than ${scaled(seconds)} s on the node`, {
       hint: 'run the same command again to resume',
     });
   const codes: Readonly<Record<number, ErrorCode>> = { 75: 'locked', 76: 'refused', 64: 'internal', 70: 'internal' };

@@ -1,5 +1,6 @@
 import type { ClusterNode } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { scaled } from '../util/timeouts.ts';
 import {
   endOnNodesNow,
   type Link,
@@ -62,6 +63,6 @@ function localTransport(node: string): Transport {
 
 async function askForRoot(machine: RemoteMachine): Promise<{ readonly sudo: boolean }> {
   const mark = newMark();
-  const { stdout } = await runProgram(words(rootQuestion(mark)), { signal: AbortSignal.timeout(60_000) });
+  const { stdout } = await runProgram(words(rootQuestion(mark)), { signal: AbortSignal.timeout(scaled(60_000)) });
   return readRootAnswer(stdout.toString('utf8'), mark, machine) ?? { sudo: false };
 }

@@ -1,4 +1,5 @@
 import { BootstrapError } from '../util/errors.ts';
+import { scaled } from '../util/timeouts.ts';
 import { MEBIBYTE, spawnNow } from './run-program.ts';
 import { openShell, type Shell, shellLine } from './shell.ts';
 import type { RunOptions } from './transport.ts';
@@ -56,8 +57,9 @@ const running = new Set<Running>();
  * terminated if the node is reachable
  */
 export async function runOn(party: RemoteMachine, link: Link, argv: readonly string[], options: RunOptions) {
-  const { input, seconds, signal, maxBytes = MEBIBYTE } = options;
-  const silent = AbortSignal.timeout((seconds + GRACE_SECONDS) * 1000);
+  const { input, signal, maxBytes = MEBIBYTE } = options;
+  const seconds = scaled(options.seconds);
+  const silent = AbortSignal.timeout((seconds + scaled(GRACE_SECONDS)) * 1000);
   const tooMuch = new AbortController();
   const interrupted = AbortSignal.any([silent, tooMuch.signal, ...(signal ? [signal] : [])]);
   const local = new AbortController();
@@ -103,8 +105,9 @@ async function endOnNode(entry: Running): Promise<void> {
   for (let tries = 0; !entry.pids && tries < 20; tries++) await new Promise((done) => setTimeout(done, 50));
   if (!entry.pids || !running.has(entry)) return;
   const ignored = { maxBytes: MEBIBYTE, onTooMuch: () => {}, onPids: () => {} };
-  const signal = AbortSignal.timeout(3000);
-  await entry.link.run({ argv: killing(entry.pids), input: undefined, seconds: 3, signal, ...ignored });
+  const seconds = scaled(3);
+  const signal = AbortSignal.timeout(seconds * 1000);
+  await entry.link.run({ argv: killing(entry.pids), input: undefined, seconds, signal, ...ignored });
 }
 
 /** Synchronously terminates all commands on nodes that are reachable. */

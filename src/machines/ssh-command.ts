@@ -2,6 +2,7 @@ import { homedir } from 'node:os';
 import { join } from 'node:path';
 import type { SshSettings } from '../config/cluster.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
+import { scaled } from '../util/timeouts.ts';
 
 export interface SshPaths {
   /** The control socket, which further ssh processes use. */
@@ -19,11 +20,11 @@ export const NO_CONNECTION = 'bootstrap-no-connection';
 export const KEEPALIVE_SECONDS = 16;
 
 /** Options of every new connection. */
-const COMMON = [
+const commonOptions = () => [
   'BatchMode=yes',
-  'ConnectTimeout=10',
+  `ConnectTimeout=${scaled(10)}`,
   'ServerAliveInterval=1',
-  `ServerAliveCountMax=${KEEPALIVE_SECONDS - 1}`,
+  `ServerAliveCountMax=${scaled(KEEPALIVE_SECONDS) - 1}`,
   'StrictHostKeyChecking=yes',
   // overrides options for interactive sessions in the user's ssh_config
   'RemoteCommand=none',
@@ -47,7 +48,7 @@ const connecting = (ssh: SshSettings, options: readonly string[], line: string):
   'ssh',
   ...settings(ssh, absolute),
   '-T',
-  ...[...COMMON, ...options].flatMap(option),
+  ...[...commonOptions(), ...options].flatMap(option),
   '--',
   ssh.host,
   line,

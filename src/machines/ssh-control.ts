@@ -1,5 +1,6 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
+import { scaled } from '../util/timeouts.ts';
 
 /** Messages of a control socket (OpenSSH, PROTOCOL.mux). Sending them takes a millisecond, `ssh -O` twenty times as long. */
 const MUX = { hello: 1, version: 4, terminate: 0x10000005, forward: 0x10000006, ok: 0x80000001 } as const;
@@ -24,7 +25,7 @@ export const exitSsh = (control: string): Promise<void> => request(control, MUX.
 export async function knock(path: string, until: 'connect' | 'close'): Promise<boolean> {
   const socket = connect(path).resume().end();
   try {
-    await once(socket, until, { signal: AbortSignal.timeout(MILLISECONDS) });
+    await once(socket, until, { signal: AbortSignal.timeout(scaled(MILLISECONDS)) });
     return true;
   } catch {
     return false;
@@ -34,7 +35,9 @@ export async function knock(path: string, until: 'connect' | 'close'): Promise<b
 }
 
 async function request(control: string, type: number, ...fields: readonly (number | string)[]): Promise<void> {
-  const socket = connect(control).setTimeout(MILLISECONDS, () => socket.destroy(new Error('ssh does not respond')));
+  const socket = connect(control).setTimeout(scaled(MILLISECONDS), () =>
+    socket.destroy(new Error('ssh does not respond')),
+  );
   socket.write(Buffer.concat([message(MUX.hello, MUX.version), message(type, 0, ...fields)]));
   let received = Buffer.alloc(0);
   for await (const chunk of socket as AsyncIterable<Buffer>) {

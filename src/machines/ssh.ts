@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import type { ClusterNode, SshSettings } from '../config/cluster.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
+import { scaled } from '../util/timeouts.ts';
 import { withoutNodeName } from '../util/wait.ts';
 import { type MarkedRun, openLink, type RemoteMachine, readRootAnswer, rootQuestion, runOn } from './run-on-node.ts';
 import { runProgram, spawnNow } from './run-program.ts';
@@ -90,7 +91,7 @@ export class SshTransport implements Transport {
       const why = lastLine(ran.stderr) || `status ${ran.localStatus}`;
       return unreachable(this, `${this.target} cannot run ${program}: ${why}`);
     }
-    const how = ran ? 'the connection broke' : `nothing was received for more than ${seconds} s`;
+    const how = ran ? 'the connection broke' : `nothing was received for more than ${scaled(seconds)} s`;
     const left = ran?.began === false ? '' : `; it may or may not have completed`;
     return unreachable(this, `${how} while ${program} ran on ${this.target}${left}`, 'run the same command again');
   }
@@ -103,7 +104,8 @@ export class SshTransport implements Transport {
     return { path: await another.forward(address, port) };
   }
 
-  async monitor(seconds: number, signal: AbortSignal): Promise<void> {
+  async monitor(timeout: number, signal: AbortSignal): Promise<void> {
+    const seconds = scaled(timeout);
     const began = performance.now();
     const left = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
     let why = '';
@@ -154,7 +156,7 @@ export class SshTransport implements Transport {
   #forget(connection: SshConnection): void {
     if (this.#connection === connection) {
       this.#connection = undefined;
-      this.#heardAt = performance.now() - (connection.hasTimedOut() ? KEEPALIVE_SECONDS * 1000 : 0);
+      this.#heardAt = performance.now() - (connection.hasTimedOut() ? scaled(KEEPALIVE_SECONDS) * 1000 : 0);
     }
     void connection.exit();
   }
@@ -222,7 +224,8 @@ class SshConnection {
   async #login(closing: AbortSignal): Promise<void> {
     const [party, ssh] = [this.#party, this.#ssh];
     const mark = newMark();
-    const late = AbortSignal.timeout(LOGIN_SECONDS * 1000);
+    const seconds = scaled(LOGIN_SECONDS);
+    const late = AbortSignal.timeout(seconds * 1000);
     const signal = AbortSignal.any([late, closing]);
     const ran = await runProgram(sharingSsh(ssh, this.#paths, rootQuestion(mark)), { signal });
     closing.throwIfAborted();
@@ -231,7 +234,7 @@ class SshConnection {
       this.links = this.#links(answer.sudo);
       return;
     }
-    if (late.aborted) throw unreachable(party, `cannot connect to ${party.target}: no login within ${LOGIN_SECONDS} s`);
+    if (late.aborted) throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`);
     const said = ofOriginal(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
     if (ran.status === 255 || ran.status === 127) throw connectError(party, ssh, said);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;

@@ -7,6 +7,7 @@ import { desiredPods, manifestsOf } from '../health/wanted.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, retryable, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
 import { observedDigest } from './plan/plan-document.ts';
@@ -16,11 +17,11 @@ import type { StepOutcome } from './take-steps.ts';
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
 /** Seconds for which a commit or rollback is retried on an unreachable node. */
-const ENDING = 60;
+const ENDING = scaled(60);
 /** Seconds to wait for an unreachable node, which may have lost power. */
 const SILENCE = 20;
 /** Timeout in seconds for a node to become healthy after a rollback. */
-const RECOVERY = 120;
+const RECOVERY = scaled(120);
 
 /** Milliseconds for which a restarted kubelet, and new pods on workers, must run without a problem. */
 export const SETTLE = 5000;

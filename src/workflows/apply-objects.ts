@@ -12,6 +12,7 @@ import { diffObjects } from '../rollout/objects/diff-objects.ts';
 import type { ObjectChange } from '../rollout/plan.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { scaled } from '../util/timeouts.ts';
 import { deliverAddons, deliverObjects, objectsOf } from './apply/api-objects.ts';
 import type { ApplyRequest } from './apply/apply.ts';
 import { type RenderedDirectory, renderClusterDirectory } from './cluster-directory.ts';
@@ -33,7 +34,7 @@ export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loade
 const HOLD_MS = 15_000;
 
 /** Timeout in seconds for the objects of a file in `addons/` to become ready. */
-const ADDON_SECONDS = 300;
+const ADDON_SECONDS = scaled(300);
 
 export interface PlannedObjects {
   readonly changes: readonly ObjectChange[];

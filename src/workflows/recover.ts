@@ -10,6 +10,7 @@ import { desiredMembers, isAt } from '../rollout/control-plane/members.ts';
 import { type SurveyedNode, survey } from '../rollout/survey.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
+import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { type Applied, type ApplyClusterRequest, apply, recovery } from './apply/apply.ts';
 import { renderClusterDirectory } from './cluster-directory.ts';
@@ -132,7 +133,7 @@ async function found(run: Run, request: RecoverRequest, sha256: string, unread: 
 }
 
 /** Timeout in seconds for members to connect to each other. */
-const WAKE_SECONDS = 30;
+const WAKE_SECONDS = scaled(30);
 
 /**
  * Starts members that did not start at boot because their disk was not mounted yet (templates/node/parts/boot.sh). If another

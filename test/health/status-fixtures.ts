@@ -164,6 +164,7 @@ export function etcdOf(members: readonly EtcdMemberView[]): { readonly kind: 'se
       leader: members.find(({ leader }) => leader)?.name,
       disagreements: [],
       deadNodes: [],
+      slowNodes: [],
     },
   };
 }

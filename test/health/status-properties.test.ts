@@ -145,6 +145,7 @@ const etcd: fc.Arbitrary<EtcdObservation> = fc.oneof(
       healthyVoters: fc.nat(5),
       leader: maybe(fc.oneof(some('cp1', 'cp2'), text)),
       disagreements: fc.array(some('cp1 and cp2 disagree'), { maxLength: 2 }),
+      slowNodes: fc.constant([]),
       deadNodes: fc.constant([]),
     }),
   }),

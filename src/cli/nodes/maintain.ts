@@ -1,5 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { drainNodes, type MaintenanceRequest, rebootNodes, uncordonNodes } from '../../workflows/maintain-nodes.ts';
 import { nodeNamed } from '../../workflows/nodes.ts';
 import { parseTime } from '../format.ts';
@@ -14,7 +15,7 @@ import { openRendered } from '../run.ts';
 
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */
 export async function drain(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
-  const { opened, request } = await open(options, names, '5m');
+  const { opened, request } = await open(options, names, 5);
   const own = opened.cluster.nodes.filter(({ name }) => names.includes(name));
   if (own.length > 1)
     throw new BootstrapError('usage', `${own.map(({ name }) => name).join(' and ')} are control-plane nodes`, {
@@ -38,7 +39,7 @@ export async function uncordon(options: ApplyOptions, ...names: readonly string[
 
 /** `nodes reboot`: restarts machines, one at a time. */
 export async function reboot(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
-  const { opened, request } = await open(options, names, '15m');
+  const { opened, request } = await open(options, names, 15);
   const { io, space, cluster } = opened;
   const here = request.nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
   if (here)
@@ -54,9 +55,9 @@ export async function reboot(options: ApplyOptions, ...names: readonly string[])
   return 0;
 }
 
-async function open(options: ApplyOptions, names: readonly string[], timeout = '5m') {
+async function open(options: ApplyOptions, names: readonly string[], minutes = 5) {
   const { force = false, gate } = options;
-  const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? timeout) / 1000);
+  const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(minutes)}m`) / 1000);
   const opened = await openRendered(options);
   const { space, cluster, rendered } = opened;
   const request: MaintenanceRequest = { space, cluster, rendered, nodes: [...new Set(names)], force, seconds, gate };

@@ -3,6 +3,7 @@ import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import type { ApplyRequest } from '../../workflows/apply/apply.ts';
 import type { Task } from '../../workflows/apply/plan.ts';
@@ -93,7 +94,7 @@ const BOOT = 15 * 60;
 
 /** @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm */
 export function rolloutTimes(options: RolloutOptions): RolloutTimes {
-  const { timeout = '5m', confirmTimeout = '10m' } = options;
+  const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
   if (options.gate?.includes('/') && !existsSync(options.gate))
     throw new BootstrapError('usage', `--gate ${options.gate}: file not found`);
   const proofSeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
@@ -128,7 +129,7 @@ function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
 
 /** Seconds for control-plane nodes that start together, or from user-data. @throws BootstrapError `usage` */
 export function bootSeconds({ timeout }: Pick<RolloutOptions, 'timeout'>): number {
-  return timeout === undefined ? BOOT : Math.ceil(parseTime('--timeout', timeout) / 1000);
+  return timeout === undefined ? scaled(BOOT) : Math.ceil(parseTime('--timeout', timeout) / 1000);
 }
 
 interface Consent {

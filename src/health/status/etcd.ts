@@ -1,4 +1,6 @@
 import { bytesInWords, listed, oneLine } from '../../util/text.ts';
+import { reportsTimeout, slowHint } from '../../util/timeouts.ts';
+import { withoutNodeName } from '../../util/wait.ts';
 import { type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
 import type { Verdict } from './components.ts';
 import type { ClusterObservation, EtcdObservation } from './observe.ts';
@@ -11,7 +13,11 @@ const LAG_LIMIT = 1000;
 export function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
   if (etcd.kind === 'external' || etcd.kind === 'none' || etcd.kind === 'pods') return undefined;
   const not = (state: Verdict['state'], detail: string): Verdict => ({ state, detail, cause: 'not-well' });
-  if (etcd.kind === 'silent') return not('failing', 'no etcd member responds');
+  if (etcd.kind === 'silent') {
+    const own = etcd.why.split('; ').find((reason) => reason.startsWith(`${node}: `)) ?? '';
+    if (!reportsTimeout(own)) return not('failing', 'no etcd member responds');
+    return not('failing', `its member is slow or hangs: ${oneLine(withoutNodeName(node, own), 120)}`);
+  }
   const member = etcd.view.members.find(({ name }) => name === node);
   if (!member) return not('failing', 'it is not a member of the etcd cluster');
   if (member.alarms.length) {
@@ -77,10 +83,10 @@ export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boo
       return odd(name ? unknown : `a new member has never started (${id})`, '`bootstrap apply` removes it from etcd');
     });
   if (etcd.silent !== undefined) {
-    const what = `no member responds: ${etcd.silent}`;
-    const hint = expired
-      ? EXPIRED
-      : 'if the control-plane nodes are running, `bootstrap apply` starts all members in parallel; never delete their data';
+    const isSlow = reportsTimeout(etcd.silent);
+    const what = `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${etcd.silent}`;
+    const restart = 'if the control-plane nodes are running, `bootstrap apply` starts all members in parallel';
+    const hint = expired ? EXPIRED : `${isSlow ? slowHint() : restart}; never delete their data`;
     return anyReached && etcd.voters > 1 ? [lost(what, hint), ...foreign] : foreign;
   }
   const { healthyVoters, unseen, voters, needed } = etcd;

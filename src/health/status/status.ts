@@ -1,5 +1,6 @@
 import type { LifeState } from '../../pki/life.ts';
 import type { Phase, Subject } from '../../pki/rotation/journal.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import type { Server } from '../certificates/served.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
@@ -187,5 +188,5 @@ export function problem(
   hint: string,
   on: Pick<Problem, 'node' | 'component'> = {},
 ): Problem {
-  return { severity, code, ...on, what, hint };
+  return { severity, code, ...on, what, hint: withSlowHint(what, hint) };
 }

@@ -1,12 +1,13 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor, withoutNodeName } from '../../util/wait.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext } from './observer.ts';
 import { checkReadiness } from './proofs.ts';
 
 /** Seconds to wait for the rest of the cluster to become healthy before a node is changed. */
-export const GATE_SECONDS = 60;
+export const GATE_SECONDS = scaled(60);
 /** Milliseconds after an automatic rollback during which a node's pods may still be restarting. */
 const RECENTLY_MS = 120_000;
 /**

@@ -199,6 +199,8 @@ function clusterView(view: EtcdView, readyApis: ReadonlySet<string>, notToLose: 
     etcd: {
       /** Nodes on which definitely no member runs. Other members that do not respond may be healthy but unreachable. */
       dead: new Set(view.deadNodes),
+      /** Nodes on which a request to the member timed out. */
+      ...(view.slowNodes.length > 0 && { slow: view.slowNodes }),
       /** Nodes whose member responds. */
       answering: nodesOf(known.filter(({ version }) => version !== undefined)),
       /** Nodes whose member is a healthy voter in a cluster with a quorum. */

@@ -23,6 +23,7 @@ import {
   withEntries,
 } from '../../util/json.ts';
 import { grouped } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { differingFields } from './diff-objects.ts';
 import { markNodes } from './mark-nodes.ts';
 
@@ -44,7 +45,7 @@ export interface ApplyObjectsOptions {
 }
 
 /** Seconds for a control-plane node with a running kubelet to register. */
-export const REGISTER_SECONDS = 120;
+export const REGISTER_SECONDS = scaled(120);
 
 /**
  * Applies the objects by server-side apply as `bootstrap`, without `force`: fields that other managers own are kept. The order of

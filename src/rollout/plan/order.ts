@@ -2,6 +2,7 @@ import { quorumOf } from '../../health/quorum.ts';
 import { hasRestored, type NodeFacts } from '../../machines/node-facts.ts';
 import { BY as BY_USER_DATA } from '../../publish/user-data/seal.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { slowHint } from '../../util/timeouts.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
 import type { Mode, NodePlan, Plan } from '../plan.ts';
 import { changesBesidesRenewal, type Expired, renewCertificatesFirst, stillExpired } from './expired.ts';
@@ -14,7 +15,7 @@ export interface NodeSituation {
   readonly expired: Expired;
 }
 
-export type EtcdSeen = Pick<ClusterView['etcd'], 'answering' | 'dead' | 'healthy' | 'leader'>;
+export type EtcdSeen = Pick<ClusterView['etcd'], 'answering' | 'dead' | 'healthy' | 'leader' | 'slow'>;
 
 export interface Situation {
   /** All control-plane nodes in the order of the cluster file, including those that are not updated. */
@@ -91,6 +92,10 @@ export function modeOf(
   if (allDead) return 'cold-start';
   // members with new certificates may not have connected to each other yet; checking that restarts nothing
   if (isAllInPlace(nodes, plans)) return 'renewal';
+  if (etcd.slow) {
+    const what = `etcd on ${etcd.slow.join(', ')} is slow or hangs: requests timed out, so nothing was restarted`;
+    throw new BootstrapError('refused', what, { hint: slowHint() });
+  }
   const silent = nodes.filter(({ node }) => !etcd.dead.has(node)).map(({ node }) => node);
   const message = `no etcd member responds, but members may still run on ${silent.join(', ')}, so nothing was restarted`;
   const hint = '`bootstrap status` shows why they do not respond; one possible reason is the pki/ of another cluster';

@@ -21,6 +21,7 @@ import { openPkiStore } from '../../pki/store.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
 import type { RenderDirectoryOptions, RenderedDirectory } from '../cluster-directory.ts';
 import { type Connections, readyApi, withBundles } from '../connections.ts';
 import type { Workspace } from '../load-cluster.ts';
@@ -29,7 +30,7 @@ import type { Run } from '../run.ts';
 import type { Task } from './plan.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
-const ADDRESS_SECONDS = 60;
+const ADDRESS_SECONDS = scaled(60);
 
 /** Checks the new endpoint before clients are configured to use it. */
 export const newEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) =>

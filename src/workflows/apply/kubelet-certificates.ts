@@ -16,6 +16,7 @@ import { approve, type KubeletRequest, kubeletRequests, requestName } from '../.
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type JsonMap, numberAt } from '../../util/json.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { anyApi, type Connections, withBundles } from '../connections.ts';
 import type { CheckedCluster } from '../load-cluster.ts';
@@ -156,7 +157,7 @@ export async function approveCertificates(
 }
 
 /** Timeout in seconds for a kubelet to serve a new certificate. */
-const SHOWN_SECONDS = 30;
+const SHOWN_SECONDS = scaled(30);
 
 /** @param due nodes that have just received a certificate, or are about to. @returns nodes without one */
 export async function awaitCertified(

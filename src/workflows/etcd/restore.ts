@@ -16,6 +16,7 @@ import { openPkiStore } from '../../pki/store.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { RenderedCluster } from '../cluster-directory.ts';
 import { apisOf, type Connections, rejectStaleCopy, withConnections } from '../connections.ts';
@@ -271,8 +272,8 @@ function generationsIn(object: string): readonly Generation[] {
 }
 
 /** Timeouts in seconds for pods to stop and to start. */
-const STOP_SECONDS = 120;
-const START_SECONDS = 300;
+const STOP_SECONDS = scaled(120);
+const START_SECONDS = scaled(300);
 
 /** Stops the control plane on all nodes, so that no member connects to one with other data, and waits until the pods are gone. */
 async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {

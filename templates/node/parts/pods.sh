@@ -129,7 +129,7 @@ find_crictl() {
   endpoint=$(printf '%s' "${endpoint%% #*}" | tr -d " \"'\t\r")
 }
 
-crictl() { "$tool" --timeout=10s ${endpoint:+--runtime-endpoint="$endpoint"} "$@"; }
+crictl() { "$tool" --timeout="$((10 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))s" ${endpoint:+--runtime-endpoint="$endpoint"} "$@"; }
 
 # The kubelet creates a cgroup for each pod, named after its UID, and the runtime one in it for each container
 # (pkg/kubelet/cm/pod_container_manager_linux.go). With cgroup v1, there is one for each controller.

@@ -158,6 +158,12 @@ describe('the mode with expired certificates', () => {
     ).toBe('rolling');
   });
 
+  test('is none if requests to etcd time out: the members are slow, not dead or of another cluster', () => {
+    const error = refusal(situation(three(), { ...silent, slow: ['cp1', 'cp3'] }), leaf);
+    expect([error.code, error.message]).toEqual(['refused', expect.stringContaining('etcd on cp1, cp3 is slow')]);
+    expect(error.hint).toContain('BOOTSTRAP_TIMEOUT_FACTOR=5');
+  });
+
   test('is not affected if no etcd server or peer certificate has expired', () => {
     const other = { expired: 'other' } as const;
     expect(modeOf(situation(three(other, other, other), membersSeen(NAMES)), leaf)).toBe('rolling');
