@@ -168,7 +168,7 @@ export function messageOf({ body, text }: ApiAnswer): string {
   return textAt(body, 'message') || text.trim().slice(0, 200);
 }
 
-function apiFailure(what: string, call: string, answer: ApiAnswer): ProbeError {
+export function apiFailure(what: string, call: string, answer: ApiAnswer): ProbeError {
   if (isSuccess(answer)) return new ProbeError(what, 'answer', `its response to ${call} is not a JSON object`);
   const said = messageOf(answer);
   return new ProbeError(what, 'http', `it responds to ${call} with ${answer.status}${said && `: ${said}`}`);

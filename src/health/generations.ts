@@ -18,7 +18,8 @@ import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../render/layout.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { textAt } from '../util/json.ts';
-import type { ApiClient } from './api-client.ts';
+import { type ApiClient, apiFailure, isMissing, isSuccess } from './api-client.ts';
+import { type ObjectApi, requestWithRetry, retryFor } from './api-retry.ts';
 import { readReachable } from './managed-node.ts';
 
 /** The file with the generations on a node (templates/node/node.sh). */
@@ -85,16 +86,30 @@ export function generationsObject({ generations }: DirectoryTrust): ClusterObjec
 
 export const GENERATIONS_PATH = objectPath(GENERATIONS_OBJECT);
 
-/** Sets an annotation of this object, or removes it. Each one has its own field manager. @param name without `bootstrap/` */
-export function annotateRecord(api: Pick<ApiClient, 'apply'>, name: string, value: string | undefined) {
+/**
+ * Sets an annotation of this object, or removes it. Each one has its own field manager.
+ * @param name without `bootstrap/`
+ * @throws ProbeError if the API does not respond, or rejects it
+ */
+export async function annotateRecord(api: ObjectApi, name: string, value: string | undefined, retry = retryFor(0)) {
   const { apiVersion, kind, ...object } = GENERATIONS_OBJECT;
   const metadata = { ...object, ...(value !== undefined && { annotations: { [`bootstrap/${name}`]: value } }) };
-  return api.apply(GENERATIONS_PATH, { apiVersion, kind, metadata }, `bootstrap-${name}`);
+  const request = {
+    body: { apiVersion, kind, metadata },
+    contentType: 'application/apply-patch+yaml',
+    query: { fieldManager: `bootstrap-${name}` },
+  };
+  const answer = await requestWithRetry(api, 'PATCH', GENERATIONS_PATH, request, retry);
+  if (!isSuccess(answer)) throw apiFailure(api.what, `PATCH ${GENERATIONS_PATH}`, answer);
+  return answer.body;
 }
 
 /** An annotation of this object; '' if it is not set. @throws ProbeError if the API does not respond */
-export const recordAnnotation = async (api: Pick<ApiClient, 'get'>, name: string): Promise<string> =>
-  textAt(await api.get(GENERATIONS_PATH), 'metadata', 'annotations', `bootstrap/${name}`);
+export async function recordAnnotation(api: ObjectApi, name: string, retry = retryFor(0)): Promise<string> {
+  const answer = await requestWithRetry(api, 'GET', GENERATIONS_PATH, {}, retry);
+  if (!isSuccess(answer) && !isMissing(answer)) throw apiFailure(api.what, `GET ${GENERATIONS_PATH}`, answer);
+  return textAt(answer.body, 'metadata', 'annotations', `bootstrap/${name}`);
+}
 
 /** @throws ProbeError if the API does not respond */
 export async function readApiRecord(api: Pick<ApiClient, 'get'>): Promise<GenerationRecord> {

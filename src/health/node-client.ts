@@ -27,6 +27,8 @@ export interface NodeClient {
   /** A client with super-admin credentials. @throws BootstrapError if no connection is possible */
   api(): Promise<ApiClient>;
   health(component: ComponentWithHealth): Promise<Health>;
+  /** Whether `health` has found the API server ready at least once. */
+  wasApiReady(): boolean;
   /** @param how `certain` also checks whether a member that does not respond is dead, which starts a process on the node */
   etcd(how: EtcdLook): Promise<MemberReport>;
   /**
@@ -55,6 +57,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   const etcdClient = credentials(pki, 'etcd', pki.nodes.get(node)?.get('etcd/healthcheck-client'));
   const apis = new Map<string, ApiClient>();
   const etcds = new Map<string, HttpClient>();
+  let wasApiReady = false;
   let endpoints = nodeEndpoints([]);
   const options = { seconds: TIMEOUT_SECONDS, signal };
   const reach = ({ address, port }: Endpoint): Promise<Reach> => transport.forward(address, port);
@@ -95,12 +98,16 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       const at = tlsEndpoint(endpoints, component);
       if (!at) return notOk(endpoints.reasons.get(component) ?? 'does not exist');
       try {
-        if (component === 'kube-apiserver') return await readyz(await api(), options);
-        return await componentHealth(`the ${component.replace('kube-', '')} of ${node}`, await reach(at), options);
+        if (component !== 'kube-apiserver')
+          return await componentHealth(`the ${component.replace('kube-', '')} of ${node}`, await reach(at), options);
+        const health = await readyz(await api(), options);
+        wasApiReady ||= health.ok;
+        return health;
       } catch (error) {
         return notOk(errorText(error));
       }
     },
+    wasApiReady: () => wasApiReady,
     etcd: async (how) => {
       const at = endpoints.etcd;
       try {

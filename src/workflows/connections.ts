@@ -25,7 +25,9 @@ import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { withoutNodeName } from '../util/wait.ts';
+import { secondsText } from '../util/text.ts';
+import { scaled } from '../util/timeouts.ts';
+import { type CheckResult, waitFor, withoutNodeName } from '../util/wait.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import type { Workspace } from './load-cluster.ts';
 import type { Run } from './run.ts';
@@ -45,6 +47,8 @@ export interface Connections {
    */
   readonly waysTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
+  /** Aborted if the user interrupts the run. */
+  readonly signal: AbortSignal;
 }
 
 interface ConnectionsInput {
@@ -125,6 +129,7 @@ export async function withConnections<T>(
           ];
         },
         unreachable,
+        signal,
       });
     } finally {
       await through?.then((api) => api.close()).catch(() => undefined);
@@ -209,19 +214,40 @@ export async function refreshAll({ controlPlane, observer }: Connections): Promi
   await Promise.all(controlPlane.map((node) => observer.refresh(node).catch(() => undefined)));
 }
 
-/** The API, through the first ready kube-apiserver. @throws BootstrapError `unreachable` if there is none */
-export async function readyApi(connections: Connections): Promise<ApiClient> {
-  const { nodeClients, workers, unreachable, apiThroughWorker } = connections;
+/** Seconds to wait for an API server to become ready again. */
+const API_SECONDS = 60;
+
+/**
+ * The API, through the first ready kube-apiserver.
+ * @param seconds how long to wait for one. By default, only if one was ready earlier in this run: then the failure is probably temporary.
+ * @throws BootstrapError `unreachable` if there is none; `failed` if interrupted
+ */
+export async function readyApi(connections: Connections, seconds = secondsForApi(connections)): Promise<ApiClient> {
+  const { nodeClients, workers, unreachable, apiThroughWorker, signal } = connections;
   if (!nodeClients.size && workers.length) return apiThroughWorker();
-  const seen = [...unreachable].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
-  for (const [node, nodeClient] of nodeClients) {
-    const health = await nodeClient.health('kube-apiserver');
-    if (health.ok) return nodeClient.api();
-    seen.push(`${node}: ${health.seen}`);
-  }
-  throw new BootstrapError('unreachable', `no apiserver is ready (${seen.toSorted().join('; ')})`, {
+  let ready: NodeClient | undefined;
+  const look = async (): Promise<CheckResult> => {
+    const pending = [...unreachable].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
+    for (const [node, nodeClient] of nodeClients) {
+      const health = await nodeClient.health('kube-apiserver');
+      if (health.ok) {
+        ready = nodeClient;
+        return { kind: 'good' };
+      }
+      pending.push(`${node}: ${health.seen}`);
+    }
+    return { kind: 'pending', pending };
+  };
+  const seen = await waitFor(look, { seconds, signal });
+  if (ready) return ready.api();
+  const waited = seconds ? ` within ${secondsText(seconds)}` : '';
+  throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${seen.toSorted().join('; ')})`, {
     hint: '`bootstrap status` shows more',
   });
+}
+
+function secondsForApi({ nodeClients }: Connections): number {
+  return [...nodeClients.values()].some((client) => client.wasApiReady()) ? scaled(API_SECONDS) : 0;
 }
 
 /** The API servers of all connected control-plane nodes; without these, the endpoint through a worker. */
@@ -236,10 +262,10 @@ export function clientOf({ nodeClients }: Pick<Connections, 'nodeClients'>, node
   throw new BootstrapError('unreachable', `${node} is unreachable`);
 }
 
-/** Like `readyApi`, but undefined if no kube-apiserver is ready. */
+/** Like `readyApi`, but without waiting: undefined if no kube-apiserver is ready. */
 export async function anyApi(connections: Connections): Promise<ApiClient | undefined> {
   await refreshAll(connections);
-  return readyApi(connections).catch(() => undefined);
+  return readyApi(connections, 0).catch(() => undefined);
 }
 
 /** Provides the API of the cluster. @param input with `isChange`, a stale cluster directory is rejected */

@@ -1,11 +1,12 @@
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import type { ApiClient } from '../../health/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
-import { generationsObject } from '../../health/generations.ts';
+import { CLUSTER_INFO } from '../../health/endpoints/clients.ts';
+import { GENERATIONS_PATH, generationsObject } from '../../health/generations.ts';
 import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
 import type { Addon } from '../../render/cluster/addons.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
-import type { ClusterObject, ClusterObjects } from '../../render/cluster/object.ts';
+import { type ClusterObject, type ClusterObjects, objectPath } from '../../render/cluster/object.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { applyAddons } from '../../rollout/objects/addons.ts';
 import {
@@ -18,11 +19,13 @@ import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/make-plan.ts';
 import type { ObjectChange } from '../../rollout/plan.ts';
 import { listAt, textAt } from '../../util/json.ts';
+import { scaled } from '../../util/timeouts.ts';
 import type { RenderedDirectory } from '../cluster-directory.ts';
 import { readyApi } from '../connections.ts';
 import type { CheckedCluster } from '../load-cluster.ts';
 import type { Run } from '../run.ts';
 import type { Findings, Site, Task } from './plan.ts';
+import { requirePodNetworkCheck } from './pod-network.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
 export const kubeVipObjects: Task = (found) => {
@@ -38,14 +41,31 @@ export const apiObjects: Task = (found) => {
   if (!desired) return undefined;
   const objects = desired.objects.filter((each) => !waitsForWorkers(found, each));
   const run = async (site: Site) => {
-    await deliver(site, found, { ...desired, objects });
+    const isNew = await isNewCluster(found);
+    // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
+    const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
+    if (isNew) {
+      await deliver(site, found, { objects: first, nodes: [] });
+      await requirePodNetworkCheck(await readyApi(found.connections), retryFor(scaled(60), site.run.signal));
+    }
+    await deliver(site, found, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
     const changes = found.controlPlane?.planned.plan.objects;
     if (!changes) return;
     const api = await readyApi(found.connections);
-    site.objects.push(...(await removeFormerRights(api, changes, retryFor(60, site.run.signal))));
+    site.objects.push(...(await removeFormerRights(api, changes, retryFor(scaled(60), site.run.signal))));
   };
   return { step: 'API objects', run };
 };
+
+/** Every cluster has it, including those of kubeadm. */
+const CLUSTER_INFO_PATH = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
+
+/** Whether this is the first `apply`, or the first one has ended before it created the API objects. */
+async function isNewCluster({ controlPlane, connections }: Findings): Promise<boolean> {
+  if (controlPlane?.planned.plan.mode === 'first-boot') return true;
+  const retry = retryFor(scaled(60), connections.signal);
+  return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
+}
 
 export const coreDns: Task = (found) => {
   const objects = desiredObjects(found)?.objects.filter((each) => waitsForWorkers(found, each)) ?? [];
@@ -93,6 +113,7 @@ export async function deliverObjects(
   options: Omit<ApplyObjectsOptions, 'signal' | 'onProgress'> = {},
 ): Promise<{ readonly changed: readonly string[]; readonly unregistered: readonly string[] }> {
   const { outcomes, kept, unregistered } = await applyObjects(api, desired, {
+    retry: retryFor(scaled(60), signal),
     ...options,
     signal,
     onProgress: ({ object, outcome }) => {

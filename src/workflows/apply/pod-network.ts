@@ -1,21 +1,34 @@
 import { allNodes } from '../../config/cluster.ts';
-import { pendingIfSilent } from '../../health/api-retry.ts';
+import { type ObjectApi, pendingIfSilent, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
 import { watchObjects } from '../../health/api-watch.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
 import { withoutPodNetwork } from '../../health/pod-network.ts';
 import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/pod-network-problems.ts';
+import { ignoreProbeError } from '../../health/probe-error.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { isMap, listAt } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../../util/wait.ts';
 import { type Connections, readyApi } from '../connections.ts';
 import type { Run } from '../run.ts';
 import type { Applied, ApplyRequest } from './apply.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
-const PATIENCE = 120;
+const PATIENCE = scaled(120);
 
 /** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
 const PENDING = 'pod-network';
+
+/** Makes every `apply` check the pod network, until the check has passed. */
+export async function requirePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
+  await annotateRecord(api, PENDING, 'pending', retry);
+}
+
+async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
+  const nodes = await readObject(api, '/api/v1/nodes', 'the nodes', retry);
+  return withoutPodNetwork(listAt(nodes, 'items').filter(isMap)).length > 0;
+}
 
 /**
  * Waits until the pods of a new cluster can run, or reports why they cannot.
@@ -31,17 +44,19 @@ export async function awaitPodNetwork(
   const { cluster } = loaded;
   const isFirstBoot = plan.mode === 'first-boot';
   if (!cluster.nodes.length || !allNodes(cluster).every(({ name }) => chosen.has(name))) return false;
+  const retry = retryFor(scaled(60), run.signal);
   const api = await readyApi(connections).catch((error: unknown) => {
-    if (isFirstBoot) throw error;
+    if (isFirstBoot || run.signal.aborted) throw error;
   });
-  if (!api || !(isFirstBoot || (await recordAnnotation(api, PENDING).catch(() => '')))) return false;
+  if (!api) return false;
+  const isDue = isFirstBoot || (await recordAnnotation(api, PENDING, retry).catch(ignoreProbeError));
+  if (!isDue) return false;
   // a network that the user installs later is checked by `status`
   const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length;
-  if (isLater && withoutPodNetwork(await api.list('/api/v1/nodes', { query: { limit: 100 } })).length) {
-    if (!isFirstBoot) await annotateRecord(api, PENDING, undefined);
-    return isFirstBoot;
+  if (isLater && (await lacksPodNetwork(api, retry))) {
+    await annotateRecord(api, PENDING, undefined, retry);
+    return true;
   }
-  if (isFirstBoot) await annotateRecord(api, PENDING, 'pending');
   let problems: readonly NetworkProblem[] = [];
   const since = new Map<string, number>();
   const look = async (): Promise<CheckResult> => {
@@ -81,7 +96,7 @@ export async function awaitPodNetwork(
       const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
       throw new BootstrapError('failed', message, { hint });
     }
-    await annotateRecord(api, PENDING, undefined);
+    await annotateRecord(api, PENDING, undefined, retry);
   });
   return false;
 }

@@ -1,0 +1,64 @@
+import { expect, test } from 'vitest';
+import type { ApiClient } from '../../../src/health/api-client.ts';
+import { GENERATIONS_PATH, generationsObject } from '../../../src/health/generations.ts';
+import type { NodeClient } from '../../../src/health/node-client.ts';
+import { type JsonMap, textAt } from '../../../src/util/json.ts';
+import { apiObjects } from '../../../src/workflows/apply/api-objects.ts';
+import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
+import { type Connections, readyApi } from '../../../src/workflows/connections.ts';
+import { startRun } from '../../../src/workflows/run.ts';
+
+const { signal } = new AbortController();
+
+/** @param results of the health checks of the only API server; the last one repeats */
+function connectionsTo(api: object, results: boolean[], wasReady = true): Connections {
+  const client: Partial<NodeClient> = {
+    api: async () => api as ApiClient,
+    wasApiReady: () => wasReady,
+    health: async () => {
+      const ok = (results.length > 1 ? results.shift() : results[0]) === true;
+      return { ok, failing: [], seen: ok ? 'ok' : 'not ready: etcd' };
+    },
+  };
+  const nodeClients = new Map([['cp1', client]]);
+  return { nodeClients, workers: [], unreachable: new Map(), signal } as unknown as Connections;
+}
+
+test('a run waits for an API server that was ready before', async () => {
+  const api = {};
+  expect(await readyApi(connectionsTo(api, [false, false, true]))).toBe(api);
+  await expect(readyApi(connectionsTo(api, [false]), 0.1)).rejects.toMatchObject({ code: 'unreachable' });
+});
+
+test('a run does not wait for a cluster that has been down from the start', async () => {
+  const failed = readyApi(connectionsTo({}, [false, true], false));
+  await expect(failed).rejects.toThrow('no apiserver is ready (cp1: not ready: etcd)');
+});
+
+/** Runs the step "API objects" of a later `apply`. @returns whether it requests the check of the pod network */
+async function requestsCheck(existing: readonly string[]): Promise<boolean> {
+  let mark = '';
+  const request: ApiClient['request'] = async (method, path, { body } = {}) => {
+    if (path === GENERATIONS_PATH) mark ||= textAt(body as JsonMap, 'metadata', 'annotations', 'bootstrap/pod-network');
+    const isThere = method !== 'GET' || existing.includes(path);
+    return { status: isThere ? 200 : 404, text: '', body: isThere ? {} : { kind: 'Status', reason: 'NotFound' } };
+  };
+  const found = {
+    connections: connectionsTo({ what: 'the apiserver', request }, [true]),
+    workers: [],
+    controlPlane: {
+      planned: { plan: { mode: 'rolling', objects: [{ kind: 'create' }], nodes: [] } },
+      request: { objects: { objects: [generationsObject({ generations: [], trust: new Set() })], nodes: [] } },
+    },
+    loaded: { cluster: {} },
+  } as unknown as Findings;
+  const site = { run: startRun('bootstrap apply', { signal, onEvent: () => {} }), objects: [] } as unknown as Site;
+  await (await apiObjects(found, []))?.run?.(site);
+  return mark !== '';
+}
+
+test('the pod network is checked if the first apply has ended before it created the API objects', async () => {
+  expect(await requestsCheck([])).toBe(true);
+  expect(await requestsCheck([GENERATIONS_PATH])).toBe(true);
+  expect(await requestsCheck(['/api/v1/namespaces/kube-public/configmaps/cluster-info'])).toBe(false);
+});
