@@ -26,7 +26,10 @@ export interface ManagedNode {
   readonly kubeletHealth: (port: number) => Promise<Health>;
   readonly monitor: Transport['monitor'];
   /** Connects from the node to these targets; see `probeFrom`. */
-  readonly probe: (targets: readonly ProbeTarget[]) => Promise<readonly ProbeResult[] | undefined>;
+  readonly probe: (
+    targets: readonly ProbeTarget[],
+    pods: readonly string[],
+  ) => Promise<readonly ProbeResult[] | undefined>;
 }
 
 export interface WorkerNode extends ManagedNode {

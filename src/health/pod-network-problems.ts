@@ -74,7 +74,8 @@ async function networkProblems(input: NetworkInput, nodes: readonly NodeNetwork[
   const { cluster, objects } = input;
   const { networking, proxy } = cluster;
   const missingOn = withoutPodNetwork(objects);
-  const withoutApi = nodes.filter(({ api }) => api);
+  // if the check was not possible, a kube-proxy that fails is still a problem
+  const withoutApi = nodes.filter(({ api }) => api !== '');
   const isFlannel = networking.plugin === 'flannel';
   const [sandboxErrors, plugins, proxies] = await Promise.all([
     podsWithoutSandbox(input),
@@ -95,15 +96,9 @@ async function networkProblems(input: NetworkInput, nodes: readonly NodeNetwork[
     const on = { node: oneLine(node, 63), isStarting: why.includes('subnet.env') };
     return problem('pod-network', `${layer}: new pods do not start there: ${why}`, hint, on);
   });
-  const withoutServices = withoutApi.map(({ node, api }) => {
-    const { why, isStarting } = proxies.get(node.toLowerCase()) ?? { why: '', isStarting: false };
-    const layer = proxy.disabled ? 'the replacement of kube-proxy' : 'kube-proxy';
-    const what = `${layer}: the API does not respond to pods at its Service address ${apiServiceAddress(cluster)}:443 (${api})${why && `: ${why}`}`;
-    const hint = proxy.disabled
-      ? 'spec.proxy.disabled is set: `kubectl get pods -A -o wide` lists the pods that forward Services instead'
-      : (fixFor(why, node) ?? logHint('kube-proxy'));
-    return problem('service-network', what, hint, { node, isStarting });
-  });
+  const withoutServices = withoutApi.flatMap((each) =>
+    serviceProblems(cluster, each, proxies.get(each.node.toLowerCase())),
+  );
   const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
   const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
   const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
@@ -113,6 +108,33 @@ async function networkProblems(input: NetworkInput, nodes: readonly NodeNetwork[
     ...(missingOn.length < objects.length ? await dnsProblems(input, nodes, explained, lost) : []),
     ...(lost.length ? [lostPackets(cluster, lost)] : []),
   ];
+}
+
+/** @param ofProxy what keeps kube-proxy on that node from being ready */
+function serviceProblems(
+  cluster: Cluster,
+  { node, api, isOnlyPods }: NodeNetwork,
+  ofProxy: PodError | undefined,
+): readonly NetworkProblem[] {
+  const { why = '', isStarting = false } = ofProxy ?? {};
+  const proxyHint = fixFor(why, node) ?? logHint('kube-proxy');
+  if (api === undefined)
+    return ofProxy ? [problem('service-network', `kube-proxy: ${why}`, proxyHint, { node, isStarting })] : [];
+  const what = `the API does not respond to pods at its Service address ${apiServiceAddress(cluster)}:443 (${api})`;
+  if (isOnlyPods && !ofProxy)
+    return [problem('service-network', `${what}, but it responds to the node`, forwardingHint(cluster), { node })];
+  if (cluster.proxy.disabled) {
+    const hint =
+      'spec.proxy.disabled is set: `kubectl get pods -A -o wide` lists the pods that forward Services instead';
+    return [problem('service-network', `the replacement of kube-proxy: ${what}`, hint, { node })];
+  }
+  return [problem('service-network', `kube-proxy: ${what}${why && `: ${why}`}`, proxyHint, { node, isStarting })];
+}
+
+/** Open ports are not enough: firewalld also rejects packets that are forwarded between interfaces (flannel#2055). */
+function forwardingHint({ networking: { podSubnets } }: Cluster): string {
+  const sources = (podSubnets.length ? podSubnets : ['POD_SUBNET']).map((subnet) => `--add-source=${subnet}`).join(' ');
+  return `firewalls on the nodes must accept and forward the packets of pods; with firewalld, run \`firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload\` on each node`;
 }
 
 function problem(
@@ -157,25 +179,31 @@ async function dnsProblems(
   }
   return failing
     .filter((each) => !isDown && !explained.has(each.node.toLowerCase()) && !lost.includes(each))
-    .map(({ node, dns, dnsAddress }) => {
+    .map(({ node, dns, dnsAddress, isOnlyPods }) => {
       const what = `cluster DNS does not work at ${dnsAddress}: ${dns}`;
-      return problem('cluster-dns', what, logHint('kube-dns'), { node });
+      return problem('cluster-dns', what, isOnlyPods ? forwardingHint(cluster) : logHint('kube-dns'), { node });
     });
 }
 
-/** All of it is one problem: usually a closed port, or the wrong network interface. */
-function lostPackets({ networking }: Cluster, lost: readonly NodeNetwork[]): NetworkProblem {
+/** All of it is one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
+function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): NetworkProblem {
+  const { plugin, vxlanPort = 8472 } = cluster.networking;
   const pairs = lost.map(({ node, pods }) => {
     const failed = [...pods].filter(([, why]) => why);
     return `${node} cannot connect to pods on ${listed(failed.map(([name]) => name))} (${failed[0]?.[1]})`;
   });
   const more = pairs.length > 3 ? `; and ${pairs.length - 2} more nodes` : '';
-  const what = `packets between nodes are lost: ${pairs.slice(0, more ? 2 : 3).join('; ')}${more}`;
-  const hint =
-    networking.plugin === 'flannel'
-      ? 'allow UDP port 8472 between the nodes (firewall, security group); `ip -d link show flannel.1` there must show the address that the node has in the cluster file'
+  const isBetweenNodes = lost.some(({ node, pods }) =>
+    [...pods].some(([name, why]) => why && name !== node.toLowerCase()),
+  );
+  const what = `packets between ${isBetweenNodes ? 'nodes' : 'pods'} are lost: ${pairs.slice(0, more ? 2 : 3).join('; ')}${more}`;
+  if (!isBetweenNodes || lost.every(({ isOnlyPods }) => isOnlyPods))
+    return problem('pod-network', what, forwardingHint(cluster));
+  const tunnel =
+    plugin === 'flannel'
+      ? `allow UDP port ${vxlanPort} between the nodes (firewall, security group); \`ip -d link show flannel.1\` there must show the address that the node has in the cluster file`
       : 'allow the traffic of your network plugin between the nodes (firewall, security group)';
-  return problem('pod-network', what, hint);
+  return problem('pod-network', what, `${tunnel}. Also, ${forwardingHint(cluster)}`);
 }
 
 /** Pods that wait for a sandbox, by node: their kubelet reports why in an event. */
@@ -258,7 +286,26 @@ function fixFor(why: string, node: string): string | undefined {
   if (/plugin\/loop/.test(why))
     return 'CoreDNS forwards queries to itself, since its pods got a resolv.conf with a loopback address: `bootstrap apply` configures the kubelets, unless you set `resolvConf`; then `kubectl --namespace kube-system rollout restart deployment coredns`';
   if (/Image/.test(why)) return `can ${node} reach the registry (spec.imageRepository), and is the image there?`;
+  if (/permission denied|read-only file system|not permitted/i.test(why)) return fixForDenied(why, node);
   if (/iptables|nft|modprobe|insmod|conntrack/i.test(why))
     return `kernel modules are missing on ${node}: \`bootstrap preflight\` lists them`;
   return undefined;
+}
+
+/** Kernel settings that kube-proxy writes, and the fields of spec.proxy.config with which it does not (cmd/kube-proxy/app). */
+const PROXY_SYSCTLS: readonly (readonly [RegExp, string])[] = [
+  [/nf_conntrack_max|hashsize/, 'conntrack.maxPerCore to 0'],
+  [/tcp_timeout_established/, 'conntrack.tcpEstablishedTimeout to 0s'],
+  [/tcp_timeout_close_wait/, 'conntrack.tcpCloseWaitTimeout to 0s'],
+  [/udp_timeout_stream/, 'conntrack.udpStreamTimeout to 0s'],
+  [/udp_timeout/, 'conntrack.udpTimeout to 0s'],
+  [/tcp_be_liberal/, 'conntrack.tcpBeLiberal to false'],
+  [/route_localnet/, 'iptables.localhostNodePorts to false'],
+];
+
+/** In LXC and other containers, even root may not change all kernel settings. */
+function fixForDenied(why: string, node: string): string | undefined {
+  const [, change] = PROXY_SYSCTLS.find(([setting]) => setting.test(why)) ?? [];
+  if (!change) return undefined;
+  return `kube-proxy may not change this kernel setting on ${node}, as is usual in containers such as LXC: set spec.proxy.config.${change}, then run \`bootstrap apply\``;
 }

@@ -2,15 +2,17 @@ import type { Cluster } from '../config/cluster.ts';
 import { contains, familyOf, nthAddress, parseCidr } from '../kubernetes/addresses.ts';
 import { dnsQuery, readDnsResponse } from '../kubernetes/dns-message.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
-import type { ProbeResult, ProbeTarget } from '../machines/probe.ts';
+import type { ProbeOutcome } from '../machines/probe.ts';
 import { PORTS } from '../render/layout.ts';
 import { apiServiceAddress } from '../render/view/kubelet.ts';
 import { below, type JsonMap, textAt } from '../util/json.ts';
-import { oneLine } from '../util/text.ts';
+import { grouped, listed, oneLine } from '../util/text.ts';
 import { withoutNodeName } from '../util/wait.ts';
 import { type ApiClient, conditionOf } from './api-client.ts';
 import type { ManagedNode } from './managed-node.ts';
 import { mirrorPodOf } from './mirror-pod.ts';
+import { type NetworkVerdict, type Question, SILENCE, verdictOf } from './network-verdict.ts';
+import { type PodTraffic, podTraffic } from './pod-traffic.ts';
 import { kubeletConfigIn } from './wanted.ts';
 
 /** Nodes that are not ready because they have no pod network, according to the kubelet's message. */
@@ -31,7 +33,7 @@ export function podNetworkHint({ plugin }: Pick<Cluster['networking'], 'plugin'>
     : 'set spec.networking.plugin to flannel, or add the manifests of a different plugin to addons/, then run `bootstrap apply`';
 }
 
-/** What pods of one node can use. Each error is '' if the check passed, and undefined if there was nothing to check. */
+/** What pods of one node can use. Each error is '' if the check passed, and undefined if it was not checked. */
 export interface NodeNetwork {
   readonly node: string;
   /** Cluster DNS resolves the Service `kubernetes`. */
@@ -39,8 +41,10 @@ export interface NodeNetwork {
   /** Where the kubelet sends the DNS queries of its pods. */
   readonly dnsAddress: string;
   readonly api: string | undefined;
-  /** Pods on other nodes are reachable, by the name of that node. */
+  /** Other pods are reachable, by the name of their node. */
   readonly pods: ReadonlyMap<string, string>;
+  /** The node itself can use everything that its pods cannot. */
+  readonly isOnlyPods?: boolean;
 }
 
 /** The checks of all nodes, and why some were not possible. */
@@ -61,45 +65,108 @@ export interface NetworkInput {
 /** A node connects to at most this many others: with more nodes, each is still checked by as many. */
 const MOST_PEERS = 32;
 
-interface Question extends ProbeTarget {
-  /** What its result means: '' if the check passed. */
-  readonly judge: (result: ProbeResult) => string;
+/** Checks on each node what its pods use: cluster DNS, the API's Service, and other pods. Never throws. */
+export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedNode[]): Promise<NetworkChecks> {
+  const absent = await withoutDns(input, nodes);
+  const traffic = podTraffic(input.api, input.signal);
+  // one that never joined has no pods
+  const joined = nodes.filter(({ name }) => input.objects.some((each) => nameOf(each) === name.toLowerCase()));
+  const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
+  const gaps = grouped(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
+  const unchecked = [
+    ...[...gaps].map(([gap, names]) => gap.replace('\n', () => ` on ${listed([...new Set(names)])}: `)),
+    ...[...absent].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`),
+  ];
+  return { nodes: checked.flatMap(({ network }) => network ?? []), unchecked };
 }
 
-/** Checks on each node what its pods use: cluster DNS, the API's Service, and pods on other nodes. Never throws. */
-export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedNode[]): Promise<NetworkChecks> {
-  const { cluster, objects } = input;
-  const unchecked = new Set<string>();
-  const absent = await withoutDns(input, nodes);
-  const checked = await Promise.all(
-    nodes.map(async (node): Promise<readonly NodeNetwork[]> => {
-      const own = objects.find((each) => nameOf(each) === node.name.toLowerCase());
-      // one that never joined has no pods
-      if (!own) return [];
-      const address = dnsAddressOf(node);
-      const dns = address && !absent.has(address) ? [dnsQuestion(cluster, node, address)] : [];
-      const others = [...peersOf(input, node.name.toLowerCase())];
-      const questions: readonly Question[] = [...dns, apiQuestion(cluster), ...others.map(([, question]) => question)];
-      const results = await node.probe(questions).catch((error: unknown) => {
-        const why = oneLine(withoutNodeName(node.name, error));
-        unchecked.add(`DNS, Services and the pod network on ${node.name}: ${why}`);
-        return null;
-      });
-      if (results === undefined) unchecked.add(`DNS, Services and the pod network on ${node.name}: it has no bash`);
-      if (!results) return [];
-      const errors = questions.map((question, i) => question.judge(results[i] ?? { error: 'not checked' }));
-      const pods = new Map(others.map(([name], i) => [name, errors[dns.length + 1 + i] ?? '']));
-      const [ofDns, ofApi] = dns.length ? errors : [undefined, ...errors];
-      return [{ node: node.name, dns: ofDns, dnsAddress: address, api: ofApi, pods }];
-    }),
-  );
-  if (checked.flat().some(({ pods }) => [...pods.values()].some(Boolean)) && (await hasPolicies(input))) {
-    unchecked.add('whether pods on other nodes are reachable: a NetworkPolicy may reject connections to cluster DNS');
-    return { nodes: checked.flat().map((each) => ({ ...each, pods: new Map() })), unchecked: [...unchecked] };
-  }
-  for (const address of absent) unchecked.add(`cluster DNS: spec.dns.disabled, and no Service has ${address}`);
-  return { nodes: checked.flat(), unchecked: [...unchecked] };
+interface NodeChecks {
+  readonly node: string;
+  /** Undefined if no check was possible. */
+  readonly network?: NodeNetwork;
+  /** What could not be checked. */
+  readonly gaps: readonly { readonly what: string; readonly why: string }[];
 }
+
+/** @param absent addresses of cluster DNS that are not checked */
+async function checkNode(
+  input: NetworkInput,
+  traffic: PodTraffic,
+  node: ManagedNode,
+  absent: ReadonlySet<string>,
+): Promise<NodeChecks> {
+  const self = node.name.toLowerCase();
+  const dnsAddress = dnsAddressOf(node);
+  const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsQuestion(input, node, dnsAddress) : undefined;
+  const toApi = apiQuestion(input);
+  const peers = peersOf(input, self);
+  const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat()];
+  // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
+  const preferred = podsOn(input.dnsPods, self).map((pod) => textAt(pod, 'metadata', 'uid'));
+  const results = await node
+    .probe(questions, preferred)
+    .catch((error: unknown) => oneLine(withoutNodeName(node.name, error)));
+  if (results === undefined || typeof results === 'string')
+    return { node: node.name, gaps: [{ what: 'DNS, Services and the pod network', why: results ?? 'it has no bash' }] };
+  const verdictFor = (question: Question) =>
+    verdictOf(traffic, self, question, results[questions.indexOf(question)] ?? { error: 'no result' });
+
+  const api = await verdictFor(toApi);
+  const dns = toDns && confirmedDns(input, await verdictFor(toDns), api);
+  const pods = new Map<string, NetworkVerdict>();
+  for (const [name, asked] of peers)
+    pods.set(name, peerVerdict(await Promise.all(asked.map(verdictFor)), name === self));
+  const all = [
+    ...(dns ? [['cluster DNS', dns] as const] : []),
+    ['the Service address of the API', api] as const,
+    ...[...pods.values()].map((verdict) => ['connections to other pods', verdict] as const),
+  ];
+  const network = {
+    node: node.name,
+    dns: dns && errorOf(dns),
+    dnsAddress,
+    api: errorOf(api),
+    pods: new Map([...pods].flatMap(([name, each]) => (each.kind === 'unknown' ? [] : [[name, errorOf(each) ?? '']]))),
+    isOnlyPods: all.every(([, verdict]) => verdict.kind !== 'failed' || verdict.worksFromNode),
+  };
+  const gaps = all.flatMap(([what, verdict]) =>
+    verdict.kind === 'unknown' ? [{ what, why: `${verdict.error}, but ${verdict.why}` }] : [],
+  );
+  return { node: node.name, network, gaps };
+}
+
+function errorOf(verdict: NetworkVerdict): string | undefined {
+  if (verdict.kind === 'unknown') return undefined;
+  return verdict.kind === 'failed' ? verdict.error : '';
+}
+
+/** A query that failed needs no excuse if CoreDNS has no ready pod, or Services do not work on the node. */
+function confirmedDns({ cluster, dnsPods }: NetworkInput, dns: NetworkVerdict, api: NetworkVerdict): NetworkVerdict {
+  const isBroken = api.kind === 'failed' || (!cluster.dns.disabled && !dnsPods.some(isReadyPod));
+  return dns.kind === 'unknown' && isBroken ? { kind: 'failed', error: dns.error } : dns;
+}
+
+/** @param verdicts for the questions about one node, see `peersOf` */
+function peerVerdict(verdicts: readonly NetworkVerdict[], isSelf: boolean): NetworkVerdict {
+  const [first = { kind: 'passed' }] = verdicts;
+  const failed = verdicts.find(({ kind }) => kind === 'failed');
+  // on its own node, the pod has also connected to itself
+  if (isSelf) return failed ?? verdicts.find(({ kind }) => kind === 'unknown') ?? first;
+  return first.kind === 'unknown' ? (failed ?? first) : first;
+}
+
+const isReadyPod = (pod: JsonMap): boolean => mirrorPodOf(pod).ready;
+
+const hasOwnNetwork = (pod: JsonMap): boolean => below(pod, 'spec', 'hostNetwork') !== true;
+
+const podsOn = (pods: readonly JsonMap[], node: string): readonly JsonMap[] =>
+  pods.filter((pod) => textAt(pod, 'spec', 'nodeName') === node);
+
+/** The kernel looks for a route before kube-proxy's rules replace the address. Pods always have a default route, nodes need not. */
+const withoutRoute = (error: string): string =>
+  /^network (is )?unreachable$/.test(error) ? `the node has no route there, and ${NO_POD}` : '';
+
+const NO_POD = 'no pod could be used for the check';
 
 /** What its kubelet is configured to write into the pods' resolv.conf; '' if that is the node's own. */
 function dnsAddressOf({ bundle }: Pick<ManagedNode, 'bundle'>): string {
@@ -127,13 +194,20 @@ function isService({ networking: { serviceSubnets } }: Cluster, address: string)
   });
 }
 
-function dnsQuestion(cluster: Cluster, { bundle }: Pick<ManagedNode, 'bundle'>, address: string): Question {
-  const domain = textAt(kubeletConfigIn(bundle), 'clusterDomain') || cluster.networking.dnsDomain;
+function dnsQuestion({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address: string): Question {
+  const domain = textAt(kubeletConfigIn(node.bundle), 'clusterDomain') || cluster.networking.dnsDomain;
   const name = `kubernetes.default.svc.${domain}`;
   const wanted = apiServiceAddress(cluster);
   // a DNS server outside of the cluster need not have its names
   const isExternal = cluster.dns.disabled && !isService(cluster, address);
+  const servers = isExternal ? [] : dnsPods.filter((pod) => isReadyPod(pod) && hasOwnNetwork(pod));
+  const isLocal = servers.length > 0 && podsOn(servers, node.name.toLowerCase()).length === servers.length;
+  // wrong VXLAN checksums affect only packets from a node itself through a Service to another node (flannel#1279, calico#6767)
+  const mayBeTunneled = !isExternal && !isLocal;
+  const tunneled = `that can be limited to the node itself, and ${NO_POD}`;
   return {
+    servers,
+    excuseOfNode: (error) => (error === SILENCE && mayBeTunneled ? tunneled : withoutRoute(error)),
     protocol: 'udp',
     address,
     port: 53,
@@ -149,46 +223,59 @@ function dnsQuestion(cluster: Cluster, { bundle }: Pick<ManagedNode, 'bundle'>, 
 }
 
 /** An API server responds to plain HTTP, too: with status 400. */
-const apiQuestion = (cluster: Cluster): Question => ({
-  protocol: 'tcp',
-  address: apiServiceAddress(cluster),
-  port: 443,
-  request: Buffer.from('GET /readyz HTTP/1.0\r\n\r\n'),
-  judge: errorIn,
-});
-
-const errorIn = (result: ProbeResult): string => ('error' in result ? result.error : '');
-
-/**
- * An address in the pod network for other nodes that are ready: a pod of cluster DNS, to which all others may connect. With flannel a node
- * without one has the first address of its pod range itself, on its interface flannel.1 (flannel: pkg/backend/vxlan).
- */
-function* peersOf({ cluster, objects, dnsPods }: NetworkInput, self: string): Iterable<readonly [string, Question]> {
-  const start = objects.findIndex((each) => nameOf(each) === self);
-  const others = [...objects.slice(start + 1), ...objects.slice(0, start)];
-  const isReady = (node: JsonMap) => textAt(conditionOf(node, 'Ready'), 'status') === 'True';
-  for (const node of others.filter(isReady).slice(0, MOST_PEERS)) {
-    const name = nameOf(node);
-    const pod = dnsPods.find((each) => textAt(each, 'spec', 'nodeName') === name && mirrorPodOf(each).ready);
-    const range = parseCidr(textAt(node, 'spec', 'podCIDR'));
-    if (pod && below(pod, 'spec', 'hostNetwork') !== true)
-      yield [name, { protocol: 'tcp', address: textAt(pod, 'status', 'podIP'), port: 53, judge: errorIn }];
-    else if (cluster.networking.plugin === 'flannel' && !('error' in range))
-      yield [name, { protocol: 'tcp', address: nthAddress(range, 0), port: PORTS.kubelet, judge: errorIn }];
-  }
+function apiQuestion({ cluster, dnsPods }: NetworkInput): Question {
+  // CoreDNS is ready only after it has connected to this address
+  const isReplaced = cluster.proxy.disabled && dnsPods.some(isReadyPod);
+  const onlyPods = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
+  return {
+    protocol: 'tcp',
+    address: apiServiceAddress(cluster),
+    port: 443,
+    request: Buffer.from('GET /readyz HTTP/1.0\r\n\r\n'),
+    judge: errorIn,
+    servers: [],
+    excuseOfNode: (error) => (isReplaced ? onlyPods : withoutRoute(error)),
+  };
 }
 
-/** Where network plugins store rules that may reject the connections of nodes to pods of cluster DNS; flannel has none. */
-const POLICIES = [
-  '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies',
-  '/apis/cilium.io/v2/namespaces/kube-system/ciliumnetworkpolicies',
-  '/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies',
-  '/apis/crd.projectcalico.org/v1/networkpolicies',
-  '/apis/crd.projectcalico.org/v1/globalnetworkpolicies',
-];
+const errorIn = (result: ProbeOutcome): string => ('error' in result ? result.error : '');
 
-async function hasPolicies({ cluster, api, signal }: NetworkInput): Promise<boolean> {
-  if (cluster.networking.plugin === 'flannel') return false;
-  const found = await Promise.all(POLICIES.map((path) => api.list(path, { signal }).catch(() => [])));
-  return found.some(({ length }) => length > 0);
+/**
+ * Addresses in the pod network, by node. For other nodes that are ready: a pod of cluster DNS, to which all others may connect. With
+ * flannel also the first address of the node's pod range, which it has itself on flannel.1 (flannel: pkg/backend/vxlan) and to which no
+ * policy applies. For this node: its pods of cluster DNS, if there are several.
+ */
+function peersOf({ cluster, objects, dnsPods }: NetworkInput, self: string): ReadonlyMap<string, readonly Question[]> {
+  const isFlannel = cluster.networking.plugin === 'flannel';
+  // flannel adds routes to all nodes
+  const excuseOfNode = isFlannel ? () => '' : withoutRoute;
+  const servers = dnsPods.filter((pod) => isReadyPod(pod) && hasOwnNetwork(pod));
+  const toPods = (node: string) => podsOn(servers, node).map((pod) => ({ ...podQuestion(cluster, pod), excuseOfNode }));
+  const toFlannel = (node: JsonMap): readonly Question[] => {
+    const range = parseCidr(textAt(node, 'spec', 'podCIDR'));
+    if (!isFlannel || 'error' in range) return [];
+    const address = nthAddress(range, 0);
+    return [{ protocol: 'tcp', address, port: PORTS.kubelet, judge: errorIn, servers: [], excuseOfNode }];
+  };
+  const start = objects.findIndex((each) => nameOf(each) === self);
+  const others = [...objects.slice(start + 1), ...objects.slice(0, start)]
+    .filter((node) => textAt(conditionOf(node, 'Ready'), 'status') === 'True')
+    .slice(0, MOST_PEERS)
+    .map((node) => [nameOf(node), [...toPods(nameOf(node)).slice(0, 1), ...toFlannel(node)]] as const);
+  const own = toPods(self).slice(0, 2);
+  return new Map([...others.filter(([, asked]) => asked.length), ...(own.length > 1 ? [[self, own] as const] : [])]);
+}
+
+/** A DNS query over TCP (RFC 1035, section 4.2.2). A ping would prove less: firewalld may forward only ICMP. */
+function podQuestion({ networking }: Cluster, pod: JsonMap): Omit<Question, 'excuseOfNode'> {
+  const query = dnsQuery(`kubernetes.default.svc.${networking.dnsDomain}`, 4);
+  return {
+    protocol: 'tcp',
+    address: textAt(pod, 'status', 'podIP'),
+    port: 53,
+    request: Buffer.concat([Buffer.from([query.length >> 8, query.length & 0xff]), query]),
+    // these errors show that packets arrive
+    judge: (result) => errorIn(result).replace(/^connection (refused|closed|reset).*/, ''),
+    servers: [pod],
+  };
 }

@@ -12,10 +12,18 @@ export interface ProbeTarget {
 }
 
 /** The response, empty without a request; or why there is none. */
-export type ProbeResult = { readonly response: Buffer } | { readonly error: string };
+export type ProbeOutcome = { readonly response: Buffer } | { readonly error: string };
+
+export type ProbeResult = ProbeOutcome & {
+  /** The UID of the pod whose network namespace was used; undefined if the node itself has connected. */
+  readonly pod?: string;
+  /** If the pod got no response: the same probe from the node itself. */
+  readonly fromNode?: ProbeOutcome;
+};
 
 /**
- * Connects from a node to these targets, in parallel (`templates/node/probe.sh`). It changes nothing there.
+ * Connects to these targets in parallel, from a pod of the node if possible (`templates/node/probe.sh`). It changes nothing there.
+ * @param pods UIDs of the preferred pods
  * @returns a result for each target; undefined if the node has no bash, which opens the connections
  * @throws BootstrapError if the node is unreachable
  */
@@ -23,17 +31,23 @@ export async function probeFrom(
   transport: Transport,
   targets: readonly ProbeTarget[],
   options: ScriptOptions,
+  pods: readonly string[] = [],
 ): Promise<readonly ProbeResult[] | undefined> {
-  const args = targets.map(({ protocol, address, port, request }) => {
+  const paths = targets.map(({ protocol, address, port, request }) => {
     const bytes = request && [...request].map((byte) => `\\x${byte.toString(16).padStart(2, '0')}`);
     return `/dev/${protocol}/${address}/${port}${bytes ? `=${bytes.join('')}` : ''}`;
   });
+  const args = [pods.join(','), ...paths];
   const records = await runScript(transport, options, { name: 'probe.sh', verb: 'probe', args, seconds: 60 });
   if (records.has('no-bash')) return undefined;
-  return targets.map((_, i) => resultOf(records.get(String(i))?.[0]?.[0] ?? ''));
+  const pod = records.get('pod')?.[0]?.[0];
+  return targets.map((_, i) => {
+    const [first = 'no result', second] = records.get(String(i))?.[0] ?? [];
+    return { ...outcomeOf(first), ...(pod && { pod }), ...(second !== undefined && { fromNode: outcomeOf(second) }) };
+  });
 }
 
-function resultOf(text: string): ProbeResult {
+function outcomeOf(text: string): ProbeOutcome {
   if (/^( ?[0-9a-f]{2})* ?$/.test(text)) return { response: Buffer.from(text.replaceAll(' ', ''), 'hex') };
   // `bash: line 1: /dev/tcp/10.96.0.1/443: No route to host`
   return { error: oneLine(text.replace(/^.*: /, '')).replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase()) };

@@ -97,7 +97,8 @@ export async function withConnections<T>(
             look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
             kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
             monitor: transport.monitor.bind(transport),
-            probe: (targets: readonly ProbeTarget[]) => probeFrom(transport, targets, scripts),
+            probe: (targets: readonly ProbeTarget[], pods: readonly string[]) =>
+              probeFrom(transport, targets, scripts, pods),
           };
           return [found];
         });

@@ -58,6 +58,10 @@ function dnsResponse(query: Buffer, address: readonly number[], code = 0): Buffe
   return Buffer.concat([Buffer.from(header), query.subarray(12), Buffer.from(record)]);
 }
 
+const working = ({ protocol, request = Buffer.alloc(0) }: ProbeTarget): ProbeResult => ({
+  response: protocol === 'udp' ? dnsResponse(request, [10, 96, 0, 1]) : request,
+});
+
 interface Given {
   readonly spec?: object;
   readonly nodes?: readonly JsonMap[];
@@ -67,6 +71,10 @@ interface Given {
   readonly log?: string;
   /** What the kubelets are configured with. */
   readonly kubelet?: string;
+  /** The pod from which a node connects, by default its pod of CoreDNS; undefined if it has none. */
+  readonly from?: (node: string) => string | undefined;
+  /** The result for the node itself, if its pod gets no response; by default the same. */
+  readonly fromNode?: (target: ProbeTarget) => ProbeResult;
   /** A result that is not the usual one; `undefined` for a node without bash. */
   readonly probe?: (node: string, target: ProbeTarget) => ProbeResult | undefined | null;
 }
@@ -78,26 +86,27 @@ async function observe(given: Given = {}): Promise<PodNetwork & { readonly asked
   const api: Pick<ApiClient, 'get' | 'list' | 'request'> = {
     list: async (path, { query = {} } = {}) => {
       if (path === '/api/v1/nodes') return given.nodes ?? NODES.map((name) => nodeObject(name));
+      if (path === '/api/v1/pods') return pods;
       const app = String(query['labelSelector']).replace('k8s-app=', '');
       if (path === '/api/v1/namespaces/kube-system/pods')
         return pods.filter((pod) => JSON.stringify(pod).includes(`"k8s-app":"${app}"`));
       return given.lists?.[path] ?? [];
     },
     get: async (path) => pods.find((pod) => path.endsWith(`/${(pod['metadata'] as JsonMap)['name']}`)),
-    request: async () => ({ status: 200, body: undefined, text: given.log ?? '' }),
+    request: async (_, path) => ({ status: 200, body: { items: given.lists?.[path] ?? [] }, text: given.log ?? '' }),
   };
   const asked: string[] = [];
   const content = Buffer.from(given.kubelet ?? 'clusterDNS:\n- 10.96.0.10\nclusterDomain: cluster.local\n');
   const nodes = NODES.map((name) => ({
     name,
     bundle: { files: [{ path: '/var/lib/kubelet/config.yaml', content }] },
-    probe: async (targets: readonly ProbeTarget[]) => {
+    probe: async (targets: readonly ProbeTarget[], preferred: readonly string[]) => {
+      const pod = given.from ? given.from(name) : preferred[0];
       const results = targets.map((target): ProbeResult | null => {
         asked.push(`${name} ${target.address} ${target.port}`);
         const found = given.probe?.(name, target);
-        if (found !== undefined) return found;
-        const { protocol, request = Buffer.alloc(0) } = target;
-        return { response: protocol === 'udp' ? dnsResponse(request, [10, 96, 0, 1]) : request };
+        if (found === undefined) return working(target);
+        return found && pod ? { ...found, pod, fromNode: given.fromNode?.(target) ?? found } : found;
       });
       return results.includes(null) ? undefined : (results as ProbeResult[]);
     },
@@ -111,6 +120,13 @@ const shown = (podNetwork: PodNetwork): string =>
 afterEach(() => vi.unstubAllEnvs());
 
 const silent: ProbeResult = { error: 'no response' };
+const noRoute: ProbeResult = { error: 'network is unreachable' };
+const isToService = ({ address }: ProbeTarget): boolean => address.startsWith('10.96.');
+
+const POLICIES = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies';
+const policy = (type: string, app = 'kube-dns'): JsonMap => ({
+  spec: { policyTypes: [type], podSelector: { matchLabels: { 'k8s-app': app } } },
+});
 
 test('status reports "No problems found" only if pods can use the cluster', async () => {
   expect(shown(await observe())).toMatch(/\nNo problems found\.$/);
@@ -120,7 +136,7 @@ test('status reports "No problems found" only if pods can use the cluster', asyn
   const withoutBash = await observe({ probe: () => null });
   expect(withoutBash.problems).toEqual([]);
   expect(shown(withoutBash)).toMatch(
-    /on cp1: it has no bash\n(.*\n)*No problems found, but not everything was checked\.$/,
+    /on cp1, cp2 and cp3: it has no bash\n(.*\n)*No problems found, but not everything was checked\.$/,
   );
 });
 
@@ -178,6 +194,60 @@ describe('an error contains the layer, the message of its component, and the fix
     );
   });
 
+  test.each([
+    ['open /proc/sys/net/netfilter/nf_conntrack_max: permission denied', 'conntrack.maxPerCore to 0'],
+    ['write /sys/module/nf_conntrack/parameters/hashsize: operation not permitted', 'conntrack.maxPerCore to 0'],
+    [
+      'open /proc/sys/net/netfilter/nf_conntrack_tcp_timeout_established: read-only file system',
+      'tcpEstablishedTimeout to 0s',
+    ],
+    ['open /proc/sys/net/netfilter/nf_conntrack_max: no such file or directory', 'kernel modules are missing'],
+    ['iptables: Permission denied (you must be root)', 'logs --selector'],
+  ])('kube-proxy exits with "%s", on a node that cannot check Services', async (error, fix) => {
+    const text = await only({
+      pods: [podObject('kube-dns', 'cp1'), podObject('kube-proxy', 'cp3', { restarts: 2 })],
+      log: `E1221 15:08:08.109045       1 run.go:72] "command failed" err="${error}"\n`,
+      probe: (node, target) => (node === 'cp3' && isToService(target) ? noRoute : undefined),
+    });
+    expect(text).toMatch(/^cp3 kube-proxy: /);
+    expect(text).toContain(fix);
+  });
+
+  test('firewalld does not forward between the pods of one node', async () => {
+    const other = podObject('kube-dns', 'cp2');
+    const text = await only({
+      spec: { networking: { plugin: 'flannel', podSubnet: '10.245.0.0/16' } },
+      nodes: [nodeObject('cp1')],
+      pods: [podObject('kube-dns', 'cp1'), { ...other, spec: { nodeName: 'cp1' } }],
+      probe: (_, { port, address }) =>
+        port === 53 && address !== '10.244.1.7' ? { error: 'no route to host' } : undefined,
+      fromNode: working,
+    });
+    expect(text).toContain('packets between pods are lost: cp1 cannot connect to pods on cp1');
+    expect(text).toContain(
+      '`firewall-cmd --permanent --zone=trusted --add-source=10.245.0.0/16 && firewall-cmd --reload`',
+    );
+    expect(text).not.toContain('8472');
+  });
+
+  test('the VXLAN port is closed, in a cluster with NetworkPolicies', async () => {
+    const text = await only({
+      spec: { networking: { plugin: 'flannel', vxlanPort: 8473 } },
+      lists: { [POLICIES]: [policy('Ingress'), policy('Egress')] },
+      probe: (_, { address }) => (address.startsWith('10.244.') ? silent : undefined),
+    });
+    expect(text).toMatch(/UDP port 8473.*--zone=trusted/);
+  });
+
+  test('Services do not work for a pod, whatever applies to other pods', async () => {
+    const text = await only({
+      lists: { [POLICIES]: [policy('Egress', 'other'), policy('Ingress')] },
+      probe: (node, target) => (node === 'cp1' && isToService(target) ? silent : undefined),
+      fromNode: () => noRoute,
+    });
+    expect(text).toMatch(/^cp1 kube-proxy: /);
+  });
+
   test('packets between nodes are lost', async () => {
     const text = await only({
       spec: FLANNEL,
@@ -207,7 +277,61 @@ describe('an error contains the layer, the message of its component, and the fix
   });
 });
 
+describe('a failure that healthy clusters also have is not checked:', () => {
+  const app = podObject('app', 'cp3');
+  const fromApp = (pod: JsonMap): Given => ({
+    pods: [podObject('kube-dns', 'cp1'), pod],
+    from: () => 'app-cp3',
+    probe: (node) => (node === 'cp3' ? silent : undefined),
+    fromNode: () => noRoute,
+  });
+  const toDns: Given['probe'] = (_, { port }) => (port === 53 ? silent : undefined);
+  const cases: readonly (readonly [string, Given, string])[] = [
+    [
+      'a node without pods has no default route',
+      { from: () => undefined, probe: (_, target) => (isToService(target) ? noRoute : undefined) },
+      'no route',
+    ],
+    [
+      'a node without pods gets no UDP response',
+      { probe: (node, { protocol }) => (node === 'cp3' && protocol === 'udp' ? silent : undefined) },
+      'cluster DNS on cp3',
+    ],
+    ['a policy protects CoreDNS', { lists: { [POLICIES]: [policy('Ingress')] }, probe: toDns }, 'NetworkPolicy'],
+    [
+      'the network plugin has policies',
+      { lists: { '/apis/cilium.io/v2/ciliumnetworkpolicies': [{}] }, probe: toDns },
+      'NetworkPolicy',
+    ],
+    [
+      'a policy isolates the pod',
+      { ...fromApp(app), lists: { [POLICIES]: [policy('Egress', 'app')] } },
+      'NetworkPolicy',
+    ],
+    ['the pod is a virtual machine', fromApp({ ...app, spec: { runtimeClassName: 'kata' } }), 'special network'],
+    ['the pod is starting', fromApp({ ...app, status: { phase: 'Pending' } }), 'starting'],
+  ];
+
+  test.each(cases)('%s', async (_, given, why) => {
+    const { problems, unchecked } = await observe(given);
+    expect(problems).toEqual([]);
+    expect(unchecked.join()).toContain(why);
+  });
+
+  test('but it is an error for an ordinary pod, or if CoreDNS crashes', async () => {
+    expect((await observe(fromApp(app))).problems).not.toEqual([]);
+    const pods = [podObject('kube-dns', 'cp1', { restarts: 3 })];
+    const { problems } = await observe({ pods, lists: { [POLICIES]: [policy('Ingress')] }, probe: toDns });
+    expect(problems.map(({ what }) => what)).toEqual([expect.stringContaining('CoreDNS: its container crashes')]);
+  });
+});
+
 describe('not an error:', () => {
+  test('that CoreDNS cannot connect to itself through its Service', async () => {
+    const probe: Given['probe'] = (node, { protocol }) => (node === 'cp1' && protocol === 'udp' ? silent : undefined);
+    expect(await observe({ probe, fromNode: working })).toMatchObject({ problems: [], unchecked: [] });
+  });
+
   test('that a node is down, or cordoned', async () => {
     const { problems, asked } = await observe({
       spec: FLANNEL,
