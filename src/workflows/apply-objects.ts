@@ -9,6 +9,7 @@ import { refuse } from '../rollout/changes/refuse-changes.ts';
 import { planAddons, rejectBuiltinObjects } from '../rollout/objects/addons.ts';
 import { applyObjects, keptWarning } from '../rollout/objects/apply-objects.ts';
 import { diffObjects } from '../rollout/objects/diff-objects.ts';
+import { notRegistered } from '../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../rollout/plan.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -16,6 +17,7 @@ import { scaled } from '../util/timeouts.ts';
 import { deliverAddons, deliverObjects, objectsOf } from './apply/api-objects.ts';
 import type { ApplyRequest } from './apply/apply.ts';
 import { type RenderedDirectory, renderClusterDirectory } from './cluster-directory.ts';
+import type { FailureReport } from './connections.ts';
 import { recorded } from './history.ts';
 import type { Run } from './run.ts';
 
@@ -100,7 +102,11 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     }
     const objects: string[] = [];
     const record = { space, apis: [{ api: async () => api }], changes: () => ({ objects: objects.length }) };
-    const unregistered = await recorded(record, async () => {
+    let reportFailure: FailureReport | undefined;
+    const onFailure = (report: FailureReport | undefined) => {
+      reportFailure = report;
+    };
+    const unregistered = await recorded({ ...record, onFailure }, async () => {
       const applied = await run.step('API objects', () =>
         deliverObjects(run, api, wanted, { registerRetry, onWaiting: request.waitingForNodes }).catch((error) => {
           const hint = 'applied objects are kept; run the same command again to resume';
@@ -111,6 +117,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       objects.push(...(await run.step('addons', () => deliverAddons(run, api, addons, changes, ADDON_SECONDS))));
       return applied.unregistered;
     });
+    // the command prints its result first, and then fails
+    if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };
   } finally {
     api.close();

@@ -49,7 +49,11 @@ export interface Connections {
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Aborted if the user interrupts the run. */
   readonly signal: AbortSignal;
+  /** Sets or removes the function that is called if the command fails, before the connections are closed. */
+  readonly onFailure: (report: FailureReport | undefined) => void;
 }
+
+export type FailureReport = (error: unknown) => Promise<void>;
 
 interface ConnectionsInput {
   readonly space: Workspace;
@@ -80,6 +84,7 @@ export async function withConnections<T>(
   return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
     const nodeClients = new Map<string, NodeClient>();
     let through: Promise<ApiClient> | undefined;
+    let reportFailure: FailureReport | undefined;
     try {
       const reached = (nodes: readonly ClusterNode[]) =>
         nodes.flatMap((node) => {
@@ -131,7 +136,13 @@ export async function withConnections<T>(
         },
         unreachable,
         signal,
+        onFailure: (report) => {
+          reportFailure = report;
+        },
       });
+    } catch (error) {
+      await reportFailure?.(error);
+      throw error;
     } finally {
       await through?.then((api) => api.close()).catch(() => undefined);
       for (const nodeClient of nodeClients.values()) nodeClient.close();

@@ -9,7 +9,7 @@ import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
 import { grouped, oneLine } from '../util/text.ts';
 import type { RenderedCluster } from './cluster-directory.ts';
-import { apisOf, refreshAll, withConnections } from './connections.ts';
+import { apisOf, type Connections, refreshAll, withConnections } from './connections.ts';
 import type { Workspace } from './load-cluster.ts';
 import { type ReaderInput, withReader } from './reader.ts';
 import type { Run } from './run.ts';
@@ -52,6 +52,8 @@ interface RecordOptions {
   readonly apis: readonly Pick<NodeClient, 'api'>[];
   /** Called at the end, also after a failure. */
   readonly changes?: () => Changes;
+  /** Receives a function that records an error after all: the command may still fail in the checks that follow the change. */
+  readonly onFailure?: Connections['onFailure'];
 }
 
 /**
@@ -59,7 +61,7 @@ interface RecordOptions {
  * is carried out anyway: then only the revisions of the nodes show it.
  */
 export async function recorded<T>(
-  { space, apis, changes = () => ({}) }: RecordOptions,
+  { space, apis, changes = () => ({}), onFailure }: RecordOptions,
   work: () => Promise<T>,
 ): Promise<T> {
   const save = async (entry: HistoryEntry) => {
@@ -79,12 +81,15 @@ export async function recorded<T>(
     const why = error === undefined ? {} : { error: oneLine(errorText(error), 300) };
     return save({ ...begun, ended: new Date().toISOString(), ...changes(), ...why });
   };
+  // an error from here on does not belong to an earlier change of this command
+  onFailure?.(undefined);
   await save(begun);
   const result = await work().catch(async (error: unknown) => {
     await end(error);
     throw error;
   });
   await end();
+  onFailure?.(end);
   return result;
 }
 

@@ -1,7 +1,9 @@
 import { expect, test } from 'vitest';
 import { historyText } from '../../src/cli/commands/history.ts';
 import type { ApiClient } from '../../src/health/api-client.ts';
+import { withConnections } from '../../src/workflows/connections.ts';
 import { historyIn, recorded, withRevisions } from '../../src/workflows/history.ts';
+import { startRun } from '../../src/workflows/run.ts';
 import { emptyDir } from '../support/cli.ts';
 
 /** A cluster whose API only has the ConfigMap with the history. */
@@ -30,6 +32,23 @@ test('a change is in the history while it runs, and then with its result', async
   expect(second).toMatch(/ {2}failed: cp3: the disk is full$/);
   expect(more).toEqual([]);
   expect(data['generations']).toBe('kept');
+});
+
+test('a change is listed as failed if its command fails afterwards', async () => {
+  const { data, at } = site();
+  const input = { cluster: { nodes: [], workers: [], etcd: {} }, rendered: {}, space: {}, needed: new Set() };
+  const run = startRun('bootstrap apply', { signal: new AbortController().signal, onEvent: () => {} });
+  const command = withConnections(
+    run,
+    input as unknown as Parameters<typeof withConnections>[1],
+    async ({ onFailure }) => {
+      await recorded({ ...at, onFailure, changes: () => ({ revisions: { cp1: 1 } }) }, async () => undefined);
+      throw new Error('pods cannot use the cluster');
+    },
+  );
+  await expect(command).rejects.toThrow('pods cannot');
+  expect(historyIn({ data })).toMatchObject([{ revisions: { cp1: 1 }, error: 'pods cannot use the cluster' }]);
+  expect(historyText(historyIn({ data }))).toContain('failed: pods cannot use the cluster');
 });
 
 test('the last 50 changes are kept', async () => {

@@ -271,7 +271,8 @@ export async function runTasks(
     restarted: [...new Set(restarted)],
     objects: site.objects.length,
   });
-  await (planChanges(plan) ? recorded({ space, apis: apisOf(connections), changes }, carryOut) : carryOut());
+  const record = { space, apis: apisOf(connections), changes, onFailure: connections.onFailure };
+  await (planChanges(plan) ? recorded(record, carryOut) : carryOut());
   return { revisions, objects: site.objects };
 }
 
