@@ -27,7 +27,7 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { secondsText } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
-import { type CheckResult, waitFor, withoutNodeName } from '../util/wait.ts';
+import { checkResult, waitFor, withoutNodeName } from '../util/wait.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import type { Workspace } from './load-cluster.ts';
 import type { Run } from './run.ts';
@@ -234,32 +234,41 @@ const API_SECONDS = 60;
  * @param seconds how long to wait for one. By default, only if one was ready earlier in this run: then the failure is probably temporary.
  * @throws BootstrapError `unreachable` if there is none; `failed` if interrupted
  */
-export async function readyApi(connections: Connections, seconds = secondsForApi(connections)): Promise<ApiClient> {
-  const { nodeClients, workers, unreachable, apiThroughWorker, signal } = connections;
+export async function readyApi(connections: Connections, seconds?: number): Promise<ApiClient> {
+  const { nodeClients, workers, apiThroughWorker, signal } = connections;
   if (!nodeClients.size && workers.length) return apiThroughWorker();
-  let ready: NodeClient | undefined;
-  const look = async (): Promise<CheckResult> => {
-    const pending = [...unreachable].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
-    for (const [node, nodeClient] of nodeClients) {
-      const health = await nodeClient.health('kube-apiserver');
-      if (health.ok) {
-        ready = nodeClient;
-        return { kind: 'good' };
-      }
-      pending.push(`${node}: ${health.seen}`);
-    }
-    return { kind: 'pending', pending };
+  const first = await firstReady(connections);
+  if (first.ready) return first.ready.api();
+  const wasReady = [...nodeClients.values()].some((client) => client.wasApiReady());
+  const timeout = seconds ?? (wasReady ? scaled(API_SECONDS) : 0);
+  let found = first;
+  const look = async () => {
+    found = await firstReady(connections);
+    return checkResult(found.problems);
   };
-  const seen = await waitFor(look, { seconds, signal });
+  if (timeout) await waitFor(look, { seconds: timeout, signal });
+  const { ready, problems } = found;
   if (ready) return ready.api();
-  const waited = seconds ? ` within ${secondsText(seconds)}` : '';
-  throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${seen.toSorted().join('; ')})`, {
+  const waited = timeout ? ` within ${secondsText(timeout)}` : '';
+  throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${problems.toSorted().join('; ')})`, {
     hint: '`bootstrap status` shows more',
   });
 }
 
-function secondsForApi({ nodeClients }: Connections): number {
-  return [...nodeClients.values()].some((client) => client.wasApiReady()) ? scaled(API_SECONDS) : 0;
+interface ApiSearch {
+  readonly ready?: NodeClient;
+  /** Empty if one is ready. */
+  readonly problems: readonly string[];
+}
+
+async function firstReady({ nodeClients, unreachable }: Connections): Promise<ApiSearch> {
+  const problems = [...unreachable].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
+  for (const [node, nodeClient] of nodeClients) {
+    const health = await nodeClient.health('kube-apiserver');
+    if (health.ok) return { ready: nodeClient, problems: [] };
+    problems.push(`${node}: ${health.seen}`);
+  }
+  return { problems };
 }
 
 /** The API servers of all connected control-plane nodes; without these, the endpoint through a worker. */
