@@ -2,6 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
+import { recorded } from '../recorded/recorded.ts';
 import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
 
 /** The spec of the new cluster file. */
@@ -57,25 +58,7 @@ describe('init --nodes', () => {
   });
 
   test("reads an Ansible inventory with Kubespray's groups", () => {
-    const host = (address: string) => ({ ansible_host: address, ansible_user: 'core' });
-    const spec = specFrom(
-      {
-        _meta: {
-          hostvars: {
-            m1: { ...host('203.0.113.1'), ip: '10.0.0.11' },
-            m2: { ...host('10.0.0.12'), ansible_port: 2222 },
-            m3: host('10.0.0.13'),
-            w1: host('10.0.0.21'),
-          },
-        },
-        all: { children: ['ungrouped', 'k8s_cluster', 'etcd'] },
-        etcd: { hosts: ['m1', 'm2', 'm3'] },
-        k8s_cluster: { children: ['kube_control_plane', 'kube_node'] },
-        kube_control_plane: { children: ['etcd'] },
-        kube_node: { hosts: ['m3', 'w1'] },
-      },
-      ...ENDPOINT,
-    );
+    const spec = specFrom(recorded('ansible-inventory-2.14.18', "Kubespray's groups").stdout, ...ENDPOINT);
     expect(spec.ssh).toEqual({ user: 'core' });
     expect(spec.nodes).toEqual([
       { name: 'm1', addresses: ['10.0.0.11'], ssh: { host: '203.0.113.1' } },

@@ -2,6 +2,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { makeAptBox } from '../machines/apt-box.ts';
+import { recorded } from '../recorded/recorded.ts';
 import { bootstrapWith, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
@@ -9,7 +10,7 @@ import { needTool } from '../support/tools.ts';
 test.runIf(needTool('apt-get'))('preflight --fix installs a container runtime and disables swap permanently', () => {
   const box = makeAptBox();
   try {
-    box.publish(box.packageOf('containerd', '2.1.4', 'containerd github.com/containerd/containerd/v2 v2.1.4 75cb2b71'));
+    box.publish(box.packageOf('containerd', '2.1.9', recorded('containerd-2.1.9', 'version').stdout.trimEnd()));
     box.write('/usr/bin/crictl', '#!/bin/sh\n[ -x "$BOOTSTRAP_NODE_ROOT/usr/bin/containerd" ]\n', 0o755);
     box.write('/proc/swaps', 'Filename Type\n/swapfile file\n');
     box.write('/etc/fstab', '/dev/sda1 / ext4 defaults 0 1\n/swapfile none swap sw 0 0\n');

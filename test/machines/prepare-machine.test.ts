@@ -15,7 +15,7 @@ const prepare = (...args: readonly string[]) =>
   machinePackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal }).prepareMachine(args);
 
 test('containerd from apt on Debian finds CNI plugins, keeps its other settings, and restarts once', async () => {
-  box.write('/usr/bin/containerd', fakeContainerd('1.7.24', '/usr/lib/cni'), 0o755);
+  box.write('/usr/bin/containerd', fakeContainerd('1.7.24'), 0o755);
   box.write('/usr/lib/cni/bridge', 'plugin');
   const debian = `version = 2
 
@@ -36,9 +36,6 @@ runtime_type = "io.containerd.runc.v2"
 
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
 SystemdCgroup = true
-
-[plugins."io.containerd.grpc.v1.cri".registry]
-config_path = "/etc/containerd/certs.d"
 `;
   expect(box.read(CONFIG).replace(/^ *bin_dir/m, '      bin_dir')).toBe(
     debian.replace('"/usr/lib/cni"', '"/opt/cni/bin"') + runc,
@@ -56,13 +53,14 @@ test('containerd from Docker enables its CRI plugin, and a missing configuration
   box.write(CONFIG, '# Docker Inc.\ndisabled_plugins = ["cri"]\n');
   await prepare();
   expect(box.read(CONFIG)).toMatch(
-    /^version = 2\n# Docker Inc.\ndisabled_plugins = \[\]\n[\s\S]*SystemdCgroup = true\n[\s\S]*config_path/,
+    /^version = 2\n# Docker Inc.\ndisabled_plugins = \[\]\n[\s\S]*SystemdCgroup = true\n/,
   );
-  for (const version of ['1.7.24', '2.1.9'] as const) {
-    box.write('/usr/bin/containerd', fakeContainerd(version, '/usr/lib/cni'), 0o755);
+  for (const version of ['1.6.20', '1.7.24', '2.1.9'] as const) {
+    box.write('/usr/bin/containerd', fakeContainerd(version), 0o755);
     rmSync(box.at(CONFIG));
     await prepare();
-    expect(box.read(CONFIG)).toMatch(/SystemdCgroup = true\n[\s\S]*bin_dirs? = .*"\/opt\/cni\/bin"/);
+    expect(box.read(CONFIG)).toContain('SystemdCgroup = true\n');
+    expect(box.read(CONFIG)).toMatch(/bin_dirs? = .*\/opt\/cni\/bin/);
   }
 });
 

@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
+import { replay } from '../../recorded/recorded.ts';
 import { apply, bundle, facts, file, makeBox, program } from './node-box.ts';
 
 const TIMER = '/etc/systemd/system/bootstrap-backup.timer';
@@ -30,14 +31,7 @@ esac`,
     `[ ! -e '${box.dir}/bad' ] || { echo 'Error: expected sha256' >&2; exit 1; }; grep -q data db`,
   );
   program(join(bin, 'etcd'), `exec '${process.execPath}' -e "require('net').createServer().listen('client:0')"`);
-  program(
-    join(bin, 'systemd-analyze'),
-    `echo '    Next elapse: Tue 2100-01-05 00:00:00 CET'
-echo '       (in UTC): Mon 2100-01-04 23:00:00 UTC'
-echo '       Iter. #2: Wed 2100-01-06 00:00:00 CET'
-echo '       (in UTC): Tue 2100-01-05 23:00:00 UTC'
-echo '       From now: 73 years left'`,
-  );
+  program(join(bin, 'systemd-analyze'), replay('systemd-analyze-257', 'daily'));
   set('answer', '');
   box.write(METRICS.replace('etcd_backup', 'other'), '');
   const backup = (...command: readonly string[]) =>

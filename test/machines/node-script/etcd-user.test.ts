@@ -8,6 +8,7 @@ import type { Bundle } from '../../../src/bundle/bundle.ts';
 import { driftOf } from '../../../src/health/drift.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { RunOptions } from '../../../src/machines/transport.ts';
+import { showUnit } from '../../recorded/recorded.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 import { apply, bundle, file, makeBox, manifest, NODE_SCRIPT, program, put, thrown } from './node-box.ts';
 
@@ -67,9 +68,9 @@ function machine(shell: string) {
   box.write('/etc/passwd', 'root:x:0:0::/:/bin/sh\n');
   box.write('/etc/group', 'root:x:0:\n');
   box.write('/etc/shadow', 'secret', 0o600);
-  const kubelet = (state: string) =>
-    program(box.at('/shims/systemctl'), `[ "$1" != show ] || echo ActiveState=${state}`);
-  kubelet('active');
+  const kubelet = (state: 'running' | 'restarting') =>
+    program(box.at('/shims/systemctl'), `[ "$1" != show ] || ${showUnit(state)}`);
+  kubelet('running');
   // `install` of uutils 0.8 (Ubuntu 26.04) rejects numeric users without a name
   const refused = `echo "install: invalid user" >&2; exit 1`;
   program(box.at('/shims/install'), `case $* in *'-o '[0-9]*) ${refused} ;; esac; exec /usr/bin/install "$@"`);
@@ -180,7 +181,7 @@ describe.runIf(canMount())('the etcd data', () => {
 
     // no other process terminates it without a kubelet
     await etcdOn(box.at(DATA), 0);
-    box.kubelet('activating');
+    box.kubelet('restarting');
     await put(agent, node(232));
     await etcdOn(box.at(DATA), 232);
   });

@@ -22,6 +22,7 @@ import { readNodeScript } from '../../../src/machines/node-script.ts';
 import { type Holder, openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, RunOptions, Transport } from '../../../src/machines/transport.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
+import { replay, SYSTEMCTL, showUnit } from '../../recorded/recorded.ts';
 
 export const PACKAGE = fileURLToPath(new URL('../../..', import.meta.url));
 /** What is sent to nodes, and installed there. */
@@ -53,9 +54,12 @@ export function makeBox({ shell = 'sh', root: given, uid }: BoxOptions = {}) {
   writeFileSync(script, NODE_SCRIPT.complete);
   program(
     join(bin, 'systemctl'),
-    `if [ "$1" = show ]; then printf 'LoadState=loaded\\nActiveState=active\\nUnitFileState=enabled\\n'; exit 0; fi
+    `case "$*" in
+  show*Environment*) ${replay(SYSTEMCTL, 'show containerd')} ;;
+  show*) ${showUnit('running')} ;;
+esac
 echo "$*" >>'${log}'
-if [ -e '${dir}/systemctl-fails' ]; then echo "Failed to connect to bus" >&2; exit 1; fi`,
+[ ! -e '${dir}/systemctl-fails' ] || ${replay(SYSTEMCTL, 'systemd is not running')}`,
   );
 
   /** @param env `SHIM_…` for test/machines/node-script/shims.ts */

@@ -1,4 +1,5 @@
 // @module-tag slow: 100 s
+
 import { createHash } from 'node:crypto';
 import {
   existsSync,
@@ -17,6 +18,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { bundleDigest } from '../../../src/bundle/bundle.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
+import { showUnit } from '../../recorded/recorded.ts';
 import {
   apply,
   type Box,
@@ -258,7 +260,7 @@ const onNodeWith = (shell: string) => () => {
       };
       const waiting = await timeOfPut();
       await agent.revert('no');
-      program(join(box.dir, 'bin/systemctl'), 'echo ActiveState=inactive');
+      program(join(box.dir, 'bin/systemctl'), showUnit('stopped'));
       expect(await timeOfPut()).toBeLessThan(waiting);
     });
   });
@@ -680,7 +682,7 @@ const onNodeWith = (shell: string) => () => {
       box.breakSystemctl();
       const error = await thrown(put(agent, sample('two'), 'restart'));
       expect(error.message).toBe(
-        'cp1: revision 2 is installed, but the kubelet could not be restarted: Failed to connect to bus',
+        'cp1: revision 2 is installed, but the kubelet could not be restarted: System has not been booted with systemd',
       );
       expect((await thrown(agent.commit(2))).message).toContain('the kubelet was not restarted for revision 2');
       rmSync(`${box.dir}/systemctl-fails`);

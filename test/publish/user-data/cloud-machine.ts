@@ -3,6 +3,7 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { metaData } from '../../../src/publish/user-data/cloud-config.ts';
+import { showUnit } from '../../recorded/recorded.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 import { treeOf } from './scratch.ts';
 import { CALLS, type Event, eventsOf } from './trace.ts';
@@ -94,7 +95,7 @@ export function cloudMachine(userData: Buffer, node: string) {
     write,
     /** @param more additional lines of the simulated systemctl */
     systemctl(more = '', unit: 'loaded' | 'not-found' = 'loaded'): void {
-      const text = `#!/bin/sh\necho "$*" >>${log}\n[ "$1" != show ] || echo LoadState=${unit}\n[ "$2" != is-enabled ] || exit 1\n${more}\n`;
+      const text = `#!/bin/sh\necho "$*" >>${log}\n[ "$1" != show ] || (${showUnit(unit === 'loaded' ? 'stopped' : 'missing')})\n[ "$2" != is-enabled ] || exit 1\n${more}\n`;
       rmSync(join(dir, 'usr/bin/systemctl'), { force: true });
       write('usr/bin/systemctl', text, 0o755);
     },

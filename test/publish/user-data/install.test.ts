@@ -18,6 +18,7 @@ import {
   put,
   sample,
 } from '../../machines/node-script/node-box.ts';
+import { showUnit } from '../../recorded/recorded.ts';
 import {
   bootFiles,
   filesOf,
@@ -96,10 +97,10 @@ function expectFails(
 describe('a first boot', () => {
   test('configures the containerd of the image', () => {
     const boot = machine();
-    boot.write('/usr/bin/containerd', fakeContainerd('1.7.24', '/usr/lib/cni'), 0o755);
+    boot.write('/usr/bin/containerd', fakeContainerd('1.7.24'), 0o755);
     expect(boot.run()).toEqual({ status: 0, stdout: '', stderr: DONE });
     expect(boot.read('/etc/containerd/config.toml')).toMatch(
-      /SystemdCgroup = true\n[\s\S]*bin_dir = "\/opt\/cni\/bin"/,
+      /bin_dir = "\/opt\/cni\/bin"[\s\S]*SystemdCgroup = true\n/,
     );
     expect(boot.systemctl()).toContain('restart containerd.service');
   });
@@ -144,11 +145,7 @@ describe('a first boot', () => {
     if (!wanted) throw new Error('no bundle');
     const boot = machine(wanted);
     boot.run();
-    boot.write(
-      '/usr/bin/systemctl',
-      '#!/bin/sh\necho LoadState=loaded; echo ActiveState=active; echo UnitFileState=enabled\n',
-      0o755,
-    );
+    boot.write('/usr/bin/systemctl', `#!/bin/sh\n${showUnit('running')}\n`, 0o755);
     const box = makeBox({ root: boot.root });
     try {
       const seen = await facts(box.agent(), wanted);

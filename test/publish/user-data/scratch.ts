@@ -31,6 +31,7 @@ import {
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { type Machine, type Secrets, withoutSecrets } from '../../../src/publish/user-data/seal.ts';
 import { renderCluster } from '../../../src/render/render.ts';
+import { replay, SYSTEMCTL, showUnit } from '../../recorded/recorded.ts';
 import { contextFor } from '../../render/fixtures.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 
@@ -115,8 +116,8 @@ export function scratchBoot({ root: given, unit = 'loaded' }: ScratchOptions = {
     '/usr/bin/systemctl',
     `#!/bin/sh
 echo "$*" >>'${log}'
-[ "$1" != show ] || echo LoadState=${unit}
-[ ! -e '${beside}/fails' ] || { echo 'Failed to connect to bus' >&2; exit 1; }
+[ "$1" != show ] || ${showUnit(unit === 'loaded' ? 'stopped' : 'missing')}
+[ ! -e '${beside}/fails' ] || ${replay(SYSTEMCTL, 'systemd is not running')}
 `,
     0o755,
   );

@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
 import { appendFileSync, existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { recorded, SYSTEMCTL } from '../../recorded/recorded.ts';
 import { type Kubelet, startKubelet } from './kubelet.ts';
 import type { Runtime } from './runtime.ts';
 import { environment, type MachineSettings, onNode } from './settings.ts';
@@ -11,6 +12,13 @@ export interface Said {
   readonly status: number;
   readonly out?: string;
   readonly error?: string;
+}
+
+/** What the real systemctl has printed in this situation, for this unit. */
+function asRecorded(situation: string, unit: string): Said {
+  const { status, stdout, stderr } = recorded(SYSTEMCTL, situation);
+  const named = (text: string) => text.replace(/(?:missing|failing)\.service/g, unit);
+  return { status, out: named(stdout), error: named(stderr).trimEnd() };
 }
 
 type State = 'inactive' | 'active' | 'activating' | 'failed';
@@ -73,9 +81,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     return new Promise((resolve) =>
       child.on('close', (code) => {
         states.set(name, code === 0 ? 'inactive' : 'failed');
-        resolve(
-          code === 0 ? { status: 0 } : { status: 1, error: `Job for ${name} failed, see "systemctl status ${name}"` },
-        );
+        resolve(code === 0 ? { status: 0 } : asRecorded('start a unit that fails', name));
       }),
     );
   }
@@ -83,7 +89,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
   async function start(name: string, wait: boolean): Promise<Said> {
     if (states.get(name) === 'active') return { status: 0 };
     const unit = load(name);
-    if (!unit) return { status: 5, error: `Failed to start ${name}: Unit ${name} not found.` };
+    if (!unit) return asRecorded('start a missing unit', name);
     if (name === 'kubelet.service') runKubelet(unit);
     else if (name.endsWith('.timer')) startTimer(name, unit);
     else {
@@ -154,7 +160,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
       case 'start':
         return each((name) => start(name, wait));
       case 'stop':
-        return each(stop);
+        return each((name) => (load(name) || states.has(name) ? stop(name) : asRecorded('stop a missing unit', name)));
       case 'restart':
       case 'try-restart':
       case 'reload-or-restart':
@@ -166,12 +172,13 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
       case 'enable':
         return each(async (name) => {
           const unit = readUnit(settings, name);
-          if (!unit) return { status: 1, error: `Failed to enable unit: Unit file ${name} does not exist.` };
+          if (!unit) return asRecorded('enable a missing unit', name);
           enable(settings, name, unit);
           return options.has('--now') ? start(name, wait) : { status: 0 };
         });
       case 'disable':
         return each((name) => {
+          if (!readUnit(settings, name)) return asRecorded('disable a missing unit', name);
           disable(settings, name);
           return options.has('--now') ? stop(name) : { status: 0 };
         });
@@ -195,7 +202,9 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
       case 'reset-failed':
         return { status: 0 };
       case 'cat':
-        return each((name) => (readUnit(settings, name) ? { status: 0, out: `# ${name}\n` } : { status: 1 }));
+        return each((name) =>
+          readUnit(settings, name) ? { status: 0, out: `# ${name}\n` } : asRecorded('cat a missing unit', name),
+        );
       case 'show':
         return show(names, properties, options.has('--value'));
       case 'is-system-running':
