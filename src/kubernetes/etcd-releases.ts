@@ -74,7 +74,15 @@ export function etcdFlaws(tag: string): readonly Fault[] {
   if (!fixed || !isOlder(release, fixed)) return [];
   const what = 'any client that can connect to its port can make it hang, without a certificate';
   const message = `etcd ${tag} has a known vulnerability: ${what} (GHSA-6vch-q96h-7gc3)`;
-  return [warning(message, `use ${newestEtcdTag(minor)}`)];
+  return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreFlaws(tag)];
+}
+
+/** The images that Kubernetes has built have no etcdutl, and etcdctl 3.6 cannot restore snapshots (kubernetes/k8s.io#8530). */
+function restoreFlaws(tag: string): readonly Fault[] {
+  if (!/^3\.6\.[0-4]-/.test(tag)) return [];
+  const newest = newestEtcdTag('3.6');
+  const message = `the image of etcd ${tag} has no etcdutl: to verify or restore a snapshot, nodes must pull etcd ${newest}`;
+  return [warning(message, `use ${newest}; or install etcdutl on nodes without containerd or access to a registry`)];
 }
 
 function knownMinor(release: Release): EtcdMinor | undefined {

@@ -49,3 +49,9 @@ it('an etcd without the health checks that its pod needs is rejected with the re
     ]);
   expect(etcdFlaws('3.5.11-0')).toMatchObject([{ severity: 'warning' }]);
 });
+
+it('an image that cannot restore snapshots gets a warning', () => {
+  const lacksEtcdutl = (tag: string) => etcdFlaws(tag).some(({ message }) => message.includes('has no etcdutl'));
+  const tags = ['3.5.21-0', '3.6.1-1', '3.6.4-0', 'v3.6.4', '3.6.5-0', '3.6.10-0'];
+  expect(tags.filter(lacksEtcdutl)).toEqual(['3.6.1-1', '3.6.4-0']);
+});

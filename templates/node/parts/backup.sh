@@ -18,7 +18,7 @@ do_backup() {
     *) fail 'etcd is being restored' ;;
   esac
   shift 4
-  find_etcd || fail 'no etcd runs there, nor is there an etcdctl'
+  find_etcd || fail "$NO_ETCD"
   # this requires a quorum, and that the member has applied all writes
   query_member get health || case $said in
     *learner*) fail 'its member of etcd is a learner: it has not caught up with the others yet' ;;
@@ -27,12 +27,15 @@ do_backup() {
   try mkdir -p -- "${own%/*}" && try rm -f -- "$new" "$new.part" && query_member snapshot save "$new" ||
     fail "$(describe_error 'no snapshot could be taken' "${own%/*}")"
   bytes=$(stat -c %s -- "$new")
-  untried=
+  untried= remark=
   if ! has_room "$bytes" 0; then
     untried=$said
   elif ! try_backup; then
-    rm -f -- "$new"
-    fail "the snapshot is no good: ${said##*"$nl"}"
+    said=${said##*"$nl"}
+    # on a node that cannot restore snapshots, the checksum has to be enough
+    case $said in *"$NO_ETCDUTL"*) remark="; only its checksum was verified, because $said" ;; esac
+    [ -n "$remark" ] || discard_backup "$said"
+    ends_with_checksum "$new" || discard_backup 'it does not end with its SHA-256'
   fi
   file=$own-$(date -u +%Y-%m-%dT%H%M%SZ).db
   # it must not replace a verified snapshot
@@ -43,7 +46,7 @@ do_backup() {
     next_backup
     prune_backups
   fi
-  say "$(shown "$file"): $size bytes"
+  say "$(shown "$file"): $size bytes$remark"
   if [ $# -gt 0 ]; then
     program=$1
     # its output can contain secrets, so it is only in the systemd journal
@@ -65,6 +68,18 @@ try_backup() {
   sum=$(sums "$new")
   staging=$state/snapshots/${sum%% *}
   try mkdir -p -- "$staging" && try ln -sfT -- "$new" "$staging/db" && try sh "$0" try-snapshot "${sum%% *}"
+}
+
+# FILE: etcd appends the SHA-256 of the data to a snapshot.
+ends_with_checksum() {
+  sum=$(head -c -32 -- "$1" | sha256sum)
+  [ "${sum%% *}" = "$(tail -c 32 -- "$1" | od -An -v -tx1 | tr -d ' \n')" ]
+}
+
+# REASON
+discard_backup() {
+  rm -f -- "$new"
+  fail "the snapshot is no good: $1"
 }
 
 prune_backups() {

@@ -10,14 +10,14 @@ do_await_restore() {
   put "$state/restore" "$2$tab$3$tab$new_since${tab}no" || fail "$(describe_error 'the restore cannot be recorded' "$state")"
 }
 
-# TOKEN SHA256 DATA_DIR TIME ARGUMENT…: restores the snapshot next to the data of the running etcd. The arguments are for etcdutl.
+# TOKEN SHA256 DATA_DIR TIME ARGUMENT…: restores the snapshot next to the data of the running etcd. The arguments are for `snapshot restore`.
 do_prepare_restore() {
   [ $# -ge 5 ] || usage
   begin_change "$1"
   [ "$tx_state" != preparing ] || discard_or_fail
   [ -z "$tx_state" ] || refuse "revision $tx_to on this node was neither confirmed nor rolled back yet"
   cd "$state/snapshots/$2" || exit 1
-  find_etcd || fail 'there is no etcdutl, and no running etcd that contains it'
+  find_restorer
   new_since=no mixed=no
   if [ -f "$state/restore" ]; then
     read_restore
@@ -29,7 +29,7 @@ do_prepare_restore() {
   shift 4
   staging=$data/.restoring
   try mkdir -p -- "$data" && try rm -rf -- "$staging" "$data/restored" &&
-    try gently "$programs/etcdutl" snapshot restore db --data-dir="$staging" "$@" ||
+    try gently "$restorer" snapshot restore db --data-dir="$staging" "$@" ||
     fail "$(describe_error "the snapshot cannot be restored: ${said##*"$nl"}" "$data")"
   try sync -- "$staging"/member/*/* "$staging"/member/* "$staging" && try rename "$staging" "$data/restored" &&
     put "$state/restore" "$sha$tab$at$tab$new_since$tab$mixed$tab$place" || fail "$(describe_error 'the restored data cannot be saved' "$data")"

@@ -1,0 +1,105 @@
+import { createHash } from 'node:crypto';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, onTestFinished, test } from 'vitest';
+import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
+import { replay } from '../../recorded/recorded.ts';
+import { MANIFESTS, makeBox } from './node-box.ts';
+
+const FOLDER = '/var/backups/etcd';
+const DEFAULT_IMAGE = `example.com:5000/etcd:${newestEtcdTag('3.6')}`;
+const DATA = Buffer.from('data');
+const SNAPSHOT = Buffer.concat([DATA, createHash('sha256').update(DATA).digest()]);
+const SHA = createHash('sha256').update(SNAPSHOT).digest('hex');
+
+/** Creates the data directory, and records the program. */
+const RESTORE = `for word; do case $word in --data-dir=*) mkdir -p "\${word#*=}/member/snap"; : >"\${word#*=}/member/snap/db" ;; esac; done
+echo "\${0##*/}" >>"$BOOTSTRAP_NODE_ROOT/restored"`;
+
+/** Images are the directories below /images; `pull` copies them from /registry. */
+const CTR = `cd "$BOOTSTRAP_NODE_ROOT"
+for last; do :; done
+case $4 in
+  mount) [ -d "images/$5" ] || { echo "ctr: image \\"$5\\": not found" >&2; exit 1; }; cp -R "images/$5/." "$6" ;;
+  unmount) rm -rf "$last/usr" ;;
+  pull) [ -d "registry/$last" ] || { echo 'ctr: failed to resolve reference' >&2; exit 1; }; cp -R "registry/$last" "images/$last" ;;
+esac`;
+
+/** A node of a kubeadm cluster, whose etcd image contains only etcd and etcdctl. */
+function nodeWith(etcdctl: '3.5.30' | '3.6.13', image = 'example.com:5000/etcd:old') {
+  const box = makeBox();
+  onTestFinished(() => box.remove());
+  const install = (path: string, text: string) => box.write(path, `#!/bin/sh\n${text}\n`, 0o755);
+  box.write(`${MANIFESTS}/etcd.yaml`, `spec:\n  containers:\n  - name: etcd\n    image: ${image}\n`);
+  writeFileSync(box.at('/snapshot'), SNAPSHOT);
+  install('/usr/bin/ctr', CTR);
+  install(
+    `/images/${image}/usr/local/bin/etcd`,
+    `exec '${process.execPath}' -e "require('net').createServer().listen('client:0')"`,
+  );
+  install(
+    `/images/${image}/usr/local/bin/etcdctl`,
+    `for last; do :; done
+case "$*" in
+  *--help) ${replay(`etcdctl-${etcdctl}`, 'help of snapshot restore')} ;;
+  *'snapshot restore'*) ${RESTORE} ;;
+  *'snapshot save'*) cp '${box.at('/snapshot')}' "$last" ;;
+  *unix://*) echo '"Revision" : 7' ;;
+esac`,
+  );
+  const agent = box.agent();
+  return {
+    box,
+    installEtcdutl: (folder: string) => install(join(folder, 'etcdutl'), RESTORE),
+    backup: () => box.own(['backup', 'https://127.0.0.1:2379', 'cp1', FOLDER, '2']),
+    async restore() {
+      box.write(`/var/lib/bootstrap/snapshots/${SHA}/db`, '');
+      await agent.lock('bootstrap etcd restore');
+      const member = { member: 'cp1', peerUrls: 'https://10.0.0.11:2380', dataDir: '/var/lib/etcd' };
+      await agent.prepareRestore(SHA, { ...member, initialCluster: '', clusterToken: 't', bump: 1, time: 'now' });
+    },
+    restoredBy: () => (box.has('/restored') ? box.read('/restored').trim().split('\n') : []),
+  };
+}
+
+test('etcdctl 3.5 verifies backups and restores snapshots', async () => {
+  const node = nodeWith('3.5.30');
+  expect(await node.backup()).toMatchObject({ status: 0, stderr: expect.stringMatching(/36 bytes$/) });
+  await node.restore();
+  expect(node.restoredBy()).toEqual(['etcdctl', 'etcdctl']);
+});
+
+test.each(['example.com:5000/etcd:3.6.4-0', `example.com:5000/etcd:3.6.4-0@sha256:${SHA}`])(
+  'with %s, etcdutl comes from the default image of the same repository',
+  async (image) => {
+    const node = nodeWith('3.6.13', image);
+    node.installEtcdutl(`/registry/${DEFAULT_IMAGE}/usr/local/bin`);
+    await node.restore();
+    expect(node.restoredBy()).toEqual(['etcdutl']);
+    expect(node.box.has('/var/lib/etcd/restored/member')).toBe(true);
+    expect(['image', 'etcdutl-image'].filter((name) => existsSync(node.box.state(name)))).toEqual([]);
+  },
+);
+
+test('without that image, a restore says what to install, and works afterwards', async () => {
+  const node = nodeWith('3.6.13');
+  await expect(node.restore()).rejects.toThrow(
+    `its etcd image has no etcdutl, and ${DEFAULT_IMAGE} is not available (ctr: failed to resolve reference): install etcdutl`,
+  );
+  node.installEtcdutl('/usr/bin');
+  await node.restore();
+  expect(node.restoredBy()).toEqual(['etcdutl']);
+});
+
+test('a node that cannot restore snapshots keeps backups whose checksum is right', async () => {
+  const { box, backup } = nodeWith('3.6.13');
+  expect(await backup()).toMatchObject({
+    status: 0,
+    stderr: expect.stringContaining('only its checksum was verified'),
+  });
+  const kept = readdirSync(box.at(FOLDER));
+  expect(kept).toEqual([expect.stringMatching(/^cp1-.*Z\.db$/)]);
+  box.write('/snapshot', 'x'.repeat(64));
+  expect(await backup()).toMatchObject({ status: 1, stderr: expect.stringContaining('does not end with its SHA-256') });
+  expect(readdirSync(box.at(FOLDER)).map((name) => readFileSync(box.at(`${FOLDER}/${name}`)))).toEqual([SNAPSHOT]);
+});
