@@ -5,6 +5,7 @@
 # /var/lib/bootstrap/packages:
 #   files/SHA256     a file that was sent to the node or downloaded
 #   bundle/          files of an offline bundle
+#   key              the repository's key, if the cluster file has one
 #   PROGRAM.next     the prepared version, then `repository NAME=VERSION …` (or `bundle …`), or `deb`, `rpm` or `program` and its path
 #   PROGRAM.begun    the installation has started
 #   PROGRAM.before/  the previous programs, for a rollback
@@ -26,8 +27,10 @@ nl='
 '
 said=
 renewed=
+expired=
 # options that make apt and dnf use other package sources
 sources=
+DNF_KEY=/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
 # Timeout in seconds for a new kubelet or container runtime to run stably.
 PATIENCE=60
 [ -z "$root" ] || PATIENCE=2
@@ -39,10 +42,12 @@ has() { command -v "$1" >/dev/null 2>&1; }
 # the root directory of a test has only one of them
 has_apt() { has apt-get && [ -d "$root/etc/apt" ]; }
 has_dnf() { has dnf && [ -d "$root/etc/dnf" ]; }
-# Prints the error of a failed program: apt marks its errors, others print them last.
+# Prints the error of a failed program: apt and dnf mark their errors, others print them last.
 why() {
   case $nl$said in
     *"${nl}E: "*) printf '%s\n' "$said" | grep '^E: ' | head -n 4 ;;
+    # the cause follows in the next lines
+    *"${nl}Error: "*":$nl"*) printf '%s\n' "$said" | sed -n '/^Error: /,$p' | head -n 4 ;;
     *) printf '%s\n' "$said" | tail -n 4 ;;
   esac
 }
@@ -134,6 +139,7 @@ do_prepare_repository() {
   if has_apt; then
     finish_dpkg
     apt_update
+    case $repository in '' | bundle) ;; *) check_apt_key ;; esac
     spec=
     versions=
     while IFS=' |' read -r _ candidate _; do
@@ -142,7 +148,7 @@ do_prepare_repository() {
     done <<EOF
 $(apt-cache $sources madison "$name" 2>/dev/null)
 EOF
-    [ -n "$spec$versions$repository" ] || [ "$program" != kubelet ] ||
+    [ -n "$spec$versions$repository$expired" ] || [ "$program" != kubelet ] ||
       refuse "the apt sources of this node have no kubelet: set spec.packages.repository, for example to https://pkgs.k8s.io/core:/stable:"
     [ -n "$spec" ] || refuse "apt has no $name ${wanted:+$wanted }here:${versions:- none at all}${updated:+$nl$updated}"
     [ "$program" != kubelet ] || find_program crictl || [ -z "$(apt-cache $sources madison cri-tools 2>/dev/null)" ] || spec="$spec cri-tools"
@@ -182,6 +188,23 @@ apt_update() {
     left=$((left - 1))
   done
   updated=$(why)
+  expired=
+  ! reports_expired_key || expired=yes updated="$updated${nl}The key of a package source has expired: replace it on this node"
+}
+
+# gpgv prints EXPKEYSIG; Sequoia, which apt 3 and rpm use, `Expired on`; rpm's own parser `key … has expired`.
+reports_expired_key() { printf '%s\n' "$said" | grep -qiE 'EXPKEYSIG|Expired on|key.* expired'; }
+
+# Renews the key of our source if that has expired; other sources do not matter.
+check_apt_key() {
+  [ -n "$expired" ] && grep -qsF "signed-by=$root$key" "$source" && has_expired_apt_key || return 0
+  take_newest_key "$root$key" "$repository/deb/Release.key" && ! has_expired_apt_key || refuse_expired_key "$repository"
+  apt_update
+}
+
+has_expired_apt_key() {
+  try apt-get -q -o Dir::Etc::SourceList="$source" -o Dir::Etc::SourceParts=/dev/null -o APT::Get::List-Cleanup=0 update
+  reports_expired_key
 }
 
 # VERSION: whether this package version matches $wanted: 1.36.6-1.1 matches 1.36.6.
@@ -205,15 +228,14 @@ apt_source() {
 }
 
 dnf_source() {
-  key=/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
-  take_key "$key" "$repository/rpm/repodata/repomd.xml.key"
+  take_key "$DNF_KEY" "$repository/rpm/repodata/repomd.xml.key"
   mkdir -p -- "$root/etc/yum.repos.d" && cat >"$root/etc/yum.repos.d/kubernetes.repo" <<EOF || exit 1
 [kubernetes]
 name=Kubernetes
 baseurl=$repository/rpm/
 enabled=1
 gpgcheck=1
-gpgkey=file://$root$key
+gpgkey=file://$root$DNF_KEY
 exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni
 EOF
 }
@@ -221,20 +243,73 @@ EOF
 # FILE URL: saves the key from standard input or, if that is empty, from the URL.
 take_key() {
   mkdir -p -- "$root${1%/*}" && cat >"$root$1.new" || exit 1
-  [ -s "$root$1.new" ] || download "$2" "$root$1.new" || fail "the key of the repository cannot be downloaded from $2: $(why)"
+  if [ -s "$root$1.new" ]; then
+    cp -- "$root$1.new" "$state/key" || exit 1
+  else
+    rm -f -- "$state/key"
+    download "$2" "$root$1.new" || fail "the key of the repository cannot be downloaded from $2: $(why)"
+  fi
   mv -f -- "$root$1.new" "$root$1" || exit 1
+}
+
+# FILE URL: replaces the key by that of the newest minor version. All have the same key, but if it is extended, the repositories of
+# unsupported versions keep the expired copy (kubernetes/release#3818).
+take_newest_key() {
+  minor=${2##*/v1.}
+  path=${minor#*/} minor=${minor%%/*}
+  # there is no list of the versions, and mirrors have only some
+  for newer in $(seq "$((minor + 12))" -1 "$minor"); do
+    rm -f -- "$1.new"
+    download "${2%/v1.*}/v1.$newer/$path" "$1.new" && grep -q 'BEGIN PGP PUBLIC KEY' "$1.new" && keep_own_keys "$1.new" || continue
+    mv -f -- "$1.new" "$1"
+    return
+  done
+  rm -f -- "$1.new"
+  return 1
+}
+
+# FILE: if the cluster file has keys, reduces the file to these, with their new expiry dates. A download must not add a trusted key.
+keep_own_keys() (
+  [ -f "$state/key" ] || exit 0
+  has gpg && GNUPGHOME=$(mktemp -d) || exit 1
+  export GNUPGHOME
+  trap 'rm -rf -- "$GNUPGHOME"' EXIT
+  try gpg --batch --no-autostart --import "$state/key"
+  try gpg --batch --no-autostart --import-options merge-only --import "$1"
+  gpg --batch --armor --export >"$1" 2>/dev/null && [ -s "$1" ]
+)
+
+# REPOSITORY
+refuse_expired_key() {
+  [ ! -f "$state/key" ] || refuse "the key in spec.packages.key has expired: replace the file by the current key of $1. \
+The repository of the newest minor version may have a newer copy"
+  refuse "the key of $1 has expired, and no newer minor version there has a valid one: set spec.packages.key to a file with the current key"
 }
 
 # COMMAND PACKAGE…. The packages are held by `exclude` in the repository's file, which hides them from every other `dnf upgrade`.
 # dnf5 (Fedora 41) has no --disableexcludes.
 dnf_run() {
   try dnf -y $sources --setopt=keepcache=1 --setopt=disable_excludes=kubernetes "$@" && return
-  case $said in *GPG* | *OpenPGP* | *ignature*) [ -z "$renewed" ] && renew_key && dnf_run "$@" ;; *) return 1 ;; esac
+  case $said in *GPG* | *OpenPGP* | *ignature*) ;; *) return 1 ;; esac
+  if [ -z "$renewed" ]; then
+    renewed=yes
+    renew_key
+    dnf_run "$@"
+    return
+  fi
+  ! reports_expired_key || ! own_dnf_source || [ "${program:-}" != kubelet ] || refuse_expired_key "${base%/rpm/}"
+  return 1
+}
+
+# Whether `dnf_source` has written the repository's file. Sets $base to its URL.
+own_dnf_source() {
+  grep -qsxF "gpgkey=file://$root$DNF_KEY" "$root/etc/yum.repos.d/kubernetes.repo" &&
+    base=$(sed -n 's/^baseurl=//p' "$root/etc/yum.repos.d/kubernetes.repo")
 }
 
 # rpm keeps an expired key even if the repository has extended it (kubernetes/release#3840).
 renew_key() {
-  renewed=yes
+  ! own_dnf_source || take_newest_key "$root$DNF_KEY" "${base}repodata/repomd.xml.key"
   urls=$(sed -n 's/^gpgkey *= *//p' "$root/etc/yum.repos.d/kubernetes.repo" 2>/dev/null)
   [ -n "$urls" ] && scratch=$(mktemp -d) || return 1
   rpm --dbpath "$scratch" --import $urls >/dev/null 2>&1 &&

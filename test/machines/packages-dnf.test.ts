@@ -3,9 +3,11 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
 import { machinePackages } from '../../src/machines/packages.ts';
+import { replay } from '../recorded/recorded.ts';
 import { sha256Of } from './apt-box.ts';
 import { type Box, makeBox, PACKAGE, program } from './node-script/node-box.ts';
 
+const dnf = (situation: string) => replay('dnf-4.23.0', situation);
 const named = (name: string): PackageOrigin => ({ kind: 'repository', name, url: '', key: '' });
 
 function packagesOf(box: Box) {
@@ -19,7 +21,10 @@ describe('with dnf', () => {
     const box = makeBox();
     const log = join(box.dir, 'dnf.log');
     box.write('/etc/dnf/dnf.conf', '');
-    program(join(box.dir, 'bin/dnf'), `echo "$*" >>${log}\ncase "$*" in ${cases}\n*) ;; esac`);
+    program(
+      join(box.dir, 'bin/dnf'),
+      `echo "$*" >>${log}\ncase "$*" in ${cases}\n*--downloadonly*) ${dnf('download')} ;;\n*) ${dnf('install')} ;; esac`,
+    );
     return { box, packages: packagesOf(box), calls: () => readFileSync(log, 'utf8') };
   };
 
@@ -37,7 +42,7 @@ describe('with dnf', () => {
   });
 
   test("containerd is installed from Docker's repository on RHEL, or the error says how to add it", async () => {
-    const missing = "echo 'Error: Unable to find a match: containerd'; exit 1 ;;";
+    const missing = `${dnf('unknown package')} ;;`;
     const { packages, calls } = recording(`*containerd) ${missing}`);
     await packages.prepare('containerd', '', named('containerd'));
     expect(calls()).toMatch(/ containerd\.io\n$/);
@@ -49,18 +54,37 @@ describe('with dnf', () => {
   });
 
   test('the error of a failed installation is shown, not that of the downgrade after it', async () => {
-    const { packages } = recording(`*--downloadonly*) ;;
-*' install '*) echo 'Error: no space left'; exit 1 ;;
-*' downgrade '*) echo 'Error: No packages marked for downgrade.'; exit 1 ;;`);
+    const { packages } = recording(`*' install kubelet'*) ${dnf('read-only /usr')} ;;
+*' downgrade '*) ${dnf('downgrade a package that is not installed')} ;;`);
     await packages.prepare('kubelet', '1.36.6', named('kubelet'));
-    await expect(packages.install('kubelet')).rejects.toThrow('cp1: kubelet cannot be installed: Error: no space left');
+    await expect(packages.install('kubelet')).rejects.toThrow(
+      /cp1: kubelet cannot be installed: Error: Transaction test error:\s+installing package kubelet/,
+    );
   });
 
   test('the key of a repository is fetched again if a signature check fails', async () => {
-    const { box, packages } = recording(`*) [ -e "$0.renewed" ] || { echo 'Error: GPG check FAILED'; exit 1; } ;;`);
+    const { box, packages } = recording(`*) [ -e "$0.renewed" ] || ${dnf('expired key')} ;;`);
     box.write('/etc/yum.repos.d/kubernetes.repo', '[kubernetes]\ngpgkey=https://example.com/key\n');
     program(join(box.dir, 'bin/rpm'), `[ "$*" != "--import https://example.com/key" ] || : >"\${0%/*}/dnf.renewed"`);
     await packages.prepare('kubelet', '1.36.6', named('kubelet'));
+  });
+
+  test('an expired key is replaced by that of the newest minor version, or the error says what to set', async () => {
+    const key = '$BOOTSTRAP_NODE_ROOT/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes';
+    const { box, packages } = recording(`*) grep -q v1.36 "${key}" || ${dnf('expired key')} ;;`);
+    const serve = (minors: string) =>
+      program(
+        join(box.dir, 'bin/curl'),
+        `shift 6; case $2 in ${minors}) echo "BEGIN PGP PUBLIC KEY $2" >"$1" ;; *) exit 22 ;; esac`,
+      );
+    program(join(box.dir, 'bin/rpm'), '');
+    const origin = { kind: 'repository', name: 'kubelet', url: 'https://example.com', key: '' } as const;
+    serve('*/v1.33/*');
+    await expect(packages.prepare('kubelet', '1.33.4', origin)).rejects.toThrow(
+      /the key of https:\/\/example\.com\/v1\.33 has expired.*spec\.packages\.key/,
+    );
+    serve('*/v1.3[346]/rpm/repodata/repomd.xml.key');
+    await packages.prepare('kubelet', '1.33.4', origin);
   });
 });
 

@@ -21,6 +21,7 @@ export const TOOLS = {
   etcdctl: { install: 'etcd-client', tests: 'etcd members with etcdctl' },
   fish: { install: 'fish', tests: 'completion in fish' },
   genisoimage: { install: 'genisoimage', tests: 'NoCloud images created by genisoimage' },
+  gpg: { install: 'gnupg', tests: 'expired keys of package repositories', also: ['gpg-agent', 'gpgconf'] },
   haproxy: { install: 'haproxy', tests: 'the load balancer of the control-plane nodes' },
   isoinfo: { install: 'genisoimage', tests: 'the content of NoCloud images' },
   ip: { install: 'iproute2', tests: 'simulated machines in a network' },
