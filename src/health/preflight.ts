@@ -1,7 +1,8 @@
 import type { OfflineBundle } from '../bundle/offline.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
+import { unsupportedContainerd } from '../kubernetes/containerd-releases.ts';
 import { registryOf } from '../kubernetes/manifest.ts';
-import { releaseOf, skewOf } from '../kubernetes/version.ts';
+import { isVersion, releaseOf, skewOf } from '../kubernetes/version.ts';
 import type { NodeImages } from '../machines/agent.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { MachineReport } from '../machines/preflight.ts';
@@ -53,7 +54,7 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
       const said = { ...look, ...reading(look), cluster, node, say, error, warn };
-      for (const check of [ofPrograms, ofKernel, ofOthers, ofHardware]) check(said);
+      for (const check of [ofPrograms, ofKernel, ofOthers, ofFirewalls, ofHardware]) check(said);
       return own;
     }),
     ...shared(looks, 'machine-id', 'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`'),
@@ -127,6 +128,16 @@ function ofPrograms(said: Said): void {
   const [unit, version] = [value('kubelet'), value('kubelet', 2)];
   const isContainerd = criSocket.includes('containerd');
   ofContainerd(said);
+  for (const [file, problem] of said.all('containerd-invalid'))
+    said.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
+  // spec.packages replaces it by the version that it sets
+  const wanted = (isContainerd && cluster.packages?.containerdVersion) || '';
+  const unsupported = unsupportedContainerd(
+    isVersion(containerd, wanted) ? containerd : wanted,
+    cluster.version,
+    cluster.bundle !== undefined,
+  );
+  if (unsupported) said.warn(unsupported.what, unsupported.hint);
   if (why && (containerd || !isContainerd || why.includes('unknown service')))
     error(`no container runtime responds at ${criSocket}: ${why}`, 'install or start it there, and enable the CRI');
   else if (why && !cluster.packages)
@@ -154,7 +165,7 @@ function ofPrograms(said: Said): void {
 function ofContainerd(said: Said): void {
   const { cluster, node, has, all, value, say, error } = said;
   if (!has('containerd') || brings(said)) return;
-  const [file = '', access, cri, systemdCgroup, finds, plugins] = all('containerd')[0] ?? [];
+  const [file = '', access, cri, systemdCgroup, finds, plugins, runtime = 'runc'] = all('containerd')[0] ?? [];
   const needsPlugins = cluster.networking.plugin === 'flannel';
   const isSystemd = cgroupDriver(node) !== 'cgroupfs';
   const change = (severity: Finding['severity'], what: string, setting: string) => {
@@ -178,7 +189,7 @@ function ofContainerd(said: Said): void {
       isOld
         ? `containerd and the kubelet use different cgroup drivers, so pods would be restarted again and again`
         : 'containerd manages cgroups without systemd, which makes a node unstable if memory runs out',
-      `set SystemdCgroup = ${isSystemd} for runc`,
+      `set SystemdCgroup = ${isSystemd} for ${runtime}`,
     );
   if (finds === 'no')
     change(
@@ -281,8 +292,33 @@ function ofOthers({ cluster, node, value, has, all, say, error, warn }: Said): v
       'allow the connection in the firewall or security group',
     );
   }
-  for (const [wall = ''] of all('firewall'))
-    warn(`${wall} is active`, `\`systemctl disable --now ${wall}\`, or allow connections from the other nodes`);
+}
+
+/** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
+function ofFirewalls({ cluster, all, warn }: Said): void {
+  const { podSubnets } = cluster.networking;
+  const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
+  const ports = 'allow the ports in docs/network.md';
+  for (const [name, trusted = ''] of all('firewall')) {
+    if (name === 'ufw') {
+      const rules = subnets.flatMap((subnet) => [
+        `ufw allow from ${subnet}`,
+        `ufw route allow from ${subnet}`,
+        `ufw route allow to ${subnet}`,
+      ]);
+      warn('ufw is active, and may block pods', `run \`ufw disable\`; or ${ports}, and run \`${rules.join(' && ')}\``);
+      continue;
+    }
+    const blocked = subnets.filter((subnet) => !trusted.split(' ').includes(subnet));
+    const sources = blocked.map((subnet) => `--add-source=${subnet}`).join(' ');
+    const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
+    if (blocked.length)
+      warn(
+        'firewalld is active, and may block traffic between pods even if all ports are open',
+        `run \`${trust}\`, and ${ports}; or run \`systemctl disable --now firewalld\``,
+      );
+    else warn('firewalld is active', `it trusts the pods; also ${ports}`);
+  }
 }
 
 /** The configuration file of our flannel in the container runtime (templates/cluster/flannel.yaml.hbs). */

@@ -60,9 +60,9 @@ export interface Release {
   readonly patch: number;
 }
 
-/** Parses `v1.36.2`, `1.37.0-rc.1`, `3.6.8-0`; undefined for text without a version. */
+/** Parses `v1.36.2`, `1.37.0-rc.1`, `3.6.8-0`, Debian's `1.7.24~ds1`; undefined for text without a version. */
 export function releaseOf(text: string): Release | undefined {
-  const [, major, minor, patch] = /^v?(\d{1,4})\.(\d{1,4})\.(\d{1,4})(?:[-.+].*)?$/.exec(text) ?? [];
+  const [, major, minor, patch] = /^v?(\d{1,4})\.(\d{1,4})\.(\d{1,4})(?:[-.+~].*)?$/.exec(text) ?? [];
   return major === undefined ? undefined : { major: Number(major), minor: Number(minor), patch: Number(patch) };
 }
 
@@ -87,6 +87,15 @@ export function minorsBetween(from: Release, to: Release): number {
 export function isOlder(one: Release, other: Release): boolean {
   const minors = minorsBetween(one, other);
   return minors > 0 || (minors === 0 && one.patch < other.patch);
+}
+
+/** Whether a version starts with these components: 2.1.4 starts with 2.1, but 2.11 does not. */
+export function isVersion(version: string, beginning: string): boolean {
+  return (
+    beginning === '' ||
+    version === beginning ||
+    (version.startsWith(beginning) && /^[-.+~]/.test(version.slice(beginning.length)))
+  );
 }
 
 /** How many minor versions older than the API server a component can be (kubernetes.io/releases/version-skew-policy). */

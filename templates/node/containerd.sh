@@ -22,7 +22,7 @@ find_containerd() {
   esac
 }
 
-# FILE: sets the effective settings: $cri (on, off), $systemd_cgroup (true, false, or '' while the CRI is off) and $cni_dirs.
+# FILE: sets the effective settings: $cri (on, off), $runtime (of pods), its $systemd_cgroup (true, false) and $cni_dirs.
 read_settings() {
   if [ -f "$1" ]; then
     settings=$("$containerd" --config "$1" config dump 2>/dev/null) || return 1
@@ -32,9 +32,16 @@ read_settings() {
   case $settings in *'version = '*) ;; *) return 1 ;; esac
   cri=on
   ! printf '%s\n' "$settings" | grep -q "^disabled_plugins = .*[.'\"]cri[.'\"]" || cri=off
-  systemd_cgroup=$(printf '%s\n' "$settings" | sed -n '/runtimes\.runc\.options\]$/,/^ *\[/s/^ *SystemdCgroup = //p')
-  cni_dirs=$(printf '%s\n' "$settings" | sed -n '/\.cni\]$/,/^ *\[/s/^ *bin_dirs* = //p')
+  # crun and nvidia are like runc; other types have no SystemdCgroup
+  runtime=$(setting containerd default_runtime_name | tr -d "\"'")
+  case $(setting "runtimes.$runtime" runtime_type) in *.runc.*) ;; *) runtime=runc ;; esac
+  # containerd 1 prints only the options that a table in the file sets
+  systemd_cgroup=$(setting "runtimes.$runtime.options" SystemdCgroup | grep -x true || echo false)
+  cni_dirs=$(setting cni 'bin_dirs*')
 }
+
+# TABLE KEY
+setting() { printf '%s\n' "$settings" | sed -n "/\.$1\]\$/,/^ *\[/s/^ *$2 = //p"; }
 
 # Whether pods already run with the cgroup driver that containerd 2 has reported to the kubelet (KEP 4033): they would be lost.
 keeps_driver() {
@@ -83,8 +90,8 @@ edit_settings() {
   read_settings "$new" || return 1
   if [ "$systemd_cgroup" != "$1" ]; then
     # a table for runc replaces all its defaults
-    grep -q 'runtimes\.runc\]' "$new" || set_toml containerd.runtimes.runc runtime_type '"io.containerd.runc.v2"'
-    set_toml containerd.runtimes.runc.options SystemdCgroup "$1"
+    grep -q "runtimes\.$runtime\]" "$new" || set_toml "containerd.runtimes.$runtime" runtime_type '"io.containerd.runc.v2"'
+    set_toml "containerd.runtimes.$runtime.options" SystemdCgroup "$1"
   fi
   case $cni_dirs in
     */opt/cni/bin*) ;;
@@ -111,7 +118,7 @@ configure_containerd() {
     mkdir -p "$root${config%/*}" 2>/dev/null
     edit_settings "$1" 2>/dev/null || {
       rm -f "$new" 2>/dev/null
-      echo "$config could not be adapted: enable the CRI plugin, set SystemdCgroup = $1 for runc, add /opt/cni/bin to the directories for CNI plugins, then restart containerd" >&2
+      echo "$config could not be adapted: there and in its imports, enable the CRI plugin, set SystemdCgroup = $1 for $runtime, add /opt/cni/bin to the directories for CNI plugins, then restart containerd" >&2
       return 1
     }
     [ ! -f "$root$config" ] || [ -f "$root$config.before-kubernetes" ] || cp -p "$root$config" "$root$config.before-kubernetes"

@@ -120,11 +120,15 @@ of_containerd() {
   # containerd github.com/containerd/containerd/v2 v2.1.4 75cb2b71…
   version=$("$containerd" --version | cut -d ' ' -f 3)
   version=${version#v}
-  read_settings "$root$config" || return 0
+  if ! read_settings "$root$config"; then
+    [ ! -f "$root$config" ] || problem=$("$containerd" --config "$root$config" config dump 2>&1 >/dev/null) ||
+      say containerd-invalid "$config" "${problem##*"$nl"}"
+    return 0
+  fi
   access=writable
   [ -f "$root$config" ] || access=missing
   [ ! -f "$root$config" ] || [ -w "$root$config" ] || access=read-only
-  ! keeps_driver || systemd_cgroup=
+  [ "$cri" = on ] && ! keeps_driver || systemd_cgroup=
   case $cni_dirs in '' | */opt/cni/bin*) finds=yes ;; *) finds=no ;; esac
   plugins=none
   for dir in $(cni_places); do
@@ -134,7 +138,7 @@ of_containerd() {
       *) [ "$plugins" = found ] || plugins=elsewhere ;;
     esac
   done
-  say containerd "$config" "$access" "$cri" "$systemd_cgroup" "$finds" "$plugins"
+  say containerd "$config" "$access" "$cri" "$systemd_cgroup" "$finds" "$plugins" "$runtime"
 }
 
 # Whether a process listens on this port. The kernel lists ports in hexadecimal, and 0A is LISTEN.
@@ -156,10 +160,22 @@ others() { # PORTS
 
 firewalls() {
   unit firewalld
-  [ "$active" != active ] || say firewall firewalld
-  # its unit is active even if the firewall is disabled
-  ! grep -qi '^ENABLED=yes' "$root/etc/ufw/ufw.conf" || say firewall ufw
+  [ "$active" != active ] || say firewall firewalld "$(trusted_sources)"
+  # its unit is active even if the firewall is disabled, and the file is not changed if the unit is disabled or the package removed
+  grep -qiE "^ENABLED=[\"']?yes" "$root/etc/ufw/ufw.conf" || return 0
+  if find_program ufw; then
+    case $("$tool" status) in *'Status: inactive'*) ! starts_at_boot ufw && return 0 ;; esac
+  else
+    unit ufw
+    [ "$load" != not-found ] && [ "$load" != masked ] || return 0
+  fi
+  say firewall ufw
 }
+
+starts_at_boot() { find_program systemctl && "$tool" -q is-enabled "$1.service"; }
+
+# Prints the sources whose packets firewalld accepts and forwards.
+trusted_sources() { ! find_program firewall-cmd || timeout 20 "$tool" --zone=trusted --list-sources; }
 
 # Time since boot. `date` of Rust coreutils 0.8 prints nanoseconds without leading zeros.
 centiseconds() { cut -d ' ' -f 1 /proc/uptime | tr -d .; }

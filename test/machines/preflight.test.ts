@@ -10,12 +10,14 @@ import { inspectMachine, type MachineReport } from '../../src/machines/preflight
 import { BootstrapError } from '../../src/util/errors.ts';
 import { runPreflight } from '../../src/workflows/preflight.ts';
 import { temporaryDirectory } from '../pki/tools.ts';
+import { replay, SYSTEMCTL, showUnit } from '../recorded/recorded.ts';
 import { clusterOf, specOf } from '../render/fixtures.ts';
 import { fakeContainerd } from './containerd.ts';
 import { makeBox, PACKAGE } from './node-script/node-box.ts';
 
 const SCRIPT = new URL('../../templates/node/preflight.sh', import.meta.url).pathname;
-const cluster = clusterOf(specOf(3));
+/** The newest minor version that the recorded containerd supports. */
+const cluster = clusterOf(specOf(3, { kubernetesVersion: 'v1.35.6' }));
 
 /** A machine that was not prepared. */
 const ROUGH = {
@@ -31,6 +33,13 @@ const ROUGH = {
 /** A program with a fixed output. */
 const says = (text: string, status = 0) => `#!/bin/sh\ncat <<'EOF'\n${text}\nEOF\nexit ${status}\n`;
 
+const systemctl = (state: Parameters<typeof showUnit>[0]) => `#!/bin/sh\n${showUnit(state)}\n`;
+
+const WITH_SYSTEMD = `version = 2
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+SystemdCgroup = true
+`;
+
 /** A machine that is ready for a control plane. */
 const READY = {
   'proc/meminfo': 'MemTotal:        8024000 kB\n',
@@ -40,11 +49,11 @@ const READY = {
   'proc/net/tcp': '  sl  local_address rem_address   st\n',
   'sys/fs/cgroup/cgroup.controllers': 'cpu memory\n',
   'usr/bin/containerd': fakeContainerd('2.1.9'),
-  'etc/containerd/config.toml': 'version = 3\nSystemdCgroup = true\n',
+  'etc/containerd/config.toml': WITH_SYSTEMD,
   'opt/cni/bin/bridge': '',
   'usr/bin/crictl': says('RuntimeName:  containerd'),
-  'usr/bin/kubelet': says('Kubernetes v1.36.2'),
-  'usr/bin/systemctl': says('LoadState=loaded\nActiveState=inactive'),
+  'usr/bin/kubelet': says('Kubernetes v1.35.6'),
+  'usr/bin/systemctl': systemctl('stopped'),
 };
 
 function lookAt(
@@ -112,7 +121,7 @@ test('detects a containerd with unsuitable settings from any source, with the fi
     ),
   );
   // Debian
-  expect(found({ [file.slice(1)]: 'version = 2\nbin_dir = "/usr/lib/cni"\nSystemdCgroup = true\n' })).toContainEqual(
+  expect(found({ 'usr/bin/containerd': fakeContainerd('1.7.24'), [file.slice(1)]: WITH_SYSTEMD })).toContainEqual(
     expect.stringMatching(/^error containerd does not look for CNI plugins in \/opt\/cni\/bin.* settings$/),
   );
   // Docker
@@ -123,10 +132,27 @@ test('detects a containerd with unsuitable settings from any source, with the fi
   expect(docker).toContainEqual(expect.stringMatching(/^error the CRI plugin of containerd is disabled.* settings$/));
   expect(docker.join()).not.toContain('cgroup');
   // Flatcar
-  const unit =
-    'Environment=CONFIG=/usr/share/c.toml\nExecStart={ argv[]=containerd --config ${CONFIG} ; }\nLoadState=loaded';
-  const flatcar = { 'usr/bin/systemctl': says(unit), 'usr/share/c.toml': 'version = 2\nSystemdCgroup = true\n' };
-  expect(found(flatcar).join()).not.toContain('containerd');
+  const unit = replay(SYSTEMCTL, 'show containerd with its configuration file in a variable');
+  const flatcar = { 'usr/bin/systemctl': `#!/bin/sh\n${unit}\n`, 'usr/share/containerd/config.toml': WITH_SYSTEMD };
+  expect(found(flatcar).join()).not.toContain('config.toml');
+});
+
+test('reads the cgroup driver of the runtime that pods use, also if the configuration leaves it out', () => {
+  const found = (situation: string) =>
+    findings({ cp1: lookAt({ ...READY, 'usr/bin/containerd': fakeContainerd('1.7.24', situation) }) }).join('\n');
+  expect(found('options of runc without SystemdCgroup')).toContain('different cgroup drivers');
+  expect(found('crun as the default runtime')).not.toContain('cgroup');
+  expect(found('configuration of containerd 2')).toMatch(
+    /cannot start with .*config\.toml: .*unsupported config version/,
+  );
+});
+
+test('warns about a containerd that the Kubernetes version does not support, or that spec.packages would install', () => {
+  const debian = { cp1: lookAt({ ...READY, 'usr/bin/containerd': fakeContainerd('1.6.20') }) };
+  const withVersion = (version: string) => clusterOf(specOf(3, { packages: { containerd: { version } } }));
+  expect(findings(debian)).toContain('warning cp1: containerd 1.6.20~ds1 is not supported with Kubernetes 1.35');
+  expect(findings(debian, withVersion('2.2')).join()).not.toContain('not supported');
+  expect(findings(debian, withVersion('2.1')).join()).toContain('containerd 2.1 is not supported');
 });
 
 test('asks the container runtime whether it is ready', () => {
@@ -143,7 +169,7 @@ test('asks the container runtime whether it is ready', () => {
     'error cp1: its kubelet 1.28.1 is too old for Kubernetes v1.',
   );
   const { 'usr/bin/kubelet': _, ...rest } = READY;
-  const none = { ...rest, 'usr/bin/systemctl': says('LoadState=not-found\nActiveState=inactive') };
+  const none = { ...rest, 'usr/bin/systemctl': systemctl('missing') };
   expect(findings({ cp1: lookAt(none) })).toContain('error cp1: kubelet not found');
 });
 
@@ -176,7 +202,7 @@ test('accepts missing programs if spec.packages installs them, but not a runtime
   const { 'usr/bin/kubelet': _, 'usr/bin/containerd': __, 'usr/bin/crictl': ___, ...bare } = READY;
   const none = {
     ...bare,
-    'usr/bin/systemctl': says('LoadState=not-found\nActiveState=inactive'),
+    'usr/bin/systemctl': systemctl('missing'),
     'proc/sys/net/ipv4/ip_forward': '0\n',
   };
   expect(findings({ cp1: lookAt(none) }, brought).join('\n')).not.toMatch(/error|forwarded/);
@@ -188,14 +214,10 @@ test('accepts missing programs if spec.packages installs them, but not a runtime
 
 test('accepts that a standalone kubelet uses the kubelet port', () => {
   const tcp = '   0: 00000000:280A 00000000:0000 0A 00000000:00000000\n';
-  const at = (state: string) =>
-    lookAt(
-      { ...READY, 'proc/net/tcp': tcp, 'usr/bin/systemctl': says(`LoadState=loaded\nActiveState=${state}`) },
-      '',
-      '10250',
-    );
-  expect(findings({ cp1: at('inactive') })).toContain('error cp1: port 10250 is already in use');
-  expect(findings({ cp1: at('active') }).join('\n')).not.toContain('10250');
+  const at = (state: 'stopped' | 'running') =>
+    lookAt({ ...READY, 'proc/net/tcp': tcp, 'usr/bin/systemctl': systemctl(state) }, '', '10250');
+  expect(findings({ cp1: at('stopped') })).toContain('error cp1: port 10250 is already in use');
+  expect(findings({ cp1: at('running') }).join('\n')).not.toContain('10250');
 });
 
 test('reports an old pod network, SELinux and firewalls', () => {
@@ -214,6 +236,39 @@ test('reports an old pod network, SELinux and firewalls', () => {
   expect(found).toContain('ufw is active');
   expect(found).toContain('SELinux is enforcing');
   expect(findings({ cp1: lines }).join('\n')).not.toMatch(/cilium|cni0/);
+});
+
+const firewallHints = (files: Readonly<Record<string, string>>) => {
+  const withPods = clusterOf(specOf(3, { networking: { podSubnet: '10.32.0.0/16' } }));
+  const lines = lookAt({ ...READY, ...files });
+  return preflightFindings(withPods, [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }])
+    .filter(({ what }) => /^(firewalld|ufw)/.test(what))
+    .map(({ hint }) => hint);
+};
+
+test('advises firewalld to trust the pods, until it does', () => {
+  const active = { 'usr/bin/systemctl': systemctl('running') };
+  expect(firewallHints({ ...active, 'usr/bin/firewall-cmd': says('10.32.0.0/24') })).toEqual([
+    expect.stringContaining(
+      'firewall-cmd --permanent --zone=trusted --add-source=10.32.0.0/16 && firewall-cmd --reload',
+    ),
+  ]);
+  expect(firewallHints({ ...active, 'usr/bin/firewall-cmd': says('192.0.2.0/24 10.32.0.0/16') })).toEqual([
+    expect.stringContaining('it trusts the pods'),
+  ]);
+});
+
+test('advises `ufw disable`, and accepts a ufw that was turned off in other ways', () => {
+  const enabled = { 'etc/ufw/ufw.conf': 'ENABLED=yes\n' };
+  expect(firewallHints({ ...enabled, 'usr/bin/ufw': says('Status: active') })).toEqual([
+    expect.stringMatching(/^run `ufw disable`; or .*ufw route allow from 10\.32\.0\.0\/16/),
+  ]);
+  const disabled = `#!/bin/sh\n[ "$1" = show ] || exit 1\n${showUnit('stopped')}\n`;
+  expect(firewallHints({ ...enabled, 'usr/bin/ufw': says('Status: inactive'), 'usr/bin/systemctl': disabled })).toEqual(
+    [],
+  );
+  // the package was removed
+  expect(firewallHints({ ...enabled, 'usr/bin/systemctl': systemctl('masked') })).toEqual([]);
 });
 
 test('reports nothing that the cluster file fixes or allows', () => {

@@ -4,7 +4,8 @@ import type { ApiClient } from '../../health/api-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { leaseRenewal } from '../../health/node-client.ts';
 import { processOf } from '../../health/process.ts';
-import { minorText, releaseOf, skewOf } from '../../kubernetes/version.ts';
+import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { isVersion, minorText, releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { InstalledPrograms, Program } from '../../machines/packages.ts';
 import { prepareArguments } from '../../render/machine-options.ts';
@@ -20,7 +21,7 @@ import { atOnce } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText, textAt } from '../../util/json.ts';
-import { bytesInWords, count, secondsText, textsByName } from '../../util/text.ts';
+import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
 import { retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
 import { anyApi, type Connections, readyApi } from '../connections.ts';
 import type { Run } from '../run.ts';
@@ -40,6 +41,7 @@ async function plan(found: Findings, isDue: (change: PackageChange) => boolean):
   if (!settings || isStale) return undefined;
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const obstacles: string[] = [];
+  const runtimes = new Map<string, string>();
   const api = await anyApi(connections);
   const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
   const all = await mapConcurrent(machines, async (machine): Promise<readonly PackageChange[]> => {
@@ -56,6 +58,8 @@ async function plan(found: Findings, isDue: (change: PackageChange) => boolean):
     const programs = programChanges(cluster, settings, machine, installed);
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
+    const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
+    if (usesContainerd(machine)) runtimes.set(node, runtime);
     return [{ node, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
   const changes = all.flat().filter(isDue);
@@ -72,7 +76,13 @@ async function plan(found: Findings, isDue: (change: PackageChange) => boolean):
         force ? [] : losses.map((loss) => `${node}: it ${why}: ${loss} (--force)`),
       ),
     ],
-    warnings: drained.flatMap(({ node, held }) => held.map((what) => `${node} ${why}, and just now ${what}`)),
+    warnings: [
+      ...drained.flatMap(({ node, held }) => held.map((what) => `${node} ${why}, and just now ${what}`)),
+      ...containerdWarnings(
+        cluster,
+        changes.map(({ node }) => [node, runtimes.get(node) ?? '']),
+      ),
+    ],
     step: 'kubelets and container runtimes',
     part: {
       label: 'packages',
@@ -87,7 +97,16 @@ async function plan(found: Findings, isDue: (change: PackageChange) => boolean):
       },
     },
     newMachines: changes.filter(lacksKubeletOrRuntime).map(({ node }) => node),
-    prepare: ({ run }) => preparePackages(run, settings, changes, connections),
+    prepare: async ({ run }) => {
+      await preparePackages(run, settings, changes, connections);
+      // the plan could not know which version the repositories of these machines have
+      const unknown = machinesOf(connections, changes).filter(({ node }) => runtimes.get(node.name) === '');
+      const versions = await mapConcurrent(unknown, async ({ node }) => {
+        const installed = await node.packages?.installed();
+        return [node.name, installed?.versions.containerd ?? ''] as const;
+      });
+      for (const warning of containerdWarnings(cluster, versions)) run.warn(warning);
+    },
     run: async (site) => {
       await upgradePackages(site, found, changes);
       const copied = machinesOf(connections, changes).filter(({ change }) => change.files.length);
@@ -95,6 +114,20 @@ async function plan(found: Findings, isDue: (change: PackageChange) => boolean):
     },
   };
 }
+
+/** A warning for each containerd version that does not support the cluster's Kubernetes version, with its nodes. */
+export function containerdWarnings(
+  cluster: Pick<Cluster, 'version' | 'bundle'>,
+  versions: readonly (readonly [node: string, version: string])[],
+): readonly string[] {
+  return [...grouped(versions.map(([node, version]) => [version, node]))].flatMap(([version, nodes]) => {
+    const found = unsupportedContainerd(version, cluster.version, cluster.bundle !== undefined);
+    return found ? [`${listed(nodes)}: ${found.what}: ${found.hint}`] : [];
+  });
+}
+
+/** bootstrap does not manage other container runtimes. */
+const usesContainerd = ({ node }: ManagedNode): boolean => node.kubelet.criSocket.includes('containerd');
 
 /** `kubelet 1.35.6 → 1.36.6, after draining`. */
 function changeText({ programs, drains, isCordoned }: PackageChange): string {
@@ -320,18 +353,16 @@ const lacksKubeletOrRuntime = ({ programs }: PackageChange): boolean => programs
 function programChanges(
   cluster: Pick<Cluster, 'version' | 'upgradedFrom'>,
   { containerdVersion }: PackageSettings,
-  { node }: ManagedNode,
+  machine: ManagedNode,
   { versions, stale }: InstalledPrograms,
 ) {
   const { kubelet, containerd } = versions;
   const wanted = wantedKubelet(cluster, kubelet);
-  // bootstrap does not manage other container runtimes
-  const isContainerd = node.kubelet.criSocket.includes('containerd');
   // the package version may be more detailed than the program's
   const isOther = !isVersion(containerd, containerdVersion) && !isVersion(containerdVersion, containerd);
   // `from`: '' if it is not installed; `to`: '' = the newest available version; both without `v`
   return [
-    ...(isContainerd && (!containerd || isOther)
+    ...(usesContainerd(machine) && (!containerd || isOther)
       ? [{ program: 'containerd' as const, from: containerd, to: containerdVersion }]
       : []),
     ...(wanted !== kubelet || stale.has('kubelet') ? [{ program: 'kubelet' as const, from: kubelet, to: wanted }] : []),
@@ -351,15 +382,6 @@ export function wantedKubelet(
   if (!release || !upgradedFrom) return target;
   const isBoth = [upgradedFrom, version].every((each) => !skewOf('kubelet', release, { ...each, major: 1 }));
   return isBoth ? now : target;
-}
-
-/** Whether a version starts with these components: 2.1.4 starts with 2.1, but 2.11 does not. */
-export function isVersion(version: string, beginning: string): boolean {
-  return (
-    beginning === '' ||
-    version === beginning ||
-    (version.startsWith(beginning) && /^[-.+~]/.test(version.slice(beginning.length)))
-  );
 }
 
 /** Kubernetes supports a minor upgrade of the kubelet only on drained nodes. */

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import { parseVersion } from '../../../src/kubernetes/version.ts';
-import { isVersion, wantedKubelet } from '../../../src/workflows/apply/packages.ts';
+import { isVersion, parseVersion } from '../../../src/kubernetes/version.ts';
+import { containerdWarnings, wantedKubelet } from '../../../src/workflows/apply/packages.ts';
 
 const release = (text: string) => {
   const version = parseVersion(text);
@@ -28,4 +28,11 @@ test('a version may be incomplete', () => {
   expect(isVersion('2.1.4', '2.1')).toBe(true);
   expect(isVersion('2.11.4', '2.1')).toBe(false);
   expect(isVersion('1.7.27', '')).toBe(true);
+});
+
+test('nodes with the same unsupported containerd share a warning', () => {
+  const versions = Object.entries({ cp1: '1.7.24~ds1', cp2: '2.2.1', cp3: '1.7.24~ds1', cp4: '' });
+  expect(containerdWarnings({ version: release('v1.36.6'), bundle: undefined }, versions)).toEqual([
+    expect.stringMatching(/^cp1 and cp3: containerd 1\.7\.24~ds1 is not supported with Kubernetes 1\.36: install 2\.2/),
+  ]);
 });
