@@ -25,6 +25,9 @@ export function replay(program: string, situation: string): string {
 
 export const SYSTEMCTL = 'systemctl-257';
 
-/** Like `replay`, for `systemctl show` of a unit in this state. */
-export const showUnit = (state: 'running' | 'restarting' | 'stopped' | 'missing' | 'masked'): string =>
-  replay(SYSTEMCTL, `show a ${state} unit`);
+/** Like `replay`, for `systemctl show` of a unit in this state. It prints only the properties that the arguments request. */
+export function showUnit(state: 'running' | 'restarting' | 'stopped' | 'missing' | 'masked'): string {
+  const lines = recorded(SYSTEMCTL, `show a ${state} unit`).stdout.trimEnd().split('\n');
+  const requested = lines.map((line) => `case "$*" in *'-p ${line.split('=')[0]} '*) echo ${line} ;; esac;`);
+  return `{ ${requested.join(' ')} exit 0; }`;
+}

@@ -90,18 +90,18 @@ find_etcd() {
       [ -f "$file" ] || continue
       while read -r pid; do
         programs=/proc/$pid/root/usr/local/bin
-        ! has_etcd || return 0
+        ! has_etcd_programs || return 0
       done <"$file"
     done
   done
   words
   # etcd is stopped or crashes
   programs=$state/image/usr/local/bin
-  ! { read_etcd_image && mount_image "$image" image && has_etcd; } || return 0
-  { find_program etcdutl || find_program etcdctl; } && programs=${tool%/*} && has_etcd
+  ! { read_etcd_image && mount_image "$image" image && has_etcd_programs; } || return 0
+  { find_program etcdutl || find_program etcdctl; } && programs=${tool%/*} && has_etcd_programs
 }
 
-has_etcd() { [ -x "$programs/etcd" ] && [ -x "$programs/etcdctl" ]; }
+has_etcd_programs() { [ -x "$programs/etcd" ] && [ -x "$programs/etcdctl" ]; }
 
 # Sets $programs, and $restorer to a program with `snapshot restore`, or fails. The images that Kubernetes has built contain only etcd and
 # etcdctl (cluster/images/etcd/Makefile), and etcdctl has this command only before 3.6.

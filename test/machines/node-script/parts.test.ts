@@ -29,3 +29,8 @@ test('each verb is sent with all functions that it calls', () => {
   });
   expect(missing).toEqual([]);
 });
+
+test('no two parts define a function with the same name', () => {
+  const names = String(NODE_SCRIPT.complete).match(/^\w+(?=\(\) )/gm) ?? [];
+  expect(names.filter((name, i) => names.indexOf(name) !== i)).toEqual([]);
+});
