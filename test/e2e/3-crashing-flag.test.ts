@@ -3,6 +3,7 @@ import { bootstrap, startBootstrap } from './bootstrap.ts';
 import { edit, ensureCluster, must } from './cluster.ts';
 import { figure } from './figures.ts';
 import { staticPods } from './kube.ts';
+import { until } from './until.ts';
 
 const SCENARIO = 'crashing flag';
 
@@ -48,7 +49,8 @@ describe('a flag that makes the API server crash', { timeout: 15 * 60_000 }, () 
 
   test('leaves a healthy cluster after it is removed from the cluster file', async () => {
     edit(NO_FLAGS);
-    expect((await staticPods()).every(({ ready }) => ready)).toBe(true);
+    // the kubelet reports this at its next sync
+    await until('all pods are Ready', async () => (await staticPods()).every(({ ready }) => ready) || undefined, 30);
     const again = must(await bootstrap('apply', '--yes'));
     expect(again.stdout).toContain('nothing to do');
     expect(await bootstrap('status')).toMatchObject({ status: 0 });

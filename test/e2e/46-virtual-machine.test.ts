@@ -91,7 +91,8 @@ describe('Debian 13 with its own kernel, and the profile hardened', { timeout: 6
     const { stdout } = await bootstrap('preflight');
     const commands = [...stdout.replace(/\s+/g, ' ').matchAll(/`(firewall-cmd [^`]+)`/g)].map(([, command]) => command);
     expect(commands.join(), stdout).toContain('--add-source=10.245.0.0/16');
-    await inVm(commands.join(' && '));
+    // the only other client is the administrator
+    await inVm(['firewall-cmd --permanent --add-port=6443/tcp', ...commands].join(' && '));
     must(await bootstrap('preflight', '--fix', '--yes'));
     figure(SCENARIO, 'first `apply`', must(await bootstrap('apply', '--yes')).seconds, 's');
   });

@@ -1,10 +1,10 @@
 # Uses: lock
 
 # Seconds until a pod has terminated: the default grace period of 30, and what the kubelet does after it.
-ENDING=40
+ENDING=$((40 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))
 [ -z "$root" ] || ENDING=3
 # Seconds for which an API server waits for its restarted etcd member.
-STARTING=30
+STARTING=$((30 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))
 [ -z "$root" ] || STARTING=3
 KEEP=5
 
