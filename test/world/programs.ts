@@ -46,6 +46,8 @@ const bundles = () =>
     target: 'node20.19',
     outExtension: { '.js': '.cjs' },
     alias: { yaml: YAML },
+    // for the module that finds recorded output next to itself
+    define: { 'import.meta.url': JSON.stringify(new URL('../recorded/recorded.ts', import.meta.url).href) },
     banner: { js: SAVING_CPU },
     logLevel: 'warning',
   });

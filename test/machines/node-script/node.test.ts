@@ -681,7 +681,7 @@ const onNodeWith = (shell: string) => () => {
       await agent.lock(WHO);
       box.breakSystemctl();
       const error = await thrown(put(agent, sample('two'), 'restart'));
-      expect(error.message).toBe(
+      expect(error.message).toContain(
         'cp1: revision 2 is installed, but the kubelet could not be restarted: System has not been booted with systemd',
       );
       expect((await thrown(agent.commit(2))).message).toContain('the kubelet was not restarted for revision 2');

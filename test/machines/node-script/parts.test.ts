@@ -30,7 +30,7 @@ test('each verb is sent with all functions that it calls', () => {
   expect(missing).toEqual([]);
 });
 
-test('no two parts define a function with the same name', () => {
-  const names = String(NODE_SCRIPT.complete).match(/^\w+(?=\(\) )/gm) ?? [];
+test('no two parts define a function or constant with the same name', () => {
+  const names = definedIn(complete);
   expect(names.filter((name, i) => names.indexOf(name) !== i)).toEqual([]);
 });
