@@ -128,7 +128,10 @@ remove_installed() {
 
 # Stops the kubelet and its pods, which nothing would manage without it.
 end_kubelet() {
-  ! find_tool systemctl || systemd disable --now kubelet.service || fail "the kubelet cannot be stopped: $said"
+  ! find_tool systemctl || systemd disable --now kubelet.service || case $said in
+    *'does not exist'*) ;; # its package was removed
+    *) fail "the kubelet cannot be stopped: $said" ;;
+  esac
   # shellcheck disable=SC2086
   find_crictl && try crictl ps -q && { [ -z "$said" ] || try crictl stop --timeout=30 $said; } &&
     try crictl pods -q && { [ -z "$said" ] || try crictl rmp -f $said; }
