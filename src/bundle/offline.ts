@@ -1,5 +1,6 @@
 import { openSync, readSync } from 'node:fs';
 import { BootstrapError, systemErrorReason } from '../util/errors.ts';
+import { below, isList, isMap, type Json, parseJson } from '../util/json.ts';
 
 /** A file for clusters without internet: a tar with an OCI image layout, packages and this program (`bootstrap bundle create`). */
 export interface OfflineBundle {
@@ -41,23 +42,45 @@ export const IMAGE_NAME = 'io.containerd.image.name';
 
 export const blobPath = ({ digest }: Pick<Descriptor, 'digest'>): string => `blobs/${digest.replace(':', '/')}`;
 
+/** An image index, or the manifest of an image. */
+interface Document {
+  readonly manifests?: readonly Descriptor[];
+  readonly config?: Descriptor;
+  readonly layers?: readonly Descriptor[];
+}
+
+/** @param name for messages. @throws BootstrapError `usage` if it is damaged */
+function parseDocument(content: Buffer, name: string): Document {
+  const document = parseJson(content.toString());
+  if (!isMap(document)) throw damaged(name);
+  const { manifests = [], config, layers = [] } = document;
+  const isValid = [manifests, config === undefined ? [] : [config], layers].every(
+    (list) => isList(list) && list.every(isDescriptor),
+  );
+  if (!isValid) throw damaged(name);
+  return document as Document;
+}
+
+const isDescriptor = (value: Json): boolean => typeof below(value, 'digest') === 'string';
+
+const damaged = (name: string) =>
+  new BootstrapError('usage', `${name} is damaged`, {
+    hint: 'copy the bundle again, or create a new one with `bootstrap bundle create`',
+  });
+
 /** All blobs of an image for one architecture, from its index or manifest on. */
 export function blobsOf(root: Descriptor, architecture: string, read: (path: string) => Buffer): readonly string[] {
-  const content: {
-    readonly manifests?: readonly Descriptor[];
-    readonly config?: Descriptor;
-    readonly layers?: readonly Descriptor[];
-  } = JSON.parse(read(blobPath(root)).toString());
-  const { manifests = [], config, layers = [] } = content;
+  const path = blobPath(root);
+  const { manifests = [], config, layers = [] } = parseDocument(read(path), `${path} in the bundle`);
   const own = manifests.filter(({ platform }) => platform?.architecture === architecture);
   return [
-    blobPath(root),
+    path,
     ...own.flatMap((each) => blobsOf(each, architecture, read)),
     ...[...(config ? [config] : []), ...layers].map(blobPath),
   ];
 }
 
-/** @throws BootstrapError if the file is missing, or was not created by `bundle create` */
+/** @throws BootstrapError if the file is missing or damaged, or was not created by `bundle create` */
 export function openOfflineBundle(file: string): OfflineBundle {
   const files = new Map(entriesOf(file).map((entry) => [entry.path, entry]));
   const read = (path: string): Buffer => {
@@ -67,7 +90,8 @@ export function openOfflineBundle(file: string): OfflineBundle {
       hint: 'create the file again with `bootstrap bundle create`',
     });
   };
-  const index: { readonly manifests: readonly Descriptor[] } = JSON.parse(read('index.json').toString());
+  const index = parseDocument(read('index.json'), `${file}: index.json`);
+  if (!index.manifests) throw damaged(`${file}: index.json`);
   const named = new Map(index.manifests.map((each) => [each.annotations?.[IMAGE_NAME] ?? '', each]));
   const chosen = (images: readonly string[]) => images.flatMap((image) => named.get(image) ?? []);
   const packages = [...files.keys()].flatMap((path) => /^packages\/([^/]+)\//.exec(path)?.[1] ?? []);
@@ -106,6 +130,7 @@ function entriesOf(file: string): readonly BundledFile[] {
       if (header[0] === 0) return entries;
       const start = position + BLOCK;
       const size = Number.parseInt(text(124, 136), 8);
+      if (!(size >= 0)) throw damaged(`${file}: the tar header at byte ${position}`);
       const path = [text(345, 500), text(0, 100)].filter(Boolean).join('/');
       const isFile = ['', '0'].includes(text(156, 157));
       if (isFile) entries.push({ path, size, read: (offset, length) => readAt(descriptor, start + offset, length) });
