@@ -5,6 +5,7 @@ import { commonDir } from '../config/contents.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { checkProfileNames, loadChecked, type Workspace } from '../workflows/load-cluster.ts';
+import { forRenewal, loadForCertificates } from '../workflows/load-for-certificates.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { shownPath } from './format.ts';
 import { type Io, onSignal, processIo } from './io.ts';
@@ -63,6 +64,18 @@ export async function openCluster(options: Omit<ReaderOptions, 'node'>, use: 'in
   const space = workspace(options);
   const loaded = await loadChecked(space, options, undefined, use);
   if (options.kubeconfig === undefined) await unlock(io, space, loaded.cluster);
+  return { io, space, loaded, cluster: loaded.cluster };
+}
+
+/**
+ * Like `openCluster`, for commands that renew certificates: errors that do not affect certificates are warnings.
+ * @throws BootstrapError with errors in the identities of the nodes, or if encrypted keys cannot be decrypted
+ */
+export async function openForRenewal(options: Omit<CommonOptions, 'node'>) {
+  const io = processIo(options);
+  const space = workspace(options);
+  const loaded = forRenewal(await loadForCertificates(space, options));
+  await unlock(io, space, loaded.cluster);
   return { io, space, loaded, cluster: loaded.cluster };
 }
 

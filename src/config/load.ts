@@ -57,6 +57,8 @@ export interface InspectedCluster {
   /** Undefined if no node is valid. If there are errors, use it only for further checks. */
   readonly cluster: Cluster | undefined;
   readonly faults: readonly Fault[];
+  /** Paths of the values that the cluster lacks, because they do not match the schema. */
+  readonly omitted: readonly string[];
 }
 
 /**
@@ -101,6 +103,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
       ? buildCluster(withName(at(document, ['metadata'])), names, sound, contents, dirname(options.file))
       : undefined,
     faults: uniqueFaults(faults.map((fault) => placed(fault, spec))),
+    omitted: [...structure.map((fault) => fault.at?.path ?? ''), ...(profileFaults.length ? ['spec.profiles'] : [])],
   };
 }
 

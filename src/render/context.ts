@@ -13,6 +13,8 @@ export interface RenderContext {
   readonly templates: TemplateSet;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;
+  /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
+  readonly onlyCertificates?: boolean;
 }
 
 /** The input for rendering and checking one node. */
@@ -23,8 +25,11 @@ export interface NodeInput extends RenderContext {
 
 /** Errors in valid documents, with which a component would not start or not work. */
 export function inSettings({ keepsSettings }: RenderContext, faults: readonly Fault[]): readonly Fault[] {
-  return keepsSettings ? faults.map((fault) => ({ ...fault, severity: 'warning' })) : faults;
+  return keepsSettings ? asWarnings(faults) : faults;
 }
+
+export const asWarnings = (faults: readonly Fault[]): readonly Fault[] =>
+  faults.map((fault) => ({ ...fault, severity: 'warning' }));
 
 /** A static pod after overlay and patches, before it is stamped and written. */
 export interface PlannedPod {

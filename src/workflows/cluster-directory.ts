@@ -25,6 +25,7 @@ import { serverIn } from '../render/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
 import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
 import { apiPlace, hasApi } from '../render/view/common.ts';
+import { withCertificates } from '../rollout/renewed-bundle.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, errorAt, type Fault, warningAt } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
@@ -148,7 +149,11 @@ export async function renderClusterDirectory(
   const chosen = options.nodes ?? new Set(allNodes(cluster).map((node) => node.name));
   const sealed = isEncrypted(onDisk.directory);
   const placed = sealed ? renderResult.bundles.map(withoutSecrets) : renderResult.bundles;
-  const nodes = planDirectory(root, placed, chosen, sealed ? secretPaths(renderResult.bundles) : undefined);
+  const complete = planDirectory(root, placed, chosen, sealed ? secretPaths(renderResult.bundles) : undefined);
+  const ofChosen = placed.filter((bundle) => chosen.has(bundle.node));
+  const { bundles: toWrite, nodes } = context.onlyCertificates
+    ? planCertificates(root, ofChosen, complete)
+    : { bundles: ofChosen, nodes: complete };
   const kubeconfigs = clusterKubeconfigs(cluster, identities, context, sealed ? space.dir : undefined);
   const written = changedFiles(
     kubeconfigs.map(({ name, content }) => ({ path: join(space.dir, name), content, mode: 0o600 })),
@@ -159,11 +164,7 @@ export async function renderClusterDirectory(
   ]);
   if (!dryRun) {
     removeStaleTemps(space.dir);
-    await writeDirectory(
-      root,
-      placed.filter((bundle) => chosen.has(bundle.node)),
-      nodes,
-    );
+    if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes);
     await writeFilesAtomic(written, { durable: false });
   }
   const former = removedNodeNames(space, cluster);
@@ -185,6 +186,26 @@ export async function renderClusterDirectory(
     notes: imported?.notes ?? [],
     warnings: [...ensured.warnings, ...renderResult.warnings, ...leftBehind(space, former)],
   };
+}
+
+/**
+ * Limits the changes in `nodes/` to the certificates and keys that are already there, and to the digests of pods that must restart for them.
+ * @param complete the changes for all files of these bundles
+ */
+function planCertificates(root: string, desired: readonly Bundle[], complete: DirectoryPlan) {
+  const changes = new Map(complete.changes.map((change) => [change.path, change]));
+  const bundles = desired.map((bundle): Bundle => {
+    const present = bundle.files.flatMap((file) => {
+      const change = changes.get(bundle.node + file.path);
+      if (!change) return [file];
+      return change.before ? [{ ...file, content: change.before }] : [];
+    });
+    const { files } = withCertificates({ ...bundle, files: present }, bundle);
+    return { ...bundle, files: files.filter((file) => !present.includes(file)) };
+  });
+  const plan = planDirectory(root, bundles, new Set(bundles.map(({ node }) => node)));
+  const renewed = plan.changes.filter(({ kind }) => kind === 'change');
+  return { bundles, nodes: { ...complete, changes: renewed, foreign: plan.foreign } };
 }
 
 /**

@@ -3,17 +3,27 @@ import { join, resolve } from 'node:path';
 import { openOfflineBundle } from '../bundle/offline.ts';
 import type { Cluster, PackageSettings } from '../config/cluster.ts';
 import { commonDir, type GivenSources, OUTSIDE, pathBelow, TRUST_HINT } from '../config/contents.ts';
-import { clusterFileError, inspectCluster, type LoadedCluster, type LoadOptions, loadCluster } from '../config/load.ts';
+import {
+  clusterFileError,
+  type InspectedCluster,
+  inspectCluster,
+  type LoadedCluster,
+  type LoadOptions,
+  loadCluster,
+} from '../config/load.ts';
 import { type ProfileFolder, profileNames } from '../config/profiles.ts';
 import { readBytes, readTextFile } from '../config/read-file.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { type Addon, addonWarnings, MAX_ADDON, readAddon } from '../render/cluster/addons.ts';
-import type { RenderContext } from '../render/context.ts';
+import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
-import { type UserTemplate, withUserTemplates } from '../render/template/user.ts';
+import { checkUserTemplates } from '../render/template/omissions.ts';
+import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
+import { withUserTemplates } from '../render/template/user.ts';
 import type { OwnAddons } from '../rollout/objects/addons.ts';
-import { BootstrapError, errorAt, type Fault, uniqueFaults, warningAt } from '../util/errors.ts';
+import { BootstrapError, errorAt, errorText, type Fault, uniqueFaults, warningAt } from '../util/errors.ts';
+import { fileError } from '../util/file-error.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
 
@@ -42,6 +52,20 @@ export interface CheckedCluster extends OwnAddons {
   readonly warnings: readonly Fault[];
 }
 
+/** A bundle or template that cannot be used. The cluster is loaded without it. */
+export interface BrokenPart {
+  readonly kind: 'bundle' | 'template' | 'common template';
+  /** Whether the files of the nodes would be different with it. */
+  readonly changesFiles: boolean;
+  readonly faults: readonly Fault[];
+  readonly error: unknown;
+}
+
+/** A cluster with all of its errors that can be found without rendering it. */
+export interface UncheckedCluster extends Omit<CheckedCluster, 'warnings'>, Omit<InspectedCluster, 'cluster'> {
+  readonly broken: readonly BrokenPart[];
+}
+
 /** Loads the cluster of this workspace. @throws BootstrapError with every error in the cluster file */
 export const load = (space: Workspace, options: ClusterOptions): LoadedCluster =>
   withHint(space, () => loadCluster(loadOptions(space, options)));
@@ -58,14 +82,33 @@ export async function loadChecked(
   instead?: NewClusterFile,
   use: 'validate' | 'install' | 'keep' = 'install',
 ): Promise<CheckedCluster> {
-  const { faults, ...unchecked } = await loadUnchecked(space, options, instead);
+  const { faults, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
+  rejectBroken(broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'));
   const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
-  const found = [...unread(space), ...faults, ...checkCluster(loaded.cluster, loaded.context)];
+  const found = [
+    ...asWarnings(broken.flatMap((part) => part.faults)),
+    ...faults,
+    ...checkCluster(loaded.cluster, loaded.context),
+  ];
   const all = uniqueFaults(
     found.map((fault) => (use === 'validate' && fault.dependsOnNode ? { ...fault, severity: 'error' } : fault)),
   );
   if (all.some((fault) => fault.severity === 'error')) throw clusterFileError(space.show(space.clusterFile), all);
-  return { ...loaded, warnings: all };
+  return { ...loaded, warnings: [...all, ...checkUserTemplates(loaded.cluster, loaded.context)] };
+}
+
+/** @throws BootstrapError with the error of the bundle, or with the errors in all templates */
+function rejectBroken(broken: readonly BrokenPart[]): void {
+  const bundle = broken.find(({ kind }) => kind === 'bundle');
+  if (bundle) throw bundle.error;
+  const faults = broken.flatMap((part) => part.faults);
+  if (faults.length) throw new BootstrapError('cluster-file', 'there are errors in the templates', { faults });
+}
+
+/** The faults that an error consists of. */
+export function faultsOf(error: unknown): readonly Fault[] {
+  if (!(error instanceof BootstrapError)) return [errorAt(undefined, errorText(error))];
+  return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
 }
 
 /** Loads a cluster despite its errors. @throws BootstrapError if it has no nodes */
@@ -73,11 +116,18 @@ export async function loadUnchecked(
   space: Workspace,
   options: ClusterOptions,
   instead?: NewClusterFile,
-): Promise<Omit<CheckedCluster, 'warnings'> & { readonly faults: readonly Fault[] }> {
+): Promise<UncheckedCluster> {
   const from = loadOptions(space, options, instead);
-  const { cluster, faults } = withHint(space, () => inspectCluster(from));
+  const { cluster, faults, omitted } = withHint(space, () => inspectCluster(from));
   if (!cluster) throw clusterFileError(from.shown, faults);
-  const packages = cluster.packages ?? bundledPackages(cluster);
+  const { templates, broken } = await loadTemplates(space);
+  let { packages } = cluster;
+  try {
+    if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
+    packages ??= bundledPackages(cluster);
+  } catch (error) {
+    broken.push({ kind: 'bundle', changesFiles: false, faults: faultsOf(error), error });
+  }
   let addons: { readonly found: readonly Addon[] | undefined } | undefined;
   const readOnce = () => {
     addons ??= { found: addonsIn(space) };
@@ -85,8 +135,10 @@ export async function loadUnchecked(
   };
   return {
     cluster: { ...cluster, packages },
-    context: await renderContext(cluster, space),
-    faults,
+    context: { catalogue: await loadCatalogue(cluster.version.minor), templates },
+    faults: [...unread(space), ...faults],
+    omitted,
+    broken,
     addons: readOnce,
     prunes: () => options.prune === true,
   };
@@ -104,7 +156,7 @@ function loadOptions(
   options: ClusterOptions,
   instead?: NewClusterFile,
 ): LoadOptions {
-  const bundle = options.bundle === undefined ? undefined : openOfflineBundle(resolve(options.bundle)).file;
+  const bundle = options.bundle === undefined ? undefined : resolve(options.bundle);
   return {
     file: clusterFile,
     shown: show(clusterFile),
@@ -172,11 +224,9 @@ export interface Workspace {
 
 /** Loads the flags of the cluster's minor version, and the built-in and user-defined templates. */
 export async function renderContext(cluster: Cluster, space: Workspace): Promise<RenderContext> {
-  const [catalogue, templates] = await Promise.all([
-    loadCatalogue(cluster.version.minor),
-    withUserTemplates(builtinTemplates(), userTemplates(space)),
-  ]);
-  return { catalogue, templates };
+  const { templates, broken } = await loadTemplates(space);
+  rejectBroken(broken);
+  return { catalogue: await loadCatalogue(cluster.version.minor), templates };
 }
 
 /** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
@@ -191,6 +241,7 @@ export function refuseOutside(
 
 function addonsIn(space: Workspace): readonly Addon[] | undefined {
   const files = filesIn(space, 'addons', /\.(ya?ml|json)$/);
+  for (const { path } of files) refuseOutside(space, path, 'cluster-file');
   // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
   if (!files.length) return undefined;
   const faults: Fault[] = [];
@@ -199,7 +250,7 @@ function addonsIn(space: Workspace): readonly Addon[] | undefined {
       return [readAddon(name, file, readBytes(path, file, MAX_ADDON))];
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      faults.push(...(error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)]));
+      faults.push(...faultsOf(error));
       return [];
     }
   });
@@ -214,26 +265,43 @@ export function withAddonWarnings(loaded: CheckedCluster): CheckedCluster {
   return { ...loaded, warnings: [...loaded.warnings, ...addonWarnings(loaded.addons())] };
 }
 
-/** The templates of the cluster come last, because they take precedence. */
-const userTemplates = (space: Workspace): readonly UserTemplate[] =>
-  [commonDir(space.dir) ?? [], space.dir].flat().flatMap((dir) =>
-    filesIn({ ...space, dir }, 'templates', /\.hbs$/).map(({ name, path, file }) => ({
-      name: name.replace(/\.hbs$/, ''),
-      file,
-      text: readTextFile(path, file),
-    })),
-  );
+/** The built-in templates, replaced by those in `common/`, and these by the templates of the cluster. */
+async function loadTemplates(space: Workspace): Promise<{ templates: TemplateSet; broken: BrokenPart[] }> {
+  let templates = builtinTemplates();
+  const broken: BrokenPart[] = [];
+  for (const dir of [commonDir(space.dir) ?? [], space.dir].flat()) {
+    const kind = dir === space.dir ? 'template' : 'common template';
+    const skip = (error: unknown, changesFiles: boolean) =>
+      broken.push({ kind, changesFiles, faults: faultsOf(error), error });
+    const add = async (name: string, path: string, file: string) => {
+      refuseOutside({ ...space, dir }, path, 'cluster-file');
+      templates = await withUserTemplates(templates, [{ name, file, text: readTextFile(path, file) }]);
+    };
+    try {
+      for (const { name: fileName, path, file } of filesIn({ ...space, dir }, 'templates', /\.hbs$/)) {
+        const name = fileName.replace(/\.hbs$/, '');
+        // `common/` may also contain the templates of other programs
+        const isUsed = kind === 'template' || TEMPLATE_NAMES.some((each) => each === name);
+        await add(name, path, file).catch((error: unknown) => skip(error, isUsed));
+      }
+    } catch (error) {
+      skip(error, true);
+    }
+  }
+  return { templates, broken };
+}
 
 /** The files in a folder of the cluster directory, sorted by name. @returns `file`: the path for messages */
 function filesIn(space: Workspace, folder: string, pattern: RegExp) {
   const root = join(space.dir, folder);
-  const names = existsSync(root) ? readdirSync(root, { recursive: true, encoding: 'utf8' }) : [];
+  let names: readonly string[];
+  try {
+    names = existsSync(root) ? readdirSync(root, { recursive: true, encoding: 'utf8' }) : [];
+  } catch (error) {
+    throw fileError(space.show(root), 'read', error);
+  }
   return names
     .filter((name) => pattern.test(name))
     .sort()
-    .map((name) => {
-      const path = join(root, name);
-      refuseOutside(space, path, 'cluster-file');
-      return { name, path, file: space.show(path) };
-    });
+    .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
 }

@@ -20,7 +20,7 @@ import {
   rolloutTimes,
   withRollout,
 } from '../rollout/rollout-request.ts';
-import { keyProgress, openCluster, withLock } from '../workspace.ts';
+import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
 import { certificates, chosenLeaves, expiresWithin, leafLines } from './overview.ts';
 
 export interface RenewOptions extends RolloutOptions {
@@ -33,8 +33,7 @@ export interface RenewOptions extends RolloutOptions {
 export async function certsRenew(options: RenewOptions, ...names: readonly string[]): Promise<number> {
   rolloutTimes(options);
   const installs = options.apply === true && !options.dryRun;
-  // on the nodes, only certificates are renewed
-  const opened = await openCluster(options, installs ? 'keep' : 'install');
+  const opened = await openForRenewal(options);
   const { io, space, loaded, cluster } = opened;
   const inventory = inventoryOf(space, cluster);
   const renewal: Renewal = {

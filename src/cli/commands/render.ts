@@ -1,27 +1,32 @@
 import { renderClusterDirectory } from '../../workflows/cluster-directory.ts';
-import { withAddonWarnings } from '../../workflows/load-cluster.ts';
 import { chosenNodes } from '../../workflows/nodes.ts';
+import { judgeErrors } from '../../workflows/rendered-errors.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { parseTime, reportFaults } from '../format.ts';
-import { renderedData, renderedDiff, renderedLines } from '../render-text.ts';
-import { keyProgress, openCluster, withLock } from '../workspace.ts';
+import { noteRendered, renderedData, renderedDiff, renderedLines } from '../render-text.ts';
+import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
 
 /** `render`: regenerates all files that depend on cluster.yaml and pki/, and certificates that no longer match them. */
 export async function render(options: CommonOptions & { readonly renewBefore?: string }): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options);
+  const { io, space, loaded, cluster } = await openForRenewal(options);
   const { quiet } = io;
   const { dryRun = false } = options;
-  const { warnings } = withAddonWarnings(loaded);
   const settings = {
     renewBefore: options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore),
     dryRun,
     nodes: chosenNodes(cluster, options.node),
     onKey: keyProgress(io),
   };
+  const { rejection, isRenewalDue } = await judgeErrors(space, options, loaded, settings.renewBefore);
+  if (rejection && !isRenewalDue) throw rejection;
   const work = () => renderClusterDirectory(space, loaded, settings);
   const rendered = await (dryRun ? work() : withLock(space.dir, 'bootstrap render', io, work));
   io.progress('');
-  reportFaults([...warnings, ...rendered.warnings], io);
+  if (rejection) {
+    if (!dryRun) noteRendered(io, rendered);
+    throw rejection;
+  }
+  reportFaults([...loaded.warnings, ...rendered.warnings], io);
   const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
   io.result(renderedData(rendered), () => {
     const lines = renderedLines(rendered, { dryRun, summary: false });

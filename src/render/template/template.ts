@@ -63,6 +63,8 @@ export interface Template {
   /** For messages: `templates/manifests/etcd.yaml.hbs`. */
   readonly file: string;
   readonly builtin: boolean;
+  /** Only for templates of the user. */
+  readonly text?: string;
   readonly flags: Readonly<Record<string, FlagLine>>;
   /**
    * Fills the template with the values of `view`. Only names in the view can be used; values that are intentionally missing are null.

@@ -38,7 +38,7 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
       instance.registerHelper(helpersFor(kind) as unknown as Handlebars.HelperDeclareSpec);
       templates.set(
         name,
-        makeTemplate({ name, file, builtin: false, flags }, instance.compile(ast, COMPILE_OPTIONS(kind))),
+        makeTemplate({ name, file, builtin: false, text, flags }, instance.compile(ast, COMPILE_OPTIONS(kind))),
       );
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;

@@ -1,0 +1,100 @@
+import type { Cluster } from '../../config/cluster.ts';
+import { BootstrapError, type Fault, warningAt } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { workloads } from '../cluster/cluster-objects.ts';
+import type { RenderContext } from '../context.ts';
+import { draftNode } from '../plan-node.ts';
+import { hasApi } from '../view/common.ts';
+import { builtinTemplates } from './builtin.ts';
+import { type Template, templateOf, templatePlace } from './template.ts';
+
+/** The lines of a built-in template that a template of the user lacks, by the name of the value or flag that they belong to. */
+type Omissions = Map<string, readonly string[]>;
+
+/**
+ * Warns about templates of the user that ignore values or flags which the built-in ones use for this cluster. A copy of a template from an
+ * earlier version still works, but lacks what was added since, and other templates may rely on that.
+ */
+export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Fault[] {
+  const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
+  if (!own.length) return [];
+  const builtin = { templates: builtinTemplates() };
+  const views = viewsOf(own, cluster, context);
+  return own.flatMap((template) => {
+    const original = templateOf(builtin, template.name);
+    const omissions: Omissions = new Map(
+      views.get(template)?.flatMap((view) => [...omittedBy(template, original, view)]),
+    );
+    return omissions.size ? [warningFor(template, omissions)] : [];
+  });
+}
+
+/** The values with which these templates are filled successfully for the control-plane nodes, one worker and the workloads. */
+function viewsOf(own: readonly Template[], cluster: Cluster, context: RenderContext): Map<Template, object[]> {
+  const views = new Map<Template, object[]>();
+  const templates = new Map(context.templates);
+  for (const template of own) {
+    const fill = (view: object) => {
+      const text = template.fill(view);
+      views.set(template, [...(views.get(template) ?? []), view]);
+      return text;
+    };
+    templates.set(template.name, { ...template, fill });
+  }
+  const recording = { ...context, templates };
+  for (const node of [...cluster.nodes, ...cluster.workers.slice(0, 1)])
+    draftNode({ ...recording, cluster, node }, true);
+  // commands that use these objects report their errors
+  if (hasApi(cluster)) unlessInvalid(() => workloads(cluster, recording));
+  return views;
+}
+
+function omittedBy(template: Template, original: Template, view: object): Omissions {
+  const present = new Set(linesOf(template.fill(view)));
+  const missing = linesOf(original.fill(view)).filter((line) => !present.has(line));
+  const isIgnored = (name: string) => !new RegExp(`\\b${name}\\b`).test(template.text ?? '');
+  const omissions: Omissions = new Map();
+  for (const [name, value] of Object.entries(view).filter(([name]) => isIgnored(name))) {
+    const anyway = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }));
+    const unaffected = new Set(anyway === undefined ? missing : linesOf(anyway));
+    const lines = missing.filter((line) => !unaffected.has(line));
+    if (lines.length) omissions.set(name, lines);
+  }
+  for (const [flag, { uses }] of Object.entries(original.flags)) {
+    const lines = missing.filter((line) => line.includes(`--${flag}=`));
+    if (lines.length && !uses.length && isIgnored(flag)) omissions.set(flag, lines);
+  }
+  return omissions;
+}
+
+/** A value that disables the blocks which depend on this one, or changes the lines that contain it. */
+function otherValue(value: unknown): unknown {
+  if (Array.isArray(value)) return [];
+  return typeof value === 'number' ? value + 1 : false;
+}
+
+function unlessInvalid<T>(make: () => T): T | undefined {
+  try {
+    return make();
+  } catch (error) {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  }
+}
+
+/** Without indentation, list markers and comments. */
+const linesOf = (text: string): readonly string[] =>
+  text
+    .split('\n')
+    .map((line) => line.replace(/^[\s]*(?:- )?|[\s\\]*$/g, ''))
+    .filter((line) => line !== '' && !line.startsWith('#'));
+
+/** Maximum number of lines in a warning. */
+const MOST_LINES = 6;
+
+function warningFor({ file, name }: Template, omissions: Omissions): Fault {
+  const lines = [...new Set([...omissions.values()].flat())].map((line) => `\`${line}\``);
+  const message = `lacks lines that the built-in template has for this cluster: ${listed(lines, MOST_LINES)}`;
+  const hint = `if it is a copy from an earlier version, update it from templates/${name}.hbs of this one. To omit them on purpose, add the comment {{! without ${[...omissions.keys()].join(', ')} }}`;
+  return warningAt(templatePlace(file, 1, 1), message, hint);
+}

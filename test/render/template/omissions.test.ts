@@ -1,0 +1,53 @@
+import { readFileSync } from 'node:fs';
+import { expect, test } from 'vitest';
+import { builtinTemplates } from '../../../src/render/template/builtin.ts';
+import { checkUserTemplates } from '../../../src/render/template/omissions.ts';
+import { TEMPLATE_NAMES } from '../../../src/render/template/template.ts';
+import { withUserTemplates } from '../../../src/render/template/user.ts';
+import { describeFault } from '../../../src/util/errors.ts';
+import { clusterOf, contextFor, specOf } from '../fixtures.ts';
+
+const API_SERVER = 'manifests/kube-apiserver.yaml';
+const DROP_IN = 'kubelet/20-bootstrap.conf';
+const KUBE_VIP = { controlPlaneEndpoint: '10.0.0.100', loadBalancer: { type: 'kube-vip' } };
+
+const builtin = (name: string) => readFileSync(new URL(`../../../templates/${name}.hbs`, import.meta.url), 'utf8');
+
+/** A built-in template as it was before this block was added. */
+const without = (name: string, block: string) =>
+  builtin(name).replace(new RegExp(`\\{\\{#if ${block}\\}\\}\\n[\\s\\S]*?\\{\\{/if\\}\\}\\n`), '');
+
+async function warnings(spec: object, templates: Readonly<Record<string, string>>): Promise<readonly string[]> {
+  const cluster = clusterOf(spec);
+  const own = Object.entries(templates).map(([name, text]) => ({ name, file: `templates/${name}.hbs`, text }));
+  const context = await contextFor(cluster, await withUserTemplates(builtinTemplates(), own));
+  return checkUserTemplates(cluster, context).map(describeFault);
+}
+
+test('an old copy of the API server template is reported if the cluster needs the shutdown delay', async () => {
+  const old = without(API_SERVER, 'shutdownDelay');
+  expect(await warnings(specOf(3), { [API_SERVER]: old })).toEqual([
+    expect.stringMatching(/^templates\/manifests\/kube-apiserver.yaml.hbs:1:1: lacks .*--shutdown-delay-duration=30s/),
+  ]);
+  expect(await warnings(specOf(3, { loadBalancer: { shutdownDelay: '0s' } }), { [API_SERVER]: old })).toEqual([]);
+  expect(await warnings(specOf(3), { [API_SERVER]: `{{! without shutdownDelay }}\n${old}` })).toEqual([]);
+});
+
+test('an old copy of the kubelet drop-in is reported if kube-vip needs the file that it writes', async () => {
+  const old = { [DROP_IN]: without(DROP_IN, 'balancerAddress') };
+  expect(await warnings(specOf(3, KUBE_VIP), old)).toEqual([expect.stringContaining('/run/kube-vip.yaml')]);
+  expect(await warnings(specOf(3), old)).toEqual([]);
+});
+
+test('a missing flag is reported, but not one with a different value', async () => {
+  const changed = (to: string) => ({
+    [API_SERVER]: builtin(API_SERVER).replace('    - --allow-privileged=true\n', to),
+  });
+  expect(await warnings(specOf(1), changed(''))).toEqual([expect.stringContaining('without allow-privileged')]);
+  expect(await warnings(specOf(1), changed('    - --allow-privileged=false\n'))).toEqual([]);
+});
+
+test('copies of the current templates are not reported', async () => {
+  const all = Object.fromEntries(TEMPLATE_NAMES.map((name) => [name, builtin(name)]));
+  expect(await warnings(specOf(3, KUBE_VIP), all)).toEqual([]);
+});
