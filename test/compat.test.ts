@@ -1,9 +1,9 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { expect, test } from 'vitest';
-import { BOOTSTRAP, emptyDir } from './support/cli.ts';
+import { describe, expect, test } from 'vitest';
+import { BOOTSTRAP } from './support/cli.ts';
 import { needTool } from './support/tools.ts';
 import { startWorld } from './world/world.ts';
 
@@ -13,38 +13,123 @@ import { startWorld } from './world/world.ts';
 const COMMIT = process.env['COMPAT'] ?? '';
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 
-/** Builds the program of a commit. */
+/** Builds the program of the commit, unless an earlier run has done so. */
 function buildEarlier(): string {
-  const dir = emptyDir();
-  const archive = execFileSync('git', ['archive', COMMIT], { cwd: ROOT, maxBuffer: 2 ** 30 });
+  const hash = execFileSync('git', ['rev-parse', `${COMMIT}^{commit}`], { cwd: ROOT, encoding: 'utf8' }).trim();
+  const dir = join(ROOT, 'node_modules/.cache/compat', hash);
+  const [program, mark] = [join(dir, 'dist/bootstrap.cjs'), join(dir, 'built')];
+  if (existsSync(mark)) return program;
+  mkdirSync(dir, { recursive: true });
+  const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 30 });
   execFileSync('tar', ['-x'], { cwd: dir, input: archive });
   execFileSync('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: dir, stdio: 'pipe' });
   execFileSync('npm', ['run', 'build'], { cwd: dir, stdio: 'pipe' });
-  return join(dir, 'dist/bootstrap.cjs');
+  writeFileSync(mark, '');
+  return program;
 }
 
-test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
-  `the version of commit ${COMMIT} and this one can change the same cluster in turns`,
-  { timeout: 1_800_000 },
-  async () => {
-    const earlier = buildEarlier();
-    const world = await startWorld({ nodes: 3 });
-    const run = (program: string, ...args: readonly string[]) => {
-      const ran = spawnSync(process.execPath, [program, ...args], { cwd: world.dir, encoding: 'utf8' });
-      expect(ran.status, `${program} ${args.join(' ')}\n${ran.stdout}${ran.stderr}`).toBe(0);
-    };
+/** Starts machines, and creates the cluster directory with the earlier version. */
+async function started(nodes: number) {
+  const earlier = buildEarlier();
+  const world = await startWorld({ nodes });
+  const attempt = (program: string, ...args: readonly string[]) =>
+    spawnSync(process.execPath, [program, ...args], { cwd: world.dir, encoding: 'utf8' });
+  const run = (program: string, ...args: readonly string[]) => {
+    const ran = attempt(program, ...args);
+    expect(ran.status, `${program} ${args.join(' ')}\n${ran.stdout}${ran.stderr}`).toBe(0);
+  };
+  const read = (node: string, path: string) => readFileSync(join(world.node(node).root, path), 'utf8');
+  run(earlier, 'init');
+  return { earlier, world, attempt, run, read };
+}
+
+const API_SERVER = 'etc/kubernetes/manifests/kube-apiserver.yaml';
+const APPLY = ['--apply', '--yes'];
+const NO_WAIT = [...APPLY, '--settle', '2s'];
+
+/** A change that only `apply` may install, in addition to the files that this version renders differently. */
+const PENDING = { apiServer: { extraArgs: { v: '5' } } };
+
+const hasTools = needTool('etcd') && needTool('sshd') && needTool('openssl');
+
+describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeout: 1_800_000 }, () => {
+  test('can change the same cluster in turns', async () => {
+    const { earlier, world, run, read } = await started(3);
     const applied = (program: string, verbosity: string) => {
       world.clusterFile({ apiServer: { extraArgs: { v: verbosity } } });
       run(program, 'apply', '--yes');
       run(program, 'plan');
-      for (const name of world.names) {
-        const manifest = join(world.node(name).root, 'etc/kubernetes/manifests/kube-apiserver.yaml');
-        expect(readFileSync(manifest, 'utf8')).toContain(`--v=${verbosity}`);
-      }
+      for (const name of world.names) expect(read(name, API_SERVER)).toContain(`--v=${verbosity}`);
     };
-    run(earlier, 'init');
     applied(earlier, '2');
     applied(BOOTSTRAP, '3');
     applied(earlier, '4');
-  },
-);
+  });
+
+  test('can share a rotation: this one renews, continues and rolls back what the other has applied or paused', async () => {
+    const { earlier, world, attempt, run, read } = await started(3);
+    const settings = () => world.names.map((name) => read(name, API_SERVER).replace(/bootstrap\/.*-digest: .*/g, ''));
+    const trusted = (bundle: string) => world.names.map((name) => read(name, `etc/kubernetes/pki/${bundle}`));
+    const everywhere = (ca: string) => world.names.map(() => readFileSync(join(world.dir, 'pki', ca), 'utf8'));
+    const afterPause = (subject: string, phase: string, work: (command: readonly string[]) => void) => {
+      const command = ['certs', 'rotate-ca', subject, ...NO_WAIT];
+      world.clusterFile({});
+      run(earlier, ...command, '--pause-before', phase);
+      world.clusterFile(PENDING);
+      work(command);
+      expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
+      expect(settings()).toEqual(before);
+      // the next rotation starts only if the nodes have the files of that version
+      world.clusterFile({});
+      run(earlier, 'apply', '--yes');
+    };
+    run(earlier, 'apply', '--yes');
+    const before = settings();
+
+    const served = read('cp1', 'etc/kubernetes/pki/apiserver.crt');
+    run(BOOTSTRAP, 'certs', 'renew', ...APPLY);
+    expect(read('cp1', 'etc/kubernetes/pki/apiserver.crt')).not.toBe(served);
+    expect(settings()).toEqual(before);
+    run(earlier, 'apply', '--yes');
+
+    const first = everywhere('front-proxy-ca.crt');
+    afterPause('front-proxy', 'distrust', (command) => run(BOOTSTRAP, ...command, '--rollback'));
+    expect(trusted('front-proxy-ca-bundle.crt')).toEqual(first);
+
+    afterPause('front-proxy', 'trust', (command) => run(BOOTSTRAP, ...command));
+    expect(trusted('front-proxy-ca-bundle.crt')).toEqual(everywhere('front-proxy-ca.crt'));
+    expect(trusted('front-proxy-ca-bundle.crt')).not.toEqual(first);
+
+    const old = everywhere('ca.crt');
+    afterPause('all', 'distrust', (command) => {
+      const stranger = ['--set', 'spec.nodes[2].ssh.user=no-such-user'];
+      expect(attempt(BOOTSTRAP, ...command, '--rollback', ...stranger).status).toBe(69);
+      run(BOOTSTRAP, ...command);
+    });
+    expect(trusted('ca-bundle.crt')).toEqual(everywhere('ca.crt'));
+    expect(trusted('ca-bundle.crt')).not.toEqual(old);
+    run(BOOTSTRAP, 'apply', '--yes');
+    run(BOOTSTRAP, 'plan');
+  });
+
+  test('can share a rotation that enables encryption, and one of the service-account key', async () => {
+    const { earlier, world, run, read } = await started(1);
+    const command = ['encryption', 'rotate', ...APPLY];
+    const key = ['certs', 'rotate-sa-key', ...APPLY, '--tokens-last', '0s'];
+    run(earlier, 'apply', '--yes');
+    run(earlier, ...key, '--pause-before', 'sign');
+    world.clusterFile(PENDING);
+    run(BOOTSTRAP, ...key);
+    world.clusterFile({});
+    run(earlier, 'apply', '--yes');
+
+    world.clusterFile({ encryption: { provider: 'secretbox' } });
+    run(earlier, ...command, '--pause-before', 'trust');
+    world.clusterFile({ encryption: { provider: 'secretbox' }, ...PENDING });
+    run(BOOTSTRAP, ...command);
+    expect(read('cp1', API_SERVER)).toContain('--encryption-provider-config=');
+    expect(read('cp1', API_SERVER)).not.toContain('--v=5');
+    run(BOOTSTRAP, 'apply', '--yes');
+    run(BOOTSTRAP, 'encryption', 'status');
+  });
+});

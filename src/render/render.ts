@@ -4,11 +4,10 @@ import type { Cluster } from '../config/cluster.ts';
 import type { Pki } from '../pki/pki.ts';
 import { BootstrapError, type Fault, uniqueFaults } from '../util/errors.ts';
 import { findUnknowns, knownFiles } from './check/rules.ts';
-import type { RenderContext } from './context.ts';
+import { asWarnings, type RenderContext } from './context.ts';
 import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
 import { type KnownInputs, nodeOutput } from './node-bundle.ts';
-import { ADMIN_KUBECONFIG } from './node-files.ts';
 import { planCluster } from './plan-node.ts';
 import { hasApi } from './view/common.ts';
 
@@ -26,9 +25,12 @@ export interface ClusterFile {
   readonly content: Buffer;
 }
 
-/** Errors and warnings of all nodes that can be found without certificates and keys, without duplicates. */
-export function checkCluster(cluster: Cluster, context: RenderContext): readonly Fault[] {
-  return uniqueFaults(planCluster(cluster, context, true).flatMap((plan) => plan.faults));
+/**
+ * Errors and warnings of all nodes that can be found without certificates and keys, without duplicates.
+ * @param signs whether the key of the cluster CA is available
+ */
+export function checkCluster(cluster: Cluster, context: RenderContext, signs = true): readonly Fault[] {
+  return uniqueFaults(planCluster(cluster, context, signs).flatMap((plan) => plan.faults));
 }
 
 /** What can only be known when the processes run, such as whether a webhook responds, without duplicates. */
@@ -54,7 +56,8 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   // during a rotation, its phase determines the encryption, not the cluster file
   const present = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
   const plans = planCluster(present, context, signs);
-  const faults = uniqueFaults(plans.flatMap((plan) => plan.faults));
+  const found = plans.flatMap((plan) => plan.faults);
+  const faults = uniqueFaults(context.onlyCertificates ? asWarnings(found) : found);
   if (faults.some((fault) => fault.severity === 'error')) {
     throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { faults });
   }
@@ -69,18 +72,6 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
 /** Returns the same object if nothing changes, because the plans of its nodes are cached. */
 function encryptedBy(cluster: Cluster, encryption: Cluster['encryption']): Cluster {
   return isDeepStrictEqual(encryption, cluster.encryption) ? cluster : { ...cluster, encryption };
-}
-
-/**
- * Renders only what depends on the cluster file: the same in each phase of a rotation.
- * @param pki for tokens, which are part of configurations
- */
-export function renderSettings(cluster: Cluster, pki: Pki, context: RenderContext): readonly Bundle[] {
-  return planCluster(encryptedBy(cluster, []), context, true).map((plan) => {
-    const { bundle } = nodeOutput(plan, pki, () => '');
-    const ofPki = new Set([...plan.pkiFiles.map(({ path }) => path), ADMIN_KUBECONFIG]);
-    return { ...bundle, files: bundle.files.filter(({ path }) => !ofPki.has(path)) };
-  });
 }
 
 /**

@@ -23,6 +23,20 @@ import { stateOf } from './plan/file-changes.ts';
  * @throws BootstrapError `refused` if the machine is a different node
  */
 export async function renewedBundle(node: ManagedNode): Promise<Bundle | undefined> {
+  const kept = await currentBundle(node);
+  return kept && withCertificates(kept, node.bundle, userPaths(node));
+}
+
+/** The files from `spec.files`. */
+export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<string> =>
+  new Set(node.files.map(({ path }) => path));
+
+/**
+ * The files of a node's current revision, with manual changes.
+ * @returns undefined if nothing was ever applied to the node
+ * @throws BootstrapError `refused` if the machine is a different node
+ */
+export async function currentBundle(node: ManagedNode): Promise<Bundle | undefined> {
   const { agent, bundle } = node;
   const { current, files, transaction } = await agent.facts(factsRequest(node));
   const revision = current === undefined ? undefined : await revisionBundle(agent, current);
@@ -46,7 +60,7 @@ export async function renewedBundle(node: ManagedNode): Promise<Bundle | undefin
     throw new BootstrapError('refused', `the machine of ${other.to} is the node ${other.from}`, {
       hint: `correct the addresses or the ssh settings of ${other.to} in the cluster file`,
     });
-  return withCertificates(kept, bundle, new Set(node.node.files.map(({ path }) => path)));
+  return kept;
 }
 
 /**
@@ -61,14 +75,14 @@ export function withCertificates(kept: Bundle, desired: Bundle, own: ReadonlySet
     const next = isOfPki(path) && !own.has(path) ? (desiredFile(path) ?? desiredFile(originalOf(path))) : undefined;
     return next && stateOf(next).sha256 !== stateOf(file).sha256 ? [{ ...next, path, mode, owner }] : [];
   });
-  const files = kept.files.map((file) => {
-    const certificate = renewed.find(({ path }) => path === file.path);
-    if (certificate) return certificate;
-    const next = desiredFile(file.path);
+  const files = kept.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
+  const restarted = files.map((file) => {
     const inputs = renewed.filter((each) => isReadAtStart(each, file));
-    return inputs.length ? withInputs(file, next, inputs) : file;
+    if (!inputs.length) return file;
+    const digest = desiredInputs(file, files, desired) ?? digestOf(inputs);
+    return asDesired(file, files, desired) ?? withInputs(file, digest);
   });
-  return makeBundle(kept.node, kept.directories, files);
+  return makeBundle(kept.node, kept.directories, restarted);
 }
 
 /** Certificates, keys and admin.conf, and the endpoints, which are the reason for some names in the certificates. */
@@ -78,7 +92,7 @@ export function isOfPki(path: string): boolean {
 }
 
 /** What each component sees of the PKI may be in a directory of its own (spec.leastPrivilege): the path of the same file in `PKI`. */
-function originalOf(path: string): string {
+export function originalOf(path: string): string {
   return isWithin(path, ETCD_PART)
     ? path.replace(ETCD_PART, ETCD_PKI)
     : path.replace(new RegExp(`^${PKI_PARTS}/[^/]+`), PKI);
@@ -87,15 +101,40 @@ function originalOf(path: string): string {
 const isReadAtStart = ({ effect }: BundleFile, manifest: BundleFile): boolean =>
   effect.kind === 'pods' && manifest.effect.kind === 'manifest' && effect.pods.includes(manifest.effect.pod);
 
-function withInputs(manifest: BundleFile, desired: BundleFile | undefined, inputs: readonly BundleFile[]): BundleFile {
+/**
+ * The desired manifest, if only its digests differ and the files that its pod reads at startup are the desired ones. Then `apply` need
+ * not restart the pod again.
+ * @param files all files of the node
+ * @param essence removes other parts of a pod that may differ
+ */
+export function asDesired(
+  manifest: BundleFile,
+  files: readonly BundleFile[],
+  desired: Bundle,
+  essence = (pod: JsonMap) => pod,
+): BundleFile | undefined {
+  const next = desired.files.find(({ path }) => path === manifest.path);
+  if (!next) return undefined;
+  const [pod, nextPod] = [readManifest(manifest.content), readManifest(next.content)];
+  if (!pod || !nextPod) return undefined;
+  if (!sameJson(essence(withoutDigests(pod)), essence(withoutDigests(nextPod)))) return undefined;
+  return desiredInputs(manifest, files, desired) === undefined ? undefined : { ...manifest, content: next.content };
+}
+
+/** The digest of the files that the desired pod reads at startup; undefined unless the node has exactly these files. */
+function desiredInputs(manifest: BundleFile, files: readonly BundleFile[], desired: Bundle): string | undefined {
+  const inputs = desired.files.filter((file) => isReadAtStart(file, manifest));
+  const isThere = (input: BundleFile) =>
+    files.some((file) => file.path === input.path && stateOf(file).sha256 === stateOf(input).sha256);
+  return inputs.every(isThere) ? digestOf(inputs) : undefined;
+}
+
+const digestOf = (inputs: readonly BundleFile[]): string =>
+  inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
+
+function withInputs(manifest: BundleFile, digest: string): BundleFile {
   const pod = readManifest(manifest.content);
-  if (!pod) return manifest;
-  const next = desired && readManifest(desired.content);
-  // `apply` need not restart it again if only the digests differ
-  if (desired && next && sameJson(withoutDigests(pod), withoutDigests(next)))
-    return { ...manifest, content: desired.content };
-  const digest = inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
-  return { ...manifest, content: Buffer.from(emitYaml(stampPod(unstampedPod(pod), digest))) };
+  return pod ? { ...manifest, content: Buffer.from(emitYaml(stampPod(unstampedPod(pod), digest))) } : manifest;
 }
 
 const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));

@@ -7,7 +7,7 @@ import {
   rejectStaleDirectory,
   trustBundlesOn,
 } from '../health/generations.ts';
-import { settingsOf, turnWriting } from '../pki/encryption.ts';
+import { settingsOf, takeUp, turnWriting } from '../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../pki/generation.ts';
 import { pkiInventory } from '../pki/inventory.ts';
 import { generateKey } from '../pki/keys.ts';
@@ -33,18 +33,22 @@ import { readJournal } from '../pki/rotation/overlay.ts';
 import { finishRotation, type GivenAuthority, prepareNew, writeJournal } from '../pki/rotation/prepare.ts';
 import { restoredJournal } from '../pki/rotation/restore.ts';
 import type { PkiStore } from '../pki/store.ts';
-import { renderSettings } from '../render/render.ts';
 import { podUrl } from '../render/view/kubelet.ts';
-import { BootstrapError, describeFault, type Fault, uniqueFaults } from '../util/errors.ts';
+import { BootstrapError, describeFault, type ErrorCode, type Fault, uniqueFaults } from '../util/errors.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import { type ApplyRequest, applyRendered, WITHOUT_PACKAGES } from './apply/apply.ts';
-import { planDigest } from './apply/plan.ts';
-import { type RenderedDirectory, renderClusterDirectory, rosterOf } from './cluster-directory.ts';
+import { type ApplyRequest, applyRendered, ROTATE } from './apply/apply.ts';
+import {
+  type RenderDirectoryOptions,
+  type RenderedDirectory,
+  renderClusterDirectory,
+  rosterOf,
+} from './cluster-directory.ts';
 import { type Connections, rejectStaleCopy, withConnections } from './connections.ts';
 import { takeSnapshot } from './etcd/snapshot.ts';
 import { actAfter } from './rotation/after-phase.ts';
 import { checkBeforePhase, refuseOtherChanges } from './rotation/before-phase.ts';
 import { otherEncryption, refuseUnreadable } from './rotation/encryption.ts';
+import { requirePhaseFiles, settingsDigest, withPhaseFiles } from './rotation/phase-files.ts';
 import { commandOf, phaseText, subjectsText } from './rotation/phases.ts';
 import type { RolloutTimes, Run } from './run.ts';
 
@@ -55,25 +59,26 @@ export interface Outcome {
 }
 
 /**
- * Starts a rotation, resumes the current one, or reverses it with `rollback`. Changes no machine.
+ * Starts a rotation, or returns the current one. With `rollback`, checks that it can be reversed. Changes no machine.
  * @throws BootstrapError `refused` if another rotation is in progress, or a client would lose access
  */
 export async function beginRotation(
   run: RotationRun,
-  { rollback = false, apply = false }: { readonly rollback?: boolean; readonly apply?: boolean },
+  { rollback = false }: { readonly rollback?: boolean },
 ): Promise<Journal> {
   const { store, loaded, settings } = run;
   const there = readJournal(store);
   refuseOther(there, settings.subjects, rollback);
   refuseWhereNotCarried(loaded.cluster, settings.subjects, there !== undefined);
-  if (rollback) return turned(run, there, apply);
+  if (rollback) return reversible(there);
   return there && !isOverhauled(there, loaded.cluster) ? there : prepared(run);
 }
 
 /** Whether the cluster file has changed before any file of this rotation was applied. */
 function isOverhauled(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
   const { to } = journal.encryption ?? {};
-  return journal.encryption !== undefined && isNotDeployed(journal) && !isDeepStrictEqual(to && settingsOf(to), wanted);
+  const isSame = isDeepStrictEqual(to && settingsOf(to), wanted && { kms: undefined, ...wanted });
+  return journal.encryption !== undefined && isNotDeployed(journal) && !isSame;
 }
 
 /** Only one rotation at a time, because each changes what the components trust. */
@@ -105,23 +110,81 @@ async function prepared(run: RotationRun): Promise<Journal> {
   const encryption = subjects.includes('encryption') ? await otherEncryption(run) : undefined;
   for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
     run.note(`created ${store.shown(path)}`);
-  return noted(run, begun(subjects, new Date(), encryption));
+  return noted(run, { ...begun(subjects, new Date(), encryption), settings: settingsDigest(loaded.cluster, subjects) });
 }
 
-/** Reverses a rotation. Without `isApplied`, only checks whether that is possible. */
-async function turned(run: RotationRun, there: Journal | undefined, isApplied: boolean): Promise<Journal> {
+/** @throws BootstrapError if there is no rotation that can be rolled back */
+function reversible(there: Journal | undefined): Journal {
   if (!there) throw new BootstrapError('usage', 'no rotation is in progress: there is nothing to roll back');
   if (!canRollBack(there)) {
     const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';
     const hint = `continue: ${commandOf(there.subjects)} --apply; to replace the new one, start another rotation afterwards`;
     throw new BootstrapError('refused', message, { hint });
   }
-  if (!isApplied) return there;
-  const back = await noted(run, rolledBack(there, new Date()));
+  return there;
+}
+
+/** Errors with which a command is rejected before it changes a node. */
+const REJECTIONS: readonly ErrorCode[] = ['refused', 'unreachable', 'locked'];
+
+/**
+ * Reverses a rotation, or resumes its rollback. If that is rejected before a node is changed, the rotation keeps its direction.
+ * @throws BootstrapError like `rotate`
+ */
+export async function rollBackRotation(run: RotationRun, from: Journal): Promise<Outcome> {
+  const isTurning = from.direction === 'forward' && !isNotDeployed(from);
+  if (isTurning) await checkBeforeRollback(run, from);
+  const settings = settingsDigest(run.loaded.cluster, from.subjects);
+  const back = await turnBack(run, isTurning ? { ...from, settings } : from);
+  let hasChangedNodes = false;
+  const onEvent: Run['onEvent'] = (event) => {
+    hasChangedNodes ||= event.kind === 'activated';
+    run.onEvent(event);
+  };
+  try {
+    return await rotate({ ...run, onEvent }, back);
+  } catch (error) {
+    const isRejected = error instanceof BootstrapError && REJECTIONS.includes(error.code);
+    if (isTurning && isRejected && !hasChangedNodes) await turnForward(run, from);
+    throw error;
+  }
+}
+
+/** Records in the cluster directory that the rotation is being rolled back. */
+export async function turnBack(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
+  const back = await noted(run, rolledBack(journal, new Date()));
   // after the journal, so that the same call can repeat it
   await turnWriting(run.store, back);
   return back;
 }
+
+/** Rejects a rollback before it changes the cluster directory, for the reasons that need no plan. */
+async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<void> {
+  const { space, loaded } = run;
+  const { cluster } = loaded;
+  const rendered = await renderedIfPossible(run, { dryRun: true });
+  if (!rendered) return;
+  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  await withConnections(run, { space, cluster, rendered, needed }, async (connections) => {
+    await rejectStaleCopy(rendered, connections.controlPlane);
+    await refuseOtherChanges({ run, connections, journal }, rendered);
+  });
+}
+
+/** Restores the state of the cluster directory from before a rollback that has changed no node. */
+async function turnForward(run: RotationRun, journal: Journal): Promise<void> {
+  // before the journal, which needs it
+  if (journal.encryption?.to) await takeUp(run.store, journal.encryption.to);
+  await noted(run, journal);
+  await renderedIfPossible(run, {});
+}
+
+/** Undefined if the phase cannot be rendered: it may be waiting for the certificates of an external CA. */
+const renderedIfPossible = ({ space, loaded }: RotationRun, options: RenderDirectoryOptions) =>
+  renderClusterDirectory(space, loaded, options).catch((error: unknown) => {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  });
 
 /**
  * Kubelets that get pods by URL verify that server with the cluster CA. Rotations do not update the server yet, so these kubelets
@@ -175,7 +238,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
 
 /**
  * Applies and verifies the current phase, if that is not done yet, and enters the next one.
- * @param isInPlace an earlier run has updated all control-plane nodes for this phase: any differences have another cause
+ * @param isInPlace an earlier run has updated all control-plane nodes for this phase
  */
 async function throughPhase(
   run: RotationRun,
@@ -202,16 +265,8 @@ async function throughPhase(
       const { providers = new Map() } = identities.encryption ?? {};
       await run.step('looking for data that cannot be decrypted', () => refuseUnreadable(run, connections, providers));
     }
-    // changes with the cluster file and the files that it refers to, but not with the phase
-    const settings = planDigest(
-      { cluster, addons: () => undefined },
-      renderSettings(cluster, identities, loaded.context),
-    );
-    const refresh = () => Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
-    if (isInPlace || (!isNotDeployed(from) && from.settings !== settings)) {
-      await refresh();
-      await refuseOtherChanges({ run, connections, journal: from, pki, signal }, rendered);
-    }
+    if (!isNotDeployed(from)) await refuseOtherChanges({ run, connections, journal: from }, rendered);
+    if (isInPlace) await requirePhaseFiles(connections, from);
     let journal = from;
     const { phase } = current(journal);
     const { subjects, direction } = journal;
@@ -221,7 +276,7 @@ async function throughPhase(
       run.onEvent({ kind: 'phase', phase, text, isProven: false });
       await place(run, rendered, connections, needed);
       journal = await noted(run, placed(journal, new Date()));
-    } else await refresh();
+    } else await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
     const context = { run, connections, journal, pki, signal };
     const isDue = nextAction(journal) === 'prove';
     if (isDue) {
@@ -237,6 +292,7 @@ async function throughPhase(
       ? `paused before ${next}, as requested`
       : await checkBeforePhase({ ...context, journal }, next, rendered);
     if (pause !== undefined) return { journal, pause };
+    const settings = settingsDigest(cluster, subjects);
     return { journal: await noted(run, entered({ ...journal, settings }, next, new Date())), pause };
   });
 }
@@ -285,12 +341,13 @@ async function place(
     run,
     {
       space,
-      // addons are a separate change, which the user has not reviewed
-      loaded: { ...loaded, addons: () => undefined },
+      loaded,
       chosen,
       times: settings.times,
       show,
-      tasks: WITHOUT_PACKAGES,
+      tasks: ROTATE,
+      onlyFiles: true,
+      publishesTrust: true,
       // the user has confirmed all phases at the beginning
       confirm: async () => undefined,
       check: ({ mode }) => {
@@ -301,7 +358,11 @@ async function place(
       },
     },
     connections,
-    async () => ({ rendered, connections, endpoints: undefined }),
+    async () => ({
+      rendered,
+      connections: await withPhaseFiles(connections, chosen, settings.subjects),
+      endpoints: undefined,
+    }),
   );
   return unreached;
 }

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { bundleDigest } from '../../src/bundle/bundle.ts';
 import type { NodeLeaf, Pki } from '../../src/pki/pki.ts';
-import { clusterKubeconfigs, renderCluster, renderSettings } from '../../src/render/render.ts';
+import { clusterKubeconfigs, renderCluster } from '../../src/render/render.ts';
 import { SecretPem } from '../../src/util/secret.ts';
 import {
   clusterOf,
@@ -161,17 +161,6 @@ describe('a bundle', () => {
       effect: { kind: 'none' },
     });
     expect(output.bundles[0]?.files.some(({ path }) => path === '/etc/motd')).toBe(false);
-  });
-
-  it('tells what the cluster file has changed from what a rotation has', async () => {
-    const settings = async (spec: object, generation = '') => {
-      const cluster = clusterOf(specOf(3, { loadBalancer: { type: 'local' }, ...spec }));
-      const pki = fakePki(cluster, generation, { caKey: generation === '' });
-      return renderSettings(cluster, pki, await contextFor(cluster)).map(bundleDigest);
-    };
-    const before = await settings({});
-    expect(await settings({ encryption: { provider: 'secretbox' } }, ' renewed')).toEqual(before);
-    expect(await settings({ scheduler: { extraArgs: { v: 4 } } })).not.toEqual(before);
   });
 
   it('goes without the key of a CA that is kept elsewhere, and then the controller-manager signs nothing', async () => {

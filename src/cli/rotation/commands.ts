@@ -5,7 +5,15 @@ import { minorFacts } from '../../kubernetes/facts.ts';
 import { reloadSeconds } from '../../kubernetes/file-flags.ts';
 import { readCertificate } from '../../pki/certificate.ts';
 import { PemError } from '../../pki/pem-blocks.ts';
-import { canRollBack, current, type Journal, type Phase, phasesOf, type Subject } from '../../pki/rotation/journal.ts';
+import {
+  canRollBack,
+  current,
+  type Journal,
+  type Phase,
+  phasesOf,
+  rolledBack,
+  type Subject,
+} from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import type { GivenAuthority } from '../../pki/rotation/prepare.ts';
 import { openPlainStore } from '../../pki/store.ts';
@@ -19,6 +27,7 @@ import {
   type RotationRun,
   type RotationSettings,
   restoreRotation,
+  rollBackRotation,
   rotate,
 } from '../../workflows/rotate-ca.ts';
 import { commandOf, phaseText, subjectsText } from '../../workflows/rotation/phases.ts';
@@ -86,9 +95,9 @@ async function rotation(options: RotationOptions, chosen: Chosen): Promise<numbe
     };
     const journal = await beginRotation(rotation, options);
     if (!options.apply) return show(journal);
-    if (!options.quiet) io.note(rotationText(journal, io));
+    if (!options.quiet) io.note(rotationText(options.rollback ? rolledBack(journal, new Date()) : journal, io));
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
-    const outcome = await rotate(rotation, journal);
+    const outcome = await (options.rollback ? rollBackRotation : rotate)(rotation, journal);
     io.result(outcomeData(outcome), () => outcomeText(outcome, io));
     return 0;
   });

@@ -39,7 +39,7 @@ export interface Journal {
   readonly direction: 'forward' | 'back';
   /** For `encryption`: the old and new encryption; undefined = unencrypted. */
   readonly encryption?: { readonly from?: ResourceEncryption; readonly to?: ResourceEncryption };
-  /** SHA-256 of the other settings of the nodes at the start of the phase. */
+  /** A digest of the cluster file at the start of the phase (workflows/rotation/phase-files.ts). */
   readonly settings?: string;
   /** In chronological order; never empty. */
   readonly records: readonly PhaseRecord[];

@@ -73,7 +73,7 @@ export const APPLY: readonly Task[] = [
   addons,
 ];
 
-/** `certs rotate-ca`, and the first steps of an `upgrade` over several minors. */
+/** The first steps of an `upgrade` over several minors. */
 export const WITHOUT_PACKAGES = APPLY.filter((task) => task !== packages);
 
 /** `nodes remove --reset` */
@@ -81,6 +81,19 @@ export const REMOVE_AND_RESET = APPLY.map((task) => (task === removedNodes ? nod
 
 /** `certs renew` */
 export const RENEW = [generation, snapshot, controlPlaneNodes, workers, images, oldRevisions, serverCertificate];
+
+/** Each phase of `certs rotate-ca` and of the other rotations. */
+export const ROTATE: readonly Task[] = [
+  generation,
+  snapshot,
+  controlPlaneNodes,
+  apiObjects,
+  workers,
+  images,
+  oldRevisions,
+  serverCertificate,
+  storedDirectory,
+];
 
 /** `rollback` */
 export const ROLL_BACK: readonly Task[] = [controlPlaneNodes, workers, images];

@@ -2,7 +2,7 @@ import { type OfflineBundle, openOfflineBundle } from '../../bundle/offline.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { findingLines, unavailableImages } from '../../health/preflight.ts';
 import { familyOf } from '../../kubernetes/addresses.ts';
-import { imagesIn, readManifest } from '../../kubernetes/manifest.ts';
+import { fullImageName, imagesIn, readManifest } from '../../kubernetes/manifest.ts';
 import type { NodeImages } from '../../machines/agent.ts';
 import { imagesByNode } from '../../render/images.ts';
 import type { NodePlan } from '../../rollout/plan.ts';
@@ -19,7 +19,7 @@ export const images: Task = async (found, earlier) => {
   const isNew = new Set([...unprovisioned, ...earlier.flatMap(({ newMachines = [] }) => newMachines)]);
   const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
   const bundle = isStale || onlyFiles || !cluster.bundle ? undefined : openOfflineBundle(cluster.bundle.file);
-  const needed = imagesByNode(cluster, context, addons());
+  const needed = onlyFiles ? imagesOfPods(starting) : imagesByNode(cluster, context, addons());
   const checkNode = async (node: ManagedNode) => {
     const look = await node.agent.images(needed(node.name), node.node.kubelet.criSocket);
     return { node, look, copied: look.missing.filter((image) => bundle?.has(image, look.architecture)) };
@@ -115,6 +115,12 @@ export async function pullImages(machines: readonly ChangingNode[], warn: (text:
 
 const silentRuntime = ({ name, node }: ManagedNode, problem: string): string =>
   `${name}: the container runtime does not respond at ${node.kubelet.criSocket}: ${problem}`;
+
+/** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
+function imagesOfPods(starting: readonly ChangingNode[]): (node: string) => readonly string[] {
+  const byNode = new Map(starting.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
+  return (node) => byNode.get(node) ?? [];
+}
 
 /** The images of pods that will start. */
 function startingImages({ node: { bundle }, plan }: ChangingNode): readonly string[] {

@@ -5,7 +5,13 @@ import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { loadUnifiedDiff } from '../../config/unified-diff.ts';
 import type { ApiClient } from '../../health/api-client.ts';
 import { findRunningApi } from '../../health/find-api.ts';
-import { findStaleDirectory, type GenerationRecord, isNoted, readGenerationRecords } from '../../health/generations.ts';
+import {
+  findStaleDirectory,
+  type GenerationRecord,
+  generationsObject,
+  isNoted,
+  readGenerationRecords,
+} from '../../health/generations.ts';
 import { servedLeaf } from '../../health/https-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { NodeClient } from '../../health/node-client.ts';
@@ -60,6 +66,8 @@ export interface PlanRequest extends Pick<RolloutRequest, 'createsNewEtcd' | 'ke
   readonly allowsOlder?: boolean | undefined;
   /** Only files change, on nodes that have a revision: no etcd members join or leave, and no API objects change. */
   readonly onlyFiles?: boolean;
+  /** With `onlyFiles`: the API objects that publish the trusted CAs and keys are updated too. */
+  readonly publishesTrust?: boolean;
   /** Creates the next revision from something other than the rendered files. @returns its number */
   readonly deliver?: (node: ManagedNode) => Promise<number>;
 }
@@ -226,21 +234,26 @@ export const stage = ({ agent, bundle, digest }: ManagedNode): Promise<number> =
 type ClusterRolloutRequest = RolloutRequest & { readonly objects: ClusterObjects };
 
 async function rolloutRequestOf(
-  { loaded, chosen, onlyFiles, deliver = stage, createsNewEtcd, keepsEmulation }: PlanRequest,
+  { loaded, chosen, onlyFiles, publishesTrust, deliver = stage, createsNewEtcd, keepsEmulation }: PlanRequest,
   { rendered, connections: { controlPlane, workers, nodeClients } }: ResolvedEndpoints,
   warn: Run['warn'],
 ): Promise<ClusterRolloutRequest> {
   const { cluster } = loaded;
-  const objects = objectsOf(loaded, rendered);
-  rejectBuiltinObjects(loaded.addons(), objects.objects);
-  for (const fault of addonWarnings(loaded.addons())) warn(describeFault(fault));
+  const objects = onlyFiles
+    ? { objects: publishesTrust ? trustObjects(loaded, rendered) : [], nodes: [] }
+    : objectsOf(loaded, rendered);
+  const addons = onlyFiles ? undefined : loaded.addons();
+  rejectBuiltinObjects(addons, objects.objects);
+  for (const fault of addonWarnings(addons)) warn(describeFault(fault));
   const api: RolloutRequest['api'] = async ({ readyApis }) => {
     const [node] = readyApis;
     return node === undefined ? undefined : nodeClients.get(node)?.api();
   };
   const { retired = new Set<Provider>() } = rendered.identities.encryption ?? {};
   const objectChanges: RolloutRequest['objectChanges'] = async (view) => {
+    if (onlyFiles && !publishesTrust) return [];
     const client = await api(view);
+    if (onlyFiles) return client && (await diffObjects(client, objects)).changes;
     return (
       client && [
         ...(await diffObjects(client, objects)).changes,
@@ -272,10 +285,16 @@ async function rolloutRequestOf(
     api,
     createsNewEtcd,
     keepsEmulation,
-    ...(onlyFiles
-      ? { objectChanges: async () => [], networking: undefined, isReturn: true }
-      : { objectChanges, networking: cluster.networking }),
+    objectChanges,
+    ...(onlyFiles ? { networking: undefined, isReturn: true } : { networking: cluster.networking }),
   };
+}
+
+/** The API objects that change with the phases of a rotation. */
+function trustObjects(loaded: CheckedCluster, rendered: RenderedDirectory): ClusterObjects['objects'] {
+  const { objects } = objectsOf(loaded, rendered);
+  const clusterInfo = objects.filter(({ kind, name }) => kind === 'ConfigMap' && name === 'cluster-info');
+  return [...clusterInfo, generationsObject(rendered.trust)];
 }
 
 /** Certificate requests of kubelets that will be approved. */

@@ -18,6 +18,7 @@ import { planApply } from '../apply/plan.ts';
 import type { RenderedDirectory } from '../cluster-directory.ts';
 import { readyApi } from '../connections.ts';
 import { type RotationContext, workersBehind } from '../rotate-ca.ts';
+import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 import { SEEN_BY_PODS_AFTER } from './pod-findings.ts';
 import { restartWorkloads } from './restart-workloads.ts';
 import {
@@ -229,9 +230,11 @@ function refuseBlocking({ run }: RotationContext, next: Phase, findings: readonl
  */
 async function refuseUnlessWell(context: RotationContext, directory: RenderedDirectory): Promise<void> {
   const { cluster } = context.run.loaded;
-  const { plan, controlPlane, obstacles } = await planned(context, directory, allNodes(cluster));
+  // the nodes have the files of the version that prepared the rotation
+  const onlyFiles = !hasSettingsDigest(context.journal);
+  const { plan, controlPlane, obstacles } = await planned(context, directory, allNodes(cluster), onlyFiles);
   const changing = allPlans(plan)
-    .filter(nodeChanges)
+    .filter((each) => !onlyFiles && nodeChanges(each))
     .map(({ node }) => node);
   const nodes = cluster.nodes.map(({ name }) => name);
   const { readyApis, etcd } = controlPlane?.planned.survey.situation ?? {};
@@ -249,22 +252,33 @@ async function refuseUnlessWell(context: RotationContext, directory: RenderedDir
   });
 }
 
-/** What `apply` would change on these nodes with the files of the current phase. */
-function planned({ run, connections }: RotationContext, rendered: RenderedDirectory, nodes: readonly ClusterNode[]) {
-  const request = { space: run.space, loaded: run.loaded, chosen: new Set(nodes.map(({ name }) => name)) };
+type PlanContext = Pick<RotationContext, 'run' | 'connections' | 'journal'>;
+
+/** What `apply` would change on these nodes with the files of the current phase. @param onlyFiles what a phase would change instead */
+async function planned(
+  { run, connections: all, journal }: PlanContext,
+  rendered: RenderedDirectory,
+  nodes: readonly ClusterNode[],
+  onlyFiles = false,
+) {
+  const chosen = new Set(nodes.map(({ name }) => name));
+  const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
+  const request = { space: run.space, loaded: { ...run.loaded, addons: () => undefined }, chosen, onlyFiles };
   return planApply({ ...run, warn: () => {} }, request, { rendered, connections, endpoints: undefined }, []);
 }
 
 /**
- * If the cluster file has changed since the rotation began, the next phases would apply changes that the user has not reviewed.
- * @throws BootstrapError `refused` if the nodes do not have the files of the current phase
+ * If the cluster file has changed since the rotation began, the next phases could apply changes that the user has not reviewed.
+ * @throws BootstrapError `refused` if it has changed, and the nodes do not have the files of the current phase
  */
-export async function refuseOtherChanges(context: RotationContext, directory: RenderedDirectory): Promise<void> {
-  const { plan } = await planned(context, directory, context.run.loaded.cluster.nodes);
+export async function refuseOtherChanges(context: PlanContext, directory: RenderedDirectory): Promise<void> {
+  const { run, connections, journal } = context;
+  const { cluster } = run.loaded;
+  if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
+  await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
+  const { plan } = await planned(context, directory, cluster.nodes);
   const changing = plan.nodes.filter(nodeChanges).map(({ node }) => node);
-  if (!changing.length) return;
-  const message = `${changing.join(', ')}: differs from the cluster file, and a rotation does not apply other changes`;
-  throw new BootstrapError('refused', message, { hint: 'run `bootstrap apply`, then the same command again' });
+  if (changing.length) throw otherChanges(changing);
 }
 
 /**

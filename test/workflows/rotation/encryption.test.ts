@@ -15,7 +15,7 @@ import { begun, entered } from '../../../src/pki/rotation/journal.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { keepReading, refuseUnread } from '../../../src/workflows/encryption-status.ts';
-import { beginRotation, type RotationRun } from '../../../src/workflows/rotate-ca.ts';
+import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotate-ca.ts';
 import {
   encryptionBetween,
   encryptionMetrics,
@@ -49,7 +49,8 @@ async function rotating(phase: 'trust' | 'encrypt') {
     loaded: { cluster: { nodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
     settings: { subjects: ['encryption'] },
   } as unknown as RotationRun;
-  return { store, from, to, journal, takeBack: () => beginRotation(run, { rollback: true, apply: true }) };
+  const takeBack = async () => turnBack(run, await beginRotation(run, { rollback: true }));
+  return { store, from, to, journal, takeBack };
 }
 
 test('a rotation that is rolled back does not mark a key as removed that is in use again', async () => {

@@ -4,7 +4,7 @@ import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
 import { begun, type Journal, type Subject } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { type RotationRun, rotate } from '../../../src/workflows/rotate-ca.ts';
+import { type RotationRun, rollBackRotation, rotate } from '../../../src/workflows/rotate-ca.ts';
 import { startRun } from '../../../src/workflows/run.ts';
 import { temporaryDirectory } from '../../pki/tools.ts';
 
@@ -12,16 +12,16 @@ import { temporaryDirectory } from '../../pki/tools.ts';
 const seen = vi.hoisted(() => {
   // other files of this worker may have loaded the modules that are mocked here (`isolate: false`)
   vi.resetModules();
-  return { done: [] as string[], away: new Set<string>(), dies: '' };
+  return { done: [] as string[], away: new Set<string>(), dies: '', rejects: false };
 });
 afterAll(() => void vi.resetModules());
 
 vi.mock(import('../../../src/workflows/cluster-directory.ts'), () => ({
   renderClusterDirectory: async () => ({ warnings: [], identities: { nodes: new Map() } }) as never,
 }));
-vi.mock(import('../../../src/render/render.ts'), async (original) => ({
-  ...(await original()),
-  renderSettings: () => [],
+vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
+  settingsDigest: () => '',
+  requirePhaseFiles: async () => void seen.done.push('compared with the phase'),
 }));
 vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
   ...(await original()),
@@ -42,9 +42,10 @@ vi.mock(import('../../../src/workflows/connections.ts'), () => ({
   },
 }));
 vi.mock(import('../../../src/workflows/apply/apply.ts'), () => ({
-  WITHOUT_PACKAGES: [],
+  ROTATE: [],
   applyRendered: async (_run, { chosen }) => {
     const who = [...chosen].join(' ');
+    if (seen.rejects) throw new BootstrapError('refused', 'the control plane is down');
     if (seen.dies === `${seen.done.length}`) throw new Error('killed');
     seen.done.push(`brought to ${who}`);
     return { unreached: new Map() } as never;
@@ -55,11 +56,11 @@ vi.mock(import('../../../src/workflows/rotation/after-phase.ts'), () => ({
 }));
 vi.mock(import('../../../src/workflows/rotation/before-phase.ts'), () => ({
   checkBeforePhase: async () => undefined,
-  refuseOtherChanges: async () => void seen.done.push('compared with the cluster file'),
+  refuseOtherChanges: async () => undefined,
 }));
 
 beforeEach(() => {
-  Object.assign(seen, { done: [], away: new Set(), dies: '' });
+  Object.assign(seen, { done: [], away: new Set(), dies: '', rejects: false });
 });
 
 function started(subjects: readonly Subject[]) {
@@ -121,7 +122,35 @@ describe('a rotation', () => {
     expect(left?.records.at(-1)).toMatchObject({ phase: 'distrust', proven: expect.any(String) });
     seen.dies = '';
     if (left) await rotate(run, left);
-    expect(seen.done.slice(8)).toEqual(['compared with the cluster file', 'brought to w1 w2']);
+    expect(seen.done.slice(8)).toEqual(['compared with the phase', 'brought to w1 w2']);
+    expect(now()).toBeUndefined();
+  });
+});
+
+describe('a rollback', () => {
+  async function paused() {
+    const { run, from, now } = started(['front-proxy']);
+    const { journal } = await rotate({ ...run, settings: { ...run.settings, pauseBefore: 'distrust' } }, from);
+    return { run, journal, now };
+  }
+
+  test('that is rejected is not recorded, so the rotation can continue', async () => {
+    const { run, journal, now } = await paused();
+    seen.rejects = true;
+    await expect(rollBackRotation(run, journal)).rejects.toThrow('the control plane is down');
+    expect(now()).toEqual(journal);
+    seen.rejects = false;
+    expect(await rotate(run, journal)).toMatchObject({ journal: { direction: 'forward' }, pause: undefined });
+  });
+
+  test('that is interrupted is recorded, and is resumed', async () => {
+    const { run, journal, now } = await paused();
+    seen.dies = `${seen.done.length}`;
+    await expect(rollBackRotation(run, journal)).rejects.toThrow('killed');
+    const left = now();
+    expect(left?.direction).toBe('back');
+    seen.dies = '';
+    if (left) await rollBackRotation(run, left);
     expect(now()).toBeUndefined();
   });
 });

@@ -1,0 +1,130 @@
+import { type Bundle, type BundleFile, makeBundle } from '../bundle/bundle.ts';
+import { ETCD_MANIFEST } from '../health/managed-node.ts';
+import { containerOf, readManifest } from '../kubernetes/manifest.ts';
+import type { Subject } from '../pki/rotation/journal.ts';
+import { keepingFirstFlags } from '../render/initial-cluster.ts';
+import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, PKI, type PodComponent } from '../render/layout.ts';
+import { changeContainer } from '../render/overlay.ts';
+import { manifestPath } from '../render/plan-node.ts';
+import { restampPod } from '../render/stamp.ts';
+import { isWithin } from '../render/view/common.ts';
+import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';
+import { emitYaml } from '../util/yaml-emit.ts';
+import { stateOf } from './plan/file-changes.ts';
+import { asDesired, hasSameFiles, isOfPki, originalOf, withCertificates } from './renewed-bundle.ts';
+
+/** Files that a rotation can add to a node or remove from it, and the parts of the pod that uses them. */
+interface OptionalFiles {
+  readonly paths: readonly string[];
+  readonly pod: PodComponent;
+  readonly flags: RegExp;
+  /** The names of volumes. */
+  readonly volumes?: RegExp;
+}
+
+const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
+  // the old or the new CA may be external
+  kubernetes: {
+    paths: [`${PKI}/ca.key`, `${PKI}/ca.crt`],
+    pod: 'kube-controller-manager',
+    flags: /^--cluster-signing-(cert|key)-file=/,
+  },
+  encryption: {
+    paths: [ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS],
+    pod: 'kube-apiserver',
+    flags: /^--encryption-provider-config(-automatic-reload)?=/,
+    volumes: /^kms-\d+$/,
+  },
+};
+
+/**
+ * The files of a node in a phase of a rotation: its current files, with the certificates, keys and encryption of the desired bundle.
+ * Everything else is kept, whichever release or cluster file it is from.
+ * @param own files of the user, which are kept
+ */
+export function rotatedBundle(
+  kept: Bundle,
+  desired: Bundle,
+  subjects: readonly Subject[],
+  own: ReadonlySet<string> = new Set(),
+): Bundle {
+  const rotated = subjects
+    .flatMap((subject) => OPTIONAL_FILES[subject] ?? [])
+    .reduce((bundle, optional) => withOptional(bundle, desired, optional), withCertificates(kept, desired, own));
+  // only the desired bundle lists the pods that read each file
+  return hasSameFiles(rotated, desired) ? keepingFirstFlags(desired, fileAt(rotated, ETCD_MANIFEST)?.content) : rotated;
+}
+
+/** The paths of the CAs, keys and encryption settings that differ between two bundles of a node. */
+export function differingTrust(a: Bundle, b: Bundle): readonly string[] {
+  const digestIn = (bundle: Bundle, path: string) => {
+    const file = fileAt(bundle, path);
+    return file && stateOf(file).sha256;
+  };
+  const paths = new Set([...a.files, ...b.files].map(({ path }) => path).filter(isTrust));
+  return [...paths].filter((path) => digestIn(a, path) !== digestIn(b, path));
+}
+
+const isTrust = (path: string): boolean =>
+  path === ENCRYPTION_PROVIDERS || (isOfPki(path) && /[/-](ca|ca-bundle|sa)\.\w+$/.test(path));
+
+const fileAt = ({ files }: Bundle, wanted: string) => files.find(({ path }) => path === wanted);
+
+function withOptional(bundle: Bundle, desired: Bundle, optional: OptionalFiles): Bundle {
+  const isOptional = ({ path }: BundleFile) => optional.paths.includes(originalOf(path));
+  const isAddedOrRemoved = optional.paths.some((path) => !fileAt(bundle, path) !== !fileAt(desired, path));
+  // the copies for a component (spec.leastPrivilege) stay where its manifest expects them
+  const replaced = (file: BundleFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
+  const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : bundle.files.filter(isOptional).map(replaced);
+  const files = [...bundle.files.filter((file) => !isOptional(file)), ...wanted];
+  const directories = desired.directories.filter(
+    ({ path }) =>
+      wanted.some((file) => isWithin(file.path, path)) && !bundle.directories.some((each) => each.path === path),
+  );
+  const updated = files.map((file) =>
+    file.path === manifestPath(optional.pod) ? withPodParts(file, files, desired, optional) : file,
+  );
+  return makeBundle(bundle.node, [...bundle.directories, ...directories], updated);
+}
+
+/** A manifest with the flags and volumes that the desired one has for these files. */
+function withPodParts(
+  manifest: BundleFile,
+  files: readonly BundleFile[],
+  desired: Bundle,
+  optional: OptionalFiles,
+): BundleFile {
+  const pod = readManifest(manifest.content);
+  const next = readManifest(fileAt(desired, manifest.path)?.content ?? '');
+  if (!pod || !next || sameJson(partsOf(pod, optional), partsOf(next, optional))) return manifest;
+  const withoutParts = (each: JsonMap) => withParts(each, { flags: [], mounts: [], volumes: [] }, optional);
+  const changed = restampPod(withParts(pod, partsOf(next, optional), optional));
+  return asDesired(manifest, files, desired, withoutParts) ?? { ...manifest, content: Buffer.from(emitYaml(changed)) };
+}
+
+type PodParts = Readonly<Record<'flags' | 'mounts' | 'volumes', readonly Json[]>>;
+
+/** Whether a word of the command, a mount or a volume belongs to these files. */
+const isPart = (value: Json, { flags, volumes }: OptionalFiles): boolean =>
+  typeof value === 'string' ? flags.test(value) : volumes?.test(textAt(value, 'name')) === true;
+
+function partsOf(pod: JsonMap, optional: OptionalFiles): PodParts {
+  const container = containerOf(pod, optional.pod);
+  const among = (values: readonly Json[]) => values.filter((value) => isPart(value, optional));
+  return {
+    flags: among(listAt(container, 'command')),
+    mounts: among(listAt(container, 'volumeMounts')),
+    volumes: among(listAt(pod, 'spec', 'volumes')),
+  };
+}
+
+function withParts(pod: JsonMap, parts: PodParts, optional: OptionalFiles): JsonMap {
+  const others = (values: readonly Json[]) => values.filter((value) => !isPart(value, optional));
+  const changed = changeContainer(pod, optional.pod, (container) => ({
+    command: [...others(listAt(container, 'command')), ...parts.flags],
+    volumeMounts: [...others(listAt(container, 'volumeMounts')), ...parts.mounts],
+  }));
+  const spec = below(changed, 'spec');
+  const volumes = [...others(listAt(spec, 'volumes')), ...parts.volumes];
+  return isMap(spec) ? withEntries(changed, { spec: withEntries(spec, { volumes }) }) : changed;
+}

@@ -1,0 +1,77 @@
+import type { Bundle } from '../../bundle/bundle.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { mapValues, type Tree, toJson } from '../../config/tree.ts';
+import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import { pkiInventory } from '../../pki/inventory.ts';
+import type { Journal, Subject } from '../../pki/rotation/journal.ts';
+import { currentBundle, userPaths } from '../../rollout/renewed-bundle.ts';
+import { differingTrust, rotatedBundle } from '../../rollout/rotated-bundle.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { jsonText } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { type Connections, rejectUnreachable, withBundles } from '../connections.ts';
+
+/** Earlier versions recorded a digest of the rendered files, which changes with every version. It has no prefix. */
+const PREFIX = 'cluster-file:';
+
+/**
+ * A digest of what must not change during a rotation without an `apply`: the content of the certificates, because each phase installs
+ * them. A rotation of the encryption also changes the manifests of the API servers, so all other settings count too.
+ */
+export function settingsDigest(cluster: Cluster, subjects: readonly Subject[]): string {
+  const given = (tree: Tree): Tree =>
+    mapValues(tree, (value) =>
+      value.origin.kind === 'default' || value.path === 'spec.encryption' ? undefined : given(value),
+    );
+  const settings = subjects.includes('encryption') ? toJson(given(cluster.spec)) : pkiInventory(cluster).leaves;
+  return PREFIX + sha256(jsonText(settings));
+}
+
+/** Whether the journal has a digest that can be compared with `settingsDigest`. */
+export const hasSettingsDigest = ({ settings = '' }: Journal): boolean => settings.startsWith(PREFIX);
+
+/** The error for nodes that need an `apply` before the rotation can continue. */
+export function otherChanges(nodes: readonly string[]): BootstrapError {
+  const message = `${nodes.join(', ')}: differs from the cluster file, and a rotation does not apply other changes`;
+  return new BootstrapError('refused', message, { hint: 'run `bootstrap apply`, then the same command again' });
+}
+
+/** @throws BootstrapError `refused` if nothing was ever applied to the node */
+async function filesOf(node: ManagedNode, subjects: readonly Subject[]): Promise<Record<'now' | 'next', Bundle>> {
+  const now = await currentBundle(node);
+  if (!now) throw otherChanges([node.name]);
+  return { now, next: rotatedBundle(now, node.bundle, subjects, userPaths(node)) };
+}
+
+/**
+ * The same connections, in which the desired files of the chosen nodes differ from their current ones only by the phase. Workers that
+ * cannot be read count as unreachable.
+ * @throws BootstrapError `unreachable` if a control-plane node cannot be read
+ */
+export async function withPhaseFiles(
+  connections: Connections,
+  chosen: ReadonlySet<string>,
+  subjects: readonly Subject[],
+): Promise<Connections> {
+  const { controlPlane, workers } = connections;
+  const nodes = [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
+  const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, subjects)).next);
+  rejectUnreachable(controlPlane.flatMap(({ name }) => unreachable.get(name) ?? []));
+  const reachable = {
+    ...connections,
+    workers: workers.filter(({ name }) => !unreachable.has(name)),
+    unreachable: new Map([...connections.unreachable, ...unreachable]),
+  };
+  return withBundles(reachable, found);
+}
+
+/** @throws BootstrapError `refused` if control-plane nodes no longer have the CAs and keys of the current phase, for example after a rollback */
+export async function requirePhaseFiles({ controlPlane }: Connections, { subjects }: Journal): Promise<void> {
+  const differing = await Promise.all(
+    controlPlane.map(async (node) => {
+      const { now, next } = await filesOf(node, subjects);
+      return differingTrust(now, next).length ? [node.name] : [];
+    }),
+  );
+  if (differing.flat().length) throw otherChanges(differing.flat());
+}
