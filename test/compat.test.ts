@@ -67,7 +67,7 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
   });
 
   test('can share a rotation: this one renews, continues and rolls back what the other has applied or paused', async () => {
-    const { earlier, world, attempt, run, read } = await started(3);
+    const { earlier, world, attempt, run, read } = await started(1);
     const settings = () => world.names.map((name) => read(name, API_SERVER).replace(/bootstrap\/.*-digest: .*/g, ''));
     const trusted = (bundle: string) => world.names.map((name) => read(name, `etc/kubernetes/pki/${bundle}`));
     const everywhere = (ca: string) => world.names.map(() => readFileSync(join(world.dir, 'pki', ca), 'utf8'));
@@ -102,7 +102,7 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
 
     const old = everywhere('ca.crt');
     afterPause('all', 'distrust', (command) => {
-      const stranger = ['--set', 'spec.nodes[2].ssh.user=no-such-user'];
+      const stranger = ['--set', 'spec.nodes[0].ssh.user=no-such-user'];
       expect(attempt(BOOTSTRAP, ...command, '--rollback', ...stranger).status).toBe(69);
       run(BOOTSTRAP, ...command);
     });

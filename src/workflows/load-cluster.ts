@@ -53,7 +53,7 @@ export interface CheckedCluster extends OwnAddons {
 }
 
 /** A bundle or template that cannot be used. The cluster is loaded without it. */
-export interface BrokenPart {
+interface BrokenPart {
   readonly kind: 'bundle' | 'template' | 'common template';
   /** Whether the files of the nodes would be different with it. */
   readonly changesFiles: boolean;

@@ -13,7 +13,7 @@ import type { Workspace } from '../../workflows/load-cluster.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { list, reportFaults, wrap } from '../format.ts';
 import type { Data, TextOptions } from '../io.ts';
-import { keyProgress, openCluster, withLock } from '../workspace.ts';
+import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
 import { chosenLeaves, expiresWithin } from './overview.ts';
 
 export interface CsrOptions extends CommonOptions {
@@ -24,7 +24,7 @@ export interface CsrOptions extends CommonOptions {
 
 /** `certs csr`: creates keys in `pki/pending/`, and certificate signing requests for external CAs. */
 export async function certsCsr(options: CsrOptions, ...names: readonly string[]): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options);
+  const { io, space, loaded, cluster } = await openForRenewal(options);
   const inventory = inventoryOf(space, cluster);
   const chosen = chosenLeaves(cluster, inventory, names, options.node);
   const within = expiresWithin(options.expiresWithin, inventory);

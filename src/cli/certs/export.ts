@@ -19,7 +19,7 @@ import { reportFaults, wrap } from '../format.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
 import { confirm } from '../rollout/rollout-request.ts';
 import { unlockCopies } from '../unlock.ts';
-import { openCluster, withLock } from '../workspace.ts';
+import { openCluster, openForRenewal, withLock } from '../workspace.ts';
 import { certificates, leafLines } from './overview.ts';
 
 interface ExportOptions extends CommonOptions {
@@ -114,7 +114,7 @@ function removedLines(exported: readonly ExportedAuthority[], space: Workspace, 
 
 /** `certs import`: imports certificates that external CAs have signed, and exported CA keys. */
 export async function certsImport(options: CommonOptions, ...paths: readonly string[]): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options);
+  const { io, space, loaded, cluster } = await openForRenewal(options);
   await unlockCopies(io, space, paths);
   const inventory = inventoryOf(space, cluster);
   const files = paths.flatMap((path) => givenFiles(path, inventory));
