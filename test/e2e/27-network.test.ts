@@ -9,7 +9,7 @@ import { needNetworkImages } from './network-images.ts';
 import { CLUSTER } from './places.ts';
 import { inHost, rig } from './rig.ts';
 import { until } from './until.ts';
-import { ADDRESS, apiResponds, nodesWithAddress, outageAfter } from './virtual-ip.ts';
+import { ADDRESS, apiResponds, longestOutage, nodesWithAddress, outageAfter } from './virtual-ip.ts';
 import { WEB } from './web.ts';
 
 const SCENARIO = 'three machines without a network';
@@ -57,6 +57,15 @@ describe('three machines without a pod network and without a load balancer', { t
     await until(`${holder} is healthy again`, async () =>
       (await bootstrap('status', '-q')).status === 0 ? true : undefined,
     );
+    expect(await nodesWithAddress()).toHaveLength(1);
+  });
+
+  test('move their address before etcd and the API server of its node restart', async () => {
+    edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
+    const away = await longestOutage(PORT, async () => must(await bootstrap('apply', '--yes')));
+    figure(SCENARIO, 'longest outage of the API while a flag of etcd changes', away.api, 's');
+    // the Lease of kube-vip would expire after 5 s
+    expect(away.api).toBeLessThan(5);
     expect(await nodesWithAddress()).toHaveLength(1);
   });
 

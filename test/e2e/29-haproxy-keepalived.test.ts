@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from './bootstrap.ts';
-import { must, NAMES, newHosts, toggleLogLevel, waitUntilHealthy } from './cluster.ts';
+import { edit, must, NAMES, newHosts, waitUntilHealthy } from './cluster.ts';
 import { figure, speedFigure } from './figures.ts';
 import { kubectl } from './kube.ts';
 import { needNetworkImages } from './network-images.ts';
@@ -39,11 +39,11 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
     expect(await nodesWithAddress()).toEqual([next]);
   });
 
-  test('stay reachable while every API server restarts', async () => {
-    toggleLogLevel('apiServer');
+  test('stay reachable while every etcd member and API server restarts', async () => {
+    edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
     const away = await longestOutage(PORT, async () => must(await bootstrap('apply', '--yes')));
-    figure(SCENARIO, 'longest outage of the API during a rolling change', away.api, 's');
-    expect(away.api).toBeLessThan(30);
+    figure(SCENARIO, 'longest outage of the API while a flag of etcd changes', away.api, 's');
+    expect(away.api).toBeLessThan(5);
   });
 
   test('assign their address again after a power failure of all machines', async () => {

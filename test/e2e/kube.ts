@@ -58,14 +58,16 @@ interface KubePod {
   };
 }
 
+const PKI = '/etc/kubernetes/pki/etcd';
+/** The command on a control-plane node, also of kubeadm, which has no ca-bundle.crt. */
+export const ETCDCTL = `etcdctl --cacert=$(ls ${PKI}/ca*.crt | head -n 1) --cert=${PKI}/healthcheck-client.crt --key=${PKI}/healthcheck-client.key`;
+
 /** Returns the leader and the number of healthy members according to etcdctl. */
 export async function etcdMembers(): Promise<{ readonly leader: string | undefined; readonly healthy: number }> {
   const urls = Object.entries(NODE_ADDRESSES).map(([name, address]) => ({ name, url: `https://${address}:2379` }));
-  const dir = '/etc/kubernetes/pki/etcd';
-  const credentials = `--cacert=$(ls ${dir}/ca*.crt | head -n 1) --cert=${dir}/healthcheck-client.crt --key=${dir}/healthcheck-client.key`;
   const text = await inHost(
     'cp1',
-    `etcdctl --endpoints=${urls.map(({ url }) => url).join(',')} ${credentials} endpoint status -w json`,
+    `${ETCDCTL} --endpoints=${urls.map(({ url }) => url).join(',')} endpoint status -w json`,
   );
   const all: readonly EtcdctlStatus[] = JSON.parse(text);
   const leads = all.find(({ Status }) => Status.leader === Status.header.member_id);

@@ -28,12 +28,12 @@ describe('explainFlag', () => {
 
   it('names of several fields only the one that decides', async () => {
     const { origin } = await explain('kube-apiserver', 'etcd-servers');
-    expect(origin).toMatchObject({ kind: 'template', from: [{ path: 'spec.nodes' }] });
+    expect(origin).toMatchObject({ kind: 'template', from: [{ path: 'spec.nodes[0].addresses[0]' }] });
     const moved = await explain('kube-apiserver', 'etcd-servers', {
       etcd: { local: { extraArgs: { 'advertise-client-urls': 'https://10.0.0.11:2379' } } },
     });
     expect(moved.origin).toMatchObject({
-      from: [{ path: 'spec.etcd.local.extraArgs.advertise-client-urls' }, { path: 'spec.nodes' }],
+      from: [{ path: 'spec.etcd.local.extraArgs.advertise-client-urls' }],
     });
   });
 

@@ -137,13 +137,13 @@ files: [{path: /etc/kubernetes/hook/a.conf, content: ${JSON.stringify(hook)}}]`,
     expect(seen(bundle, 'kube-apiserver')).toContain('scheduler/client.key');
   });
 
-  test('lets kube-apiserver have a port that root needs a right for', async () => {
+  test('keeps the capability that the image of kube-apiserver needs to start, on any port', async () => {
     const text = async (port: number) => {
       const { files } = await bundleOf(`apiServer: {bindPort: ${port}}`);
       return files.find(({ path }) => path.endsWith('manifests/kube-apiserver.yaml'))?.content.toString();
     };
     expect(await text(443)).toContain('- NET_BIND_SERVICE\n');
-    expect(await text(6443)).not.toContain('NET_BIND_SERVICE');
+    expect(await text(6443)).toContain('- NET_BIND_SERVICE\n');
   });
 
   test.each([

@@ -69,6 +69,8 @@ function apiServerView({ cluster, node }: ViewInput) {
     // it cannot be combined with authorization-config (as in kubeadm)
     setsAuthorizationMode: !argValue(extraArgs, 'authorization-config'),
     ...shutdownView(cluster, node),
+    // users' copies of earlier templates add NET_BIND_SERVICE only if this is set, but the image always needs it
+    isPortLow: true,
   };
 }
 

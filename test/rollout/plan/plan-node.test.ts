@@ -85,7 +85,10 @@ describe('a node with the desired files', () => {
     const plan = planned(bundle, nodeWith(bundle, 3, { shutOut }));
     expect(nodeChanges(plan)).toBe(true);
     expect(paths(plan)).toEqual(['change /var/lib/etcd']);
-    expect(pods(plan)).toEqual(['etcd restart: it gets its data']);
+    expect(pods(plan)).toEqual([
+      'etcd restart: it gets its data',
+      'kube-apiserver restart: it leaves service while its etcd member restarts',
+    ]);
   });
 
   test('does not change without systemd', () => {
