@@ -96,7 +96,7 @@ describe('three control-plane nodes with the profile hardened', { timeout: 30 * 
 
   test('restore a snapshot, whose data belong to the user of etcd', async () => {
     const taken = must(await bootstrap('etcd', 'snapshot', '--out', SNAPSHOT));
-    expect(taken.stdout).toContain('proven');
+    expect(taken.stdout).toContain('verified');
     await kubectl('create', 'configmap', 'after-it');
     must(await bootstrap('etcd', 'restore', SNAPSHOT, '--yes'));
     await expect(kubectl('get', 'configmap', 'after-it')).rejects.toThrow(/not found/);
