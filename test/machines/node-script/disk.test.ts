@@ -5,7 +5,20 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import { leftOut, NO_MOUNT } from '../../support/tools.ts';
-import { apply, type Box, bundle, facts, file, makeBox, manifest, put, thrown, tree, wholly } from './node-box.ts';
+import {
+  apply,
+  type Box,
+  bundle,
+  facts,
+  file,
+  makeBox,
+  manifest,
+  NODE_SCRIPT,
+  put,
+  thrown,
+  tree,
+  wholly,
+} from './node-box.ts';
 
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 
@@ -77,7 +90,8 @@ describe.runIf(isMounted)('on a small disk', () => {
 
   test('a bundle that can be stored but not activated changes nothing', async () => {
     const agent = await withOne();
-    fill(226);
+    // enough for the revision with its node.sh, but not for a second copy of the large file
+    fill(Math.ceil(NODE_SCRIPT.complete.length / 1024) + 170);
     const error = await thrown(put(agent, sample('two', 100), 'restart', 60));
     expect(error.message).toMatch(/^cp1: the new files cannot be written: no space left .*; nothing was changed$/);
     expect((await facts(agent)).transaction).toBeUndefined();

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "983f14e1dca2edf40944ff7715d4df757d52d36c784590be5e3a383783a0bb23"
-    bootstrap/manifest-digest: f09106e58a9e88cfac592faf75d2c22fe55be7a8d744ac16cc273259b005c2ca
+    bootstrap/manifest-digest: "5c1268f70454f36029578bd447e5d372cde55c02cf9521824fd2d2f434f44e6c"
     kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: "10.0.0.11:6443"
   labels:
     component: kube-apiserver
@@ -22,7 +22,7 @@ spec:
     - --etcd-cafile=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --etcd-certfile=/etc/kubernetes/pki/apiserver-etcd-client.crt
     - --etcd-keyfile=/etc/kubernetes/pki/apiserver-etcd-client.key
-    - --etcd-servers=https://127.0.0.1:2379,https://10.0.0.12:2379,https://10.0.0.13:2379
+    - --etcd-servers=https://127.0.0.1:2379
     - --kubelet-certificate-authority=/etc/kubernetes/pki/ca-bundle.crt
     - --kubelet-client-certificate=/etc/kubernetes/pki/apiserver-kubelet-client.crt
     - --kubelet-client-key=/etc/kubernetes/pki/apiserver-kubelet-client.key
@@ -87,6 +87,8 @@ spec:
     securityContext:
       allowPrivilegeEscalation: false
       capabilities:
+        add:
+        - NET_BIND_SERVICE
         drop:
         - ALL
       readOnlyRootFilesystem: true

@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "0ab2f8b611ccf7998b383ca4d73e1e565ad3562bcbbb3d37a29331fbe72ef633"
-    bootstrap/manifest-digest: "90a0f558e97847f7d8cdc16809294acd930c0ba87fb25c3d91e376b64fc4c410"
+    bootstrap/manifest-digest: "4c57e6a13a7ef7fe0e51a3b1cbe7c7c504498a88f99564d05b9b516ec6a84fc9"
     kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: "10.0.0.11:6443"
   labels:
     component: kube-apiserver
@@ -23,7 +23,7 @@ spec:
     - --etcd-cafile=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --etcd-certfile=/etc/kubernetes/pki/apiserver-etcd-client.crt
     - --etcd-keyfile=/etc/kubernetes/pki/apiserver-etcd-client.key
-    - --etcd-servers=https://127.0.0.1:2379,https://10.0.0.12:2379,https://10.0.0.13:2379
+    - --etcd-servers=https://127.0.0.1:2379
     - --kubelet-client-certificate=/etc/kubernetes/pki/apiserver-kubelet-client.crt
     - --kubelet-client-key=/etc/kubernetes/pki/apiserver-kubelet-client.key
     - --kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname

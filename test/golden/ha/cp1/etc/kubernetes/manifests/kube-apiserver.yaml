@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "0ab2f8b611ccf7998b383ca4d73e1e565ad3562bcbbb3d37a29331fbe72ef633"
-    bootstrap/manifest-digest: "53d61a70dbfc62ef5e2b1ac71ea4a15329665e9f823aeb406a1598c588c17b37"
+    bootstrap/manifest-digest: "11e5fee9e783a534a779d5083731735ed0dd50b925dbbfd55dca4119b4ae3980"
     kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: "10.0.0.11:6443"
   labels:
     component: kube-apiserver
@@ -23,7 +23,7 @@ spec:
     - --etcd-cafile=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --etcd-certfile=/etc/kubernetes/pki/apiserver-etcd-client.crt
     - --etcd-keyfile=/etc/kubernetes/pki/apiserver-etcd-client.key
-    - --etcd-servers=https://127.0.0.1:2379,https://10.0.0.12:2379,https://10.0.0.13:2379
+    - --etcd-servers=https://127.0.0.1:2379
     - --kubelet-client-certificate=/etc/kubernetes/pki/apiserver-kubelet-client.crt
     - --kubelet-client-key=/etc/kubernetes/pki/apiserver-kubelet-client.key
     - --kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname

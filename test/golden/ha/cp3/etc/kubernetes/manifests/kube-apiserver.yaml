@@ -3,7 +3,7 @@ kind: Pod
 metadata:
   annotations:
     bootstrap/inputs-digest: "0ab2f8b611ccf7998b383ca4d73e1e565ad3562bcbbb3d37a29331fbe72ef633"
-    bootstrap/manifest-digest: "0d6c7973c474358a467b91a910352844c002ac9c6944656c8158ccead481aa33"
+    bootstrap/manifest-digest: cc7ad9fce9673b433b3ec942baf367bab7798dafa3b25c4ed7a74d50e414ac1b
     kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: "10.0.0.13:6443"
   labels:
     component: kube-apiserver
@@ -23,7 +23,7 @@ spec:
     - --etcd-cafile=/etc/kubernetes/pki/etcd/ca-bundle.crt
     - --etcd-certfile=/etc/kubernetes/pki/apiserver-etcd-client.crt
     - --etcd-keyfile=/etc/kubernetes/pki/apiserver-etcd-client.key
-    - --etcd-servers=https://127.0.0.1:2379,https://10.0.0.11:2379,https://10.0.0.12:2379
+    - --etcd-servers=https://127.0.0.1:2379
     - --kubelet-client-certificate=/etc/kubernetes/pki/apiserver-kubelet-client.crt
     - --kubelet-client-key=/etc/kubernetes/pki/apiserver-kubelet-client.key
     - --kubelet-preferred-address-types=InternalIP,ExternalIP,Hostname
