@@ -247,6 +247,9 @@ function isUp(pod: JsonMap): boolean {
   return ready && !(age >= 0 && age < (restarts ? 30_000 : 5000));
 }
 
+/** kube-proxy logs this as an error with its default configuration. */
+const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
+
 const STARTING = ['', 'ContainerCreating', 'PodInitializing'];
 
 async function errorOf({ api, signal }: NetworkInput, pod: JsonMap): Promise<PodError | undefined> {
@@ -275,7 +278,7 @@ async function errorOf({ api, signal }: NetworkInput, pod: JsonMap): Promise<Pod
   const previous = restarts > 0 && below(started, 'state', 'running') !== undefined;
   const query = { container: textAt(started, 'name'), tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
-  const message = log && isSuccess(log) ? lastMessage(log.text) : '';
+  const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
   const state = restarts ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
   return { why: `its container ${state}${message && `: "${message}"`}`, isStarting: !restarts };
 }

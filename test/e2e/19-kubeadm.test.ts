@@ -58,4 +58,15 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
     expect(await bootstrap('plan')).toMatchObject({ status: 0 });
     expect((await bootstrap('status')).stdout).toContain('No problems found');
   });
+
+  test('is restored from a snapshot, although its etcd image has no etcdutl', async () => {
+    expect(await inHost('cp1', 'ls /proc/$(pgrep -xo etcd)/root/usr/local/bin')).toBe('etcd\netcdctl\n');
+    const snapshot = join(HOME, 'kubeadm.db');
+    expect(must(await bootstrap('etcd', 'snapshot', '--out', snapshot)).stdout).toContain(
+      'verified: it can be restored',
+    );
+    await kubectl('delete', 'configmap', 'before');
+    must(await bootstrap('etcd', 'restore', snapshot, '--yes'));
+    expect(await kubectl('get', 'configmap', 'before', '-o', 'jsonpath={.data.a}')).toBe('b');
+  });
 });

@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from './bootstrap.ts';
-import { edit, must, newHosts } from './cluster.ts';
+import { edit, must, newHosts, waitUntilHealthy } from './cluster.ts';
 import { figure } from './figures.ts';
 import { staticPods } from './kube.ts';
 import { rig } from './rig.ts';
@@ -66,6 +66,7 @@ describe('control-plane nodes are added, removed and replaced while a client wri
     figure(SCENARIO, 'writes: sent, retried once, failed', `${written.writes}, ${written.retried}, ${written.failed}`);
     figure(SCENARIO, 'longest gap between two writes that succeeded', written.longestGap, 'ms');
     expect(written, written.seen.join('\n')).toMatchObject({ failed: 0, kept: written.acknowledged });
-    expect((await bootstrap('status')).stdout).toContain('No problems found');
+    // kube-proxy is still starting on the new disk
+    await waitUntilHealthy();
   });
 });

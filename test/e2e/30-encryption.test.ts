@@ -75,7 +75,7 @@ describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 },
     const restore = ['etcd', 'restore', snapshot, '--yes'];
     const refused = await bootstrap(...restore);
     expect(refused.status, refused.stderr).toBe(76);
-    expect(refused.stderr).toMatch(/not have any more: configmaps, secrets \(secretbox:\w+\)/);
+    expect(refused.stderr).toMatch(/not all API servers have: configmaps, secrets \(secretbox:\w+\)/);
     must(await bootstrap('apply', '--yes'));
     figure(
       SCENARIO,

@@ -124,7 +124,7 @@ describe('Secrets are encrypted by a KMS plugin that runs as a static pod', { ti
     await reinstallHosts(...NAMES);
     const refused = await bootstrap('recover', '--from', ofPlugin, '--yes');
     expect(refused.status, refused.stderr).toBe(76);
-    expect(refused.stderr).toContain('the snapshot holds secrets that the KMS plugin local has encrypted');
+    expect(refused.stderr).toContain('secrets: they are encrypted with the KMS plugin local');
     must(await bootstrap('recover', '--from', last, '--yes'));
     expect(await password()).toBe(WORD);
     await waitUntilHealthy();

@@ -21,6 +21,8 @@ kind: ClusterConfiguration
 kubernetesVersion: ${VERSION}
 controlPlaneEndpoint: ${ENDPOINT}
 networking: {serviceSubnet: 10.32.0.0/16, podSubnet: 10.244.0.0/16}
+# as with kubeadm 1.34.0; this image has no etcdutl
+etcd: {local: {imageTag: 3.6.4-0}}
 apiServer: {extraArgs: [{name: audit-log-maxage, value: "7"}]}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4

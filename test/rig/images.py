@@ -125,6 +125,8 @@ def used_by_default(programs):
 
 def main(programs):
     used = used_by_default(programs)
+    if any(name.startswith(f"{K8S}/etcd:3.6.") for name in used):
+        used.append(f"{K8S}/etcd:3.6.4-0")  # that of kubeadm 1.34.0
     for repository, _, base, names, config, setcap, tags, when in IMAGES:
         tags = tags or sorted({name.split(":")[1] for name in used if name.startswith(f"{repository}:")})
         tags = list(filter(when, tags))
