@@ -83,7 +83,7 @@ export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boo
       return odd(name ? unknown : `a new member has never started (${id})`, '`bootstrap apply` removes it from etcd');
     });
   if (etcd.silent !== undefined) {
-    const isSlow = reportsTimeout(etcd.silent);
+    const isSlow = !expired && reportsTimeout(etcd.silent);
     const what = `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${etcd.silent}`;
     const restart = 'if the control-plane nodes are running, `bootstrap apply` starts all members in parallel';
     const hint = expired ? EXPIRED : `${isSlow ? slowHint() : restart}; never delete their data`;
