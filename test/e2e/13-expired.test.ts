@@ -40,7 +40,7 @@ describe('a cluster was off until all its certificates expired', { timeout: 40 *
     figure(SCENARIO, '`status`', seconds, 's');
     expect(status, stderr).toBe(2);
     expect(stdout).toMatch(/certificates of cp1, cp2 and cp3 have expired/);
-    expect(stdout).toContain('`bootstrap apply` issues new ones');
+    expect(stdout.replaceAll(/\s+/g, ' ')).toContain('`bootstrap apply` issues new ones');
   });
 
   test('`certs check` exits with 2 and prints the solution', async () => {

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, linkSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { bootstrap, startBootstrap } from './bootstrap.ts';
 import { edit, must, NAMES, newHosts, reinstallHosts, waitUntilHealthy } from './cluster.ts';
 import { figure } from './figures.ts';
@@ -60,7 +60,6 @@ rm -f /usr/bin/kubelet /usr/lib/systemd/system/kubelet.service; systemctl daemon
   );
 
 describe('a cluster without internet access', { timeout: 40 * 60_000 }, () => {
-  const { HOME: home } = process.env;
   let server: ReturnType<typeof startRig>;
 
   beforeAll(async () => {
@@ -73,7 +72,12 @@ describe('a cluster without internet access', { timeout: 40 * 60_000 }, () => {
     const mirror =
       '[[registry]]\nprefix = "registry.k8s.io"\nlocation = "10.99.0.1:5000/registry.k8s.io"\ninsecure = true\n';
     writeFileSync(join(registries, 'registries.conf'), mirror);
-    process.env['HOME'] = SHELF;
+    vi.stubEnv('HOME', SHELF);
+    // podman's own limits are higher than some machines allow, and crun does not support the hybrid cgroups that the rig needs
+    const podman = join(registries, 'containers.conf');
+    const limits = '["nofile=1024:1024", "nproc=1024:1024"]';
+    writeFileSync(podman, `[containers]\ndefault_ulimits = ${limits}\n[engine]\nruntime = "runc"\n`);
+    vi.stubEnv('CONTAINERS_CONF', podman);
     server = startRig(['admin', 'python3', '-m', 'http.server', '8090', '--bind', '10.99.0.1', '--directory', SHELF]);
     edit({ 'spec.packages': { repository: 'http://10.99.0.1:8090', key: 'kubernetes.asc' } });
     mkdirSync(join(CLUSTER, 'addons'));
@@ -93,7 +97,7 @@ describe('a cluster without internet access', { timeout: 40 * 60_000 }, () => {
     edit({ 'spec.kubernetesVersion': OLDER, 'spec.packages': undefined });
   });
   afterAll(() => {
-    process.env['HOME'] = home;
+    vi.unstubAllEnvs();
     server?.kill();
   });
 
