@@ -1,6 +1,7 @@
 import type { Bundle } from '../bundle/bundle.ts';
 import type { PlanFacts } from '../machines/node-facts.ts';
 import { MANIFESTS } from '../render/layout.ts';
+import { sha256 } from '../util/sha256.ts';
 
 /**
  * Files that differ from the current revision. Empty while a different revision is being installed or is not confirmed,
@@ -22,6 +23,21 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
   if (!shutOut) return drifted;
   const { path, owner, wanted } = shutOut;
   return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
+}
+
+/**
+ * Whether the current revision consists of exactly these files. Its digest can still differ: a renewal knows the secrets that it keeps only
+ * by their SHA-256.
+ */
+export function isRecorded({ files }: Bundle, { current, index }: PlanFacts): boolean {
+  const recorded = new Map(index.map((entry) => [entry.path, entry]));
+  if (current === undefined || recorded.size !== files.length) return false;
+  return files.every((file) => {
+    const entry = recorded.get(file.path);
+    return (
+      entry?.sha256 === (file.sha256 ?? sha256(file.content)) && entry.mode === file.mode && entry.owner === file.owner
+    );
+  });
 }
 
 /** `0600`. */

@@ -2,6 +2,7 @@ import { type Bundle, bundleDigest } from '../../bundle/bundle.ts';
 import { releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
+import { isRecorded } from '../drift.ts';
 import { type StaleDirectory, staleDirectoryHint, staleDirectoryLines } from '../generations.ts';
 import { ETCD_MANIFEST } from '../managed-node.ts';
 import { isReached, type NodeState } from '../node-state.ts';
@@ -156,15 +157,15 @@ function revisionStatus({ contact, contents }: NodeState, bundle: Bundle | undef
     const wanted = contact.kind === 'api' && bundle ? runsAsWanted(bundle, contents) : none;
     return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
   }
-  const wanted = bundle && bundleDigest(bundle);
   const { current, revisions, transaction, lock, reverted } = contact.facts;
   const revision = revisions.find(({ number }) => number === current);
+  const isWanted = bundle && (revision?.digest === bundleDigest(bundle) || isRecorded(bundle, contact.facts));
   return {
     current,
     // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/publish/user-data/payload.ts)
     at: revision && revision.at !== '-' ? oneLine(revision.at, 40) : undefined,
     by: revision && oneLine(revision.by, 80),
-    wanted: wanted === undefined || current === undefined ? undefined : revision?.digest === wanted,
+    wanted: current === undefined ? undefined : isWanted,
     unfinished: transaction && {
       to: transaction.to,
       state: transaction.state,

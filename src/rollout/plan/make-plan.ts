@@ -1,5 +1,5 @@
 import { type Bundle, type BundleFile, bundleDigest } from '../../bundle/bundle.ts';
-import { driftOf, straysOf } from '../../health/drift.ts';
+import { driftOf, isRecorded, straysOf } from '../../health/drift.ts';
 import { podNameIn } from '../../health/manifest.ts';
 import { fileTexts, shutdownDelay } from '../../health/process.ts';
 import { manifestsOf } from '../../health/wanted.ts';
@@ -123,15 +123,6 @@ export function planNode(input: NodePlanInput): NodePlan {
     pods: podChanges(input, changes),
     unfinished: transaction && { revision: transaction.to, state: transaction.state },
   };
-}
-
-function isRecorded({ files }: Bundle, { current, index }: PlanFacts): boolean {
-  const recorded = new Map(index.map((entry) => [entry.path, entry]));
-  if (current === undefined || recorded.size !== files.length) return false;
-  return files.every((file) => {
-    const [entry, state] = [recorded.get(file.path), stateOf(file)];
-    return entry?.sha256 === state.sha256 && entry.mode === state.mode && entry.owner === state.owner;
-  });
 }
 
 /** Whether `apply` would do anything on this node. */

@@ -240,6 +240,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       apply();
     });
 
+    test('has no pending changes after a renewal', () => {
+      const { dir } = given();
+      run(dir, ['certs', 'renew', '--apply', '--yes'], { status: 0 });
+      expect(run(dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
+    });
+
     test('creates and deletes tokens for joining workers', async () => {
       const world = given();
       const created = run(world.dir, ['token', 'create', '--ttl', '2h', '--description', 'for w1'], { status: 0 });
