@@ -23,8 +23,8 @@ const DEFRAGMENT_SECONDS = 900;
 const START_SECONDS = 300;
 
 /**
- * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for less
- * than a second (docs/figures.md), which disturbs clients less than a restart.
+ * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for about
+ * a second (docs/figures.md), which disturbs clients less than a restart.
  */
 const LONG_PAUSE = 64 * 2 ** 20;
 
@@ -73,7 +73,7 @@ async function withoutApiServer(run: Run, { connections, look }: OpenedEtcd, nam
   await withNodeLocks(controlPlane, run.who, async () => {
     await passGate(run, look, name);
     try {
-      run.waiting(`${name}: its API server leaves service`);
+      run.note('its API server leaves service', name);
       await node.agent.apiServer('stop');
       await work();
     } finally {
