@@ -15,7 +15,7 @@ export interface Requests {
   readonly checks: readonly Request[];
 }
 
-export interface Request {
+interface Request {
   /** When it was sent, in milliseconds since the epoch. */
   readonly at: number;
   readonly seconds: number;
