@@ -82,7 +82,7 @@ const MAX_BYTES: Partial<Record<Verb, number>> = {
 };
 
 /** These verbs also run after an interruption. */
-const ENDING: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock', 'apiserver']);
+const ENDING: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock', 'apiserver', 'manifests']);
 
 interface AgentOptions {
   /** The root of the package, which contains `templates/`. */

@@ -7,7 +7,8 @@ import { processOf } from '../../health/process.ts';
 import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
 import { isVersion, minorText, releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
-import type { InstalledPrograms, Program } from '../../machines/packages.ts';
+import type { InstalledPrograms } from '../../machines/packages.ts';
+import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { prepareArguments } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/versions.ts';
 import { moveLeader } from '../../rollout/control-plane/change-members.ts';
@@ -291,13 +292,34 @@ async function upgradeNode(run: Run, upgrade: NodeUpgrade): Promise<StepOutcome>
   return { kind: 'done' };
 }
 
-async function upgradeProgram(run: Run, upgrade: NodeUpgrade, { program, from, to }: ProgramChange): Promise<void> {
+/**
+ * A kubelet of another minor version gives all static pods new UIDs. It would stop etcd below the running API server, and start the new
+ * pods while the old ones still use their ports. So the control plane of the node stops in order before, and starts after it.
+ */
+async function withoutControlPlane(
+  { node: { agent, bundle } }: NodeUpgrade,
+  { program, from, to }: ProgramChange,
+  install: () => Promise<unknown> | undefined,
+): Promise<void> {
+  // with equal versions, an earlier run has installed the package, but the old kubelet still runs
+  const keepsPods = program !== 'kubelet' || (from !== to && releaseOf(from)?.minor === releaseOf(to)?.minor);
+  const paths = keepsPods ? [] : COMPONENT_MANIFESTS.filter((path) => bundle.files.some((file) => file.path === path));
+  try {
+    if (paths.length) await agent.moveManifests('hide', paths);
+    await install();
+  } finally {
+    if (paths.length) await agent.moveManifests('show', paths);
+  }
+}
+
+async function upgradeProgram(run: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<void> {
+  const { program, from, to } = change;
   const { node, checks, seconds } = upgrade;
   const { name, packages } = node;
   const began = performance.now();
   await checks.begin({ stops: [], changed: [], heartbeat: program === 'kubelet' });
   run.waiting(`${name}: installing ${program} ${to}`);
-  await packages?.install(program);
+  await withoutControlPlane(upgrade, change, () => packages?.install(program));
   const pending = await proven(run, upgrade, seconds);
   const now = (await packages?.installed())?.versions[program] ?? to;
   if (!pending.length) {
@@ -307,16 +329,17 @@ async function upgradeProgram(run: Run, upgrade: NodeUpgrade, { program, from, t
     return;
   }
   const message = `${name} does not become healthy with ${program} ${now}: ${pending.join('; ')}`;
-  const lines = [message, await lastLogLines(node, pending), await reverted(run, upgrade, program, from)];
+  const lines = [message, await lastLogLines(node, pending), await reverted(run, upgrade, change)];
   throw new BootstrapError('failed', lines.filter(Boolean).join('\n'));
 }
 
 /** Reinstalls the previous version. @returns the result as text */
-async function reverted(run: Run, upgrade: NodeUpgrade, program: Program, from: string): Promise<string> {
+async function reverted(run: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {
+  const { program, from } = change;
   const { node, checks } = upgrade;
   try {
     await checks.begin({ stops: [], changed: [], heartbeat: program === 'kubelet' });
-    await node.packages?.back(program);
+    await withoutControlPlane(upgrade, change, () => node.packages?.back(program));
     const left = await proven({ ...run, signal: new AbortController().signal }, upgrade, 120);
     const state = left.length ? `but the node is not healthy: ${left.join('; ')}` : 'and the node is healthy';
     return `${program} ${from} was reinstalled, ${state}`;

@@ -124,7 +124,7 @@ restore_manifest() {
   try rm -f -- "$state/held-back"
 }
 
-# TOKEN hide|show MANIFEST…: hiding a manifest terminates its pod.
+# TOKEN hide|show MANIFEST…: hides them and waits until their pods have terminated, or restores them.
 do_manifests() {
   [ $# -ge 3 ] || usage
   begin_change "$1"
@@ -133,8 +133,9 @@ do_manifests() {
   case $which:$* in hide:*/kube-apiserver.yaml*) try stop_apiserver || fail "kube-apiserver cannot be stopped: $said" ;; esac
   for manifest; do
     set_hidden "$root$manifest"
+    [ "$which:$root$manifest" != "show:$API_SERVER" ] || [ ! -f "$hidden" ] || [ ! -f "$ETCD" ] || await_etcd
     case $which in
-      hide) [ ! -f "$root$manifest" ] || try mv -fT -- "$root$manifest" "$hidden" ;;
+      hide) try stop_pod "$root$manifest" ;;
       show) restore_manifest "$manifest" ;;
       *) usage ;;
     esac || fail "$manifest cannot be moved: $said"
