@@ -13,9 +13,9 @@ const SCENARIO = 'without retries';
 
 /**
  * A load balancer cannot move open connections. A request that is sent over one in the moment when its API server closes it is rejected
- * or gets no response (RFC 9112, section 9.3.1).
+ * or gets no response (RFC 9112, section 9.3.1). And an etcd leader drops writes for the moment in which it transfers its leadership.
  */
-const AT_CLOSE = /socket hang up|^503 .*apiserver is shutting down/;
+const UNAVOIDABLE = /socket hang up|^503 .*apiserver is shutting down|raft proposal dropped/;
 
 /** Runs commands while a client writes through the load balancer, and checks that no write fails for any other reason. */
 async function expectNoFailedWrite(what: string, ...commands: readonly string[]): Promise<string> {
@@ -25,11 +25,11 @@ async function expectNoFailedWrite(what: string, ...commands: readonly string[])
     for (const command of commands) output += must(await bootstrap(...command.split(' '), '--yes')).stderr;
     return output;
   });
-  const errors = failed.map(({ error = '' }) => AT_CLOSE.exec(error)?.[0].replace(/ \{.*"/, ' ') ?? error);
+  const errors = failed.map(({ error = '' }) => UNAVOIDABLE.exec(error)?.[0].replace(/ \{.*"/, ' ') ?? error);
   const shutdowns =
     did.match(/waiting for kube-apiserver: connection refused|its API server was stopped/g)?.length ?? 0;
   figure(SCENARIO, what, [`${Math.round((performance.now() - began) / 1000)} s`, summary, ...errors].join('; '));
-  expect(errors.filter((error) => !AT_CLOSE.test(error))).toEqual([]);
+  expect(errors.filter((error) => !UNAVOIDABLE.test(error))).toEqual([]);
   expect(errors.length).toBeLessThanOrEqual(shutdowns);
   return did;
 }
