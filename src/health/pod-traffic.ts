@@ -2,7 +2,7 @@ import { below, type JsonMap, listAt, textAt, textsAt } from '../util/json.ts';
 import { type ApiClient, isSuccess } from './api-client.ts';
 import { mirrorPodOf } from './mirror-pod.ts';
 
-/** Finds legitimate reasons for which a connection from or to a pod fails. Each result is a phrase, or '' if there is no such reason. */
+/** Finds why a connection from or to a pod can fail in a healthy cluster. Each result is a phrase, or '' if no reason applies. */
 export interface PodTraffic {
   /** For connections of the pod with this UID. */
   from(node: string, uid: string): Promise<string>;

@@ -113,7 +113,7 @@ async function prepared(run: RotationRun): Promise<Journal> {
   return noted(run, { ...begun(subjects, new Date(), encryption), settings: settingsDigest(loaded.cluster, subjects) });
 }
 
-/** @throws BootstrapError if there is no rotation that can be rolled back */
+/** @throws BootstrapError if no rotation can be rolled back */
 function reversible(there: Journal | undefined): Journal {
   if (!there) throw new BootstrapError('usage', 'no rotation is in progress: there is nothing to roll back');
   if (!canRollBack(there)) {

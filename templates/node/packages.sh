@@ -257,7 +257,7 @@ take_key() {
 take_newest_key() {
   minor=${2##*/v1.}
   path=${minor#*/} minor=${minor%%/*}
-  # there is no list of the versions, and mirrors have only some
+  # repositories do not list their versions, and mirrors have only some
   for newer in $(seq "$((minor + 12))" -1 "$minor"); do
     rm -f -- "$1.new"
     download "${2%/v1.*}/v1.$newer/$path" "$1.new" && grep -q 'BEGIN PGP PUBLIC KEY' "$1.new" && keep_own_keys "$1.new" || continue

@@ -64,7 +64,7 @@ export async function defragment(
   return gains;
 }
 
-/** Takes the API server of a node out of service during `work`, if another one is ready. It also returns if an earlier run has stopped it. */
+/** Takes the API server of a node out of service during `work`, if another one is ready. Also starts one that an earlier run has stopped. */
 async function withoutApiServer(run: Run, { connections, look }: OpenedEtcd, name: string, work: () => Promise<void>) {
   const { controlPlane, observer } = connections;
   const node = controlPlane.find((each) => each.name === name);

@@ -6,7 +6,7 @@ ETCD=$root/etc/kubernetes/manifests/etcd.yaml
 API_SERVER=$root/etc/kubernetes/manifests/kube-apiserver.yaml
 KUBE_VIP=$root/etc/kubernetes/manifests/kube-vip.yaml
 
-# MANIFEST: hides it and waits until its pod has terminated. A hidden new version takes its place. Sets $pod.
+# MANIFEST: hides it and waits until its pod has terminated. An existing hidden version is kept instead. Sets $pod.
 stop_pod() {
   pod_of "$1"
   set_hidden "$1"
@@ -62,7 +62,7 @@ await_etcd() {
 do_apiserver() {
   [ $# = 2 ] || usage
   begin_change "$1"
-  # the hidden files of these belong to a different revision
+  # in these states, hidden manifests belong to a revision that is not installed yet
   [ "$tx_state" != preparing ] || discard_or_fail
   [ "$tx_state" != placing ] || refuse "revision $tx_to is only partly installed on this node; install it again"
   case $2 in

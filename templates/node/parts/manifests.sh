@@ -31,7 +31,7 @@ stop_before() {
 
 # MANIFEST…: replaces them at the same time. The kubelet starts the new pod when the old one has terminated, but checks that only every 10
 # to 15 s (pkg/kubelet/pod_workers.go, allowPodStart). If the old manifest is removed first, and the new one added when the pod has
-# terminated, this takes 8 s instead of 18. If one fails, this sets $failed, but the others are still replaced, so that no more pods are
+# terminated, the kubelet starts it at once. If one fails, this sets $failed, but the others are still replaced, so that no more pods are
 # missing than necessary.
 swap_manifests() {
   ending='' latest=''

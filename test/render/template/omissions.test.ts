@@ -13,7 +13,7 @@ const KUBE_VIP = { controlPlaneEndpoint: '10.0.0.100', loadBalancer: { type: 'ku
 
 const builtin = (name: string) => readFileSync(new URL(`../../../templates/${name}.hbs`, import.meta.url), 'utf8');
 
-/** A built-in template as it was before this block was added. */
+/** A built-in template without this block, like a copy from an earlier version. */
 const without = (name: string, block: string) =>
   builtin(name).replace(new RegExp(`\\{\\{#if ${block}\\}\\}\\n[\\s\\S]*?\\{\\{/if\\}\\}\\n`), '');
 
