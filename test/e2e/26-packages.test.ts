@@ -47,7 +47,6 @@ rm -f /usr/bin/kubelet /usr/lib/systemd/system/kubelet.service; systemctl daemon
       .digest('hex');
     edit({
       'spec.kubernetesVersion': OLDER,
-      'spec.loadBalancer.shutdownDelay': '6s',
       'spec.packages': {
         repository: 'http://10.99.0.1:8090',
         key: 'kubernetes.asc',

@@ -43,8 +43,7 @@ describe('writes succeed without retries behind a load balancer that checks /rea
   beforeAll(async () => {
     await newHosts();
     for (const node of NAMES) await rig('push', node, join(OLDER_BIN, 'kubelet'), '/usr/bin/kubelet');
-    // two failed checks, 2 s apart, and a margin
-    edit({ 'spec.kubernetesVersion': OLDER, 'spec.loadBalancer.shutdownDelay': '6s' });
+    edit({ 'spec.kubernetesVersion': OLDER });
     must(await earlierRelease(RELEASE)('apply', '--yes'));
     balancer = await cloudBalancer(2);
   });

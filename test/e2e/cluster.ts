@@ -44,6 +44,8 @@ export async function newHosts(...options: readonly string[]): Promise<void> {
   addRigSettings();
   // the default subnet contains the addresses of the rig's hosts
   edit({ 'spec.networking.serviceSubnet': '10.32.0.0/16' });
+  // the load balancers of the rig need two failed checks, 2 s apart; with the default, each rollout would wait for 90 s
+  if (!options.length) edit({ 'spec.loadBalancer.shutdownDelay': '6s' });
 }
 
 /** Restarts hosts with new disks, without any data. */
