@@ -1,5 +1,6 @@
-import { isHere, TOOLS, type Tool } from './support/tools.ts';
+import { isHere, type Need, TOOLS, type Tool } from './support/tools.ts';
 
-/** Prints Debian's packages that this machine lacks for `npm run test:all`; .ci/run installs them. */
-const missing = (Object.keys(TOOLS) as Tool[]).filter((name) => !isHere(name));
-for (const name of new Set(missing.map((each) => TOOLS[each].install))) console.log(name);
+/** `missing-tools.ts [conda-forge]`: prints the packages of Debian or conda-forge that this machine lacks for `npm run test:all`. */
+const missing = (Object.keys(TOOLS) as Tool[]).filter((name) => !isHere(name)).map((name): Need => TOOLS[name]);
+const packages = missing.filter(({ from }) => from === process.argv[2]).map(({ install }) => install);
+for (const name of new Set(packages)) console.log(name);

@@ -23,6 +23,7 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   flags: { imported: /^\.\/data\.ts$/, source: './src/kubernetes/data.ts' },
   'plan-schema': { imported: /\/generated\/validate-plan\.ts$/, source: './src/generated/validate-plan.ts' },
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },
+  csv: { imported: /^csv-parse\/sync$/, source: 'csv-parse/sync' },
   diff: { imported: /^diff$/, source: 'diff' },
   zx: { imported: /^zx\/core$/, source: 'zx/core' },
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },

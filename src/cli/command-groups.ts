@@ -8,6 +8,7 @@ export function certsCommand(root: CliCommand): void {
   const certs = root.group('certs', 'list, check and renew certificates; rotate CAs and the service-account key');
   certs
     .forClusters('list', 'list all certificates with their expiry dates and the effect of renewing them')
+    .alias('check-expiration')
     .forNodes()
     .option('--live', 'also check the files on the nodes and the certificates that running processes use')
     .throughApi()
@@ -194,7 +195,7 @@ export function nodesCommand(root: CliCommand): void {
     .examples('bootstrap nodes list', 'bootstrap nodes list -o json');
   nodes
     .forCluster('add', 'add nodes to the cluster file and to the cluster')
-    .argument('<name=address...>', 'cp4=10.0.0.14, for dual stack cp4=10.0.0.14,fd00::14')
+    .argument('<name=address...>', 'cp4=10.0.0.14, cp4=ubuntu@10.0.0.14, for dual stack cp4=10.0.0.14,fd00::14')
     .changesFile()
     .choice('--role <role>', 'role of the new nodes', ['control-plane', 'worker'], 'control-plane')
     .runs(async () => (await import('./nodes/change.ts')).add)

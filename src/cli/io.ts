@@ -106,7 +106,7 @@ export function processIo(options: IoOptions, place: Place = process) {
 export const MAX_INPUT = 1024 * 1024;
 
 /** Reads stdin, but not much more than an input file may have. */
-export async function readStdin(): Promise<Buffer> {
+export async function readStdin(limit = MAX_INPUT): Promise<Buffer> {
   // if a terminal were read as a stream, later prompts would not work
   if (process.stdin.isTTY) return readFileSync(0);
   const chunks: Buffer[] = [];
@@ -115,7 +115,7 @@ export async function readStdin(): Promise<Buffer> {
     chunks.push(chunk);
     length += chunk.length;
     // too long in any case
-    if (length > MAX_INPUT) break;
+    if (length > limit) break;
   }
   return Buffer.concat(chunks);
 }

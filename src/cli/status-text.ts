@@ -1,10 +1,11 @@
 import type { NodeComponent } from '../health/node-state.ts';
+import { NO_SCHEDULABLE_NODE } from '../health/schedulable.ts';
 import { skewInWords } from '../health/status/problems.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../health/status/status.ts';
 import { bytesInWords, count, grouped, listed, oneLine } from '../util/text.ts';
 import { subjectsText } from '../workflows/rotation/phases.ts';
 import { endpointLines } from './endpoint-text.ts';
-import { machinesIn, table, wrap } from './format.ts';
+import { machinesIn, table, withClusterFlags, wrap } from './format.ts';
 import type { TextOptions } from './io.ts';
 import { problemLines } from './problem-text.ts';
 
@@ -36,6 +37,7 @@ export function statusText(status: Status, io: TextOptions): string {
     ...lockLines(status.nodes).flatMap((line) => lines(line, 'locks')),
     ...awayLines(status).flatMap((line) => lines(line, 'endpoint')),
     ...endpointLines(status.endpoints, workers, io),
+    ...(status.schedulable === false ? lines(withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags), 'pods') : []),
     ...status.unseen.flatMap((line) => lines(line, 'not checked')),
     ...(status.problems.length
       ? problemLines(

@@ -30,6 +30,7 @@ import {
   type StaticPodSource,
   type Taint,
 } from './cluster.ts';
+import { parseJumpHost } from './formats.ts';
 import {
   asBoolean,
   asList,
@@ -228,11 +229,13 @@ function sshSettings(
   };
   const configFile = file('configFile');
   const config = configs.get(configFile ?? '');
+  const jumpHost = parseJumpHost(asText(at(ssh, ['jumpHost'])) ?? '');
   return {
     host: (asText(at(ssh, ['host'])) ?? address).replace(/^\[(.*)\]$/, '$1'),
     port: asNumber(at(ssh, ['port'])),
     user: asText(at(ssh, ['user'])),
     identityFile: file('identityFile'),
+    ...(jumpHost && { jumpHost }),
     configFile,
     ...(config !== undefined && { config }),
   };

@@ -218,6 +218,7 @@ export interface SshSettings {
   readonly user: string | undefined;
   /** An absolute path, or one that starts with `~/`. */
   readonly identityFile: string | undefined;
+  readonly jumpHost?: Pick<SshSettings, 'host' | 'port' | 'user'>;
   /** An absolute path, or one that starts with `~/`; replaces the user's ssh_config. */
   readonly configFile: string | undefined;
   /** The content of the file that was checked; ssh uses it instead of the file. Undefined if the file itself is trusted. */

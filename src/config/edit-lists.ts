@@ -27,7 +27,12 @@ interface Lists {
     readonly nodes?: readonly string[];
     readonly via?: 'http';
   };
-  readonly nodes: { readonly name: string; readonly role?: 'worker'; readonly addresses: readonly string[] };
+  readonly nodes: {
+    readonly name: string;
+    readonly role?: 'worker';
+    readonly addresses: readonly string[];
+    readonly ssh?: { readonly user: string };
+  };
 }
 
 type List = keyof Lists;

@@ -37,6 +37,17 @@ function checkSan(text: string): string | undefined {
   return `${quote(text)} is neither an IP address nor a DNS name`;
 }
 
+/** Parses `[user@]host[:port]`, with brackets around an IPv6 address that has a port. Undefined if it is invalid. */
+export function parseJumpHost(text: string) {
+  const [, user, place = ''] = /^(?:(.*)@)?(.*)$/s.exec(text) ?? [];
+  const [, host = place, port] = /^\[(.+)\](?::(\d+))?$/.exec(place) ?? /^([^:]+):(\d+)$/.exec(place) ?? [];
+  const isValid =
+    (isAddress(host) || /^\w[\w.-]*$/.test(host)) &&
+    FORMATS['ssh-user']?.(user ?? 'root') === undefined &&
+    (port === undefined || (Number(port) >= 1 && Number(port) <= 65_535));
+  return isValid ? { host, user, port: port === undefined ? undefined : Number(port) } : undefined;
+}
+
 function checkEtcdUrl(text: string): string | undefined {
   const rest = /^https?:\/\/([^/?#@]+)\/?$/.exec(text)?.[1];
   const endpoint = rest === undefined ? undefined : parseEndpoint(rest.toLowerCase(), 2379);
@@ -103,6 +114,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   }, 'the namespace and name of a ServiceAccount, such as monitoring/prometheus'),
   // it is inserted into command lines, also by ssh_config (ProxyCommand with %h)
   'ssh-host': matching(/^[A-Za-z0-9_:[][A-Za-z0-9._:%[\]-]*$/, 'a host name'),
+  'ssh-jump-host': fitting((text) => parseJumpHost(text) !== undefined, 'a jump host such as ubuntu@203.0.113.9:22'),
   'ssh-user': matching(/^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/, 'a user name'),
   'volume-name': fitting(isDnsLabel, 'a volume name (lowercase letters, digits and "-")'),
   delay: fitting((text) => (parseDuration(text) ?? -1) >= 0, 'a duration such as 30s or 0s'),

@@ -16,7 +16,7 @@ export interface SchemaNode {
 
 const root = schema as unknown as { readonly $defs: Readonly<Record<string, SchemaNode>> } & SchemaNode;
 
-/** The JSON Schema of the cluster file, printed by `config schema` and used by editors. */
+/** The JSON Schema of a cluster file without its empty fields. Its formats are those of `formats.ts`. */
 export const CLUSTER_SCHEMA: Readonly<Record<string, unknown>> = schema;
 
 export function definition(name: string): SchemaNode {

@@ -35,8 +35,8 @@ export interface SetOption {
 }
 
 /**
- * Parses `path=value`. The value is YAML, such as `[a, b]`, `{a: 1}` or `null`; text that contains a colon and a space is used
- * literally.
+ * Parses `path=value`. The value is YAML, such as `[a, b]`, `{a: 1}` or `null`; text with a colon before a space or at its end
+ * is used literally.
  * @throws BootstrapError `usage`
  */
 export function parseSet(option: string): SetOption {
@@ -50,7 +50,7 @@ export function parseSet(option: string): SetOption {
     });
   }
   const raw = option.slice(equals + 1);
-  return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:\s/.test(raw) };
+  return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)/.test(raw) };
 }
 
 /**

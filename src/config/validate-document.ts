@@ -78,7 +78,10 @@ function schemaFault(error: SchemaError, tree: Tree, schema: SchemaNode): Fault 
       return wrongType(where, error.params['type'], value);
     case 'enum': {
       const allowed = (error.params['allowedValues'] as readonly unknown[]).map(String);
-      const hint = didYouMean(value?.kind === 'scalar' ? value.source : '', allowed);
+      const isPlugin = where.path === 'spec.networking.plugin';
+      const hint =
+        didYouMean(value?.kind === 'scalar' ? value.source : '', allowed) ??
+        (isPlugin ? 'for Cilium, Calico and others, set none and install them as addons (docs/network.md)' : undefined);
       return errorAt(where, `${show(value)} is not one of ${allowed.map((each) => each || '""').join(', ')}`, hint);
     }
     case 'const':
@@ -109,7 +112,10 @@ function unknownField(
   const where = locate(tree, [...segments, name]);
   const known = Object.keys(schemaAt(schema, segments)?.properties ?? {});
   const ending = known.find((each) => each.toLowerCase().endsWith(name.toLowerCase()));
-  const others = fieldPaths(name).join(' or ') || placeOfKubeadm(name);
+  // `etcd.extraArgs` for `etcd.local.extraArgs`
+  const below = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
+  const nested = segments.length > 1 && below.length === 1 && locate(tree, [...segments, ...below, name]).path;
+  const others = nested || fieldPaths(name).join(' or ') || placeOfKubeadm(name);
   const hint =
     didYouMean(name, known) ??
     (ending && `did you mean "${ending}"?`) ??

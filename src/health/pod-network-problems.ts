@@ -16,6 +16,7 @@ import {
   withoutPodNetwork,
 } from './pod-network.ts';
 import { lastMessage } from './pod-trouble.ts';
+import { hasSchedulableNode } from './schedulable.ts';
 
 /** Why pods cannot use the cluster: the layer at fault, what its component reports, and the fix. */
 export interface NetworkProblem {
@@ -39,6 +40,8 @@ export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' }
 
 export interface PodNetwork extends NetworkChecks {
   readonly problems: readonly NetworkProblem[];
+  /** Whether a node accepts pods without tolerations. */
+  readonly schedulable?: boolean;
 }
 
 /**
@@ -62,7 +65,7 @@ export async function observePodNetwork(
   });
   const input = { ...request, objects, dnsPods };
   const checks = await checkNetwork(input, nodes);
-  return { ...checks, problems: await networkProblems(input, checks.nodes) };
+  return { ...checks, problems: await networkProblems(input, checks.nodes), schedulable: hasSchedulableNode(objects) };
 }
 
 /**

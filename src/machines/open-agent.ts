@@ -232,7 +232,7 @@ export function openAgent(transport: Transport, options: AgentOptions) {
      * Removes it. Repeat the call to resume after an interruption.
      * @param what `pods`: make the kubelet terminate the static pods, without waiting; then `all`, or everything except the etcd data
      */
-    reset: (what: 'pods' | 'all' | 'keep-data', etcdDataDir?: string) =>
+    reset: (what: 'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`, etcdDataDir?: string) =>
       change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
     /** Static pods that have run on the node, as long as their logs exist. */
     async pods() {

@@ -25,7 +25,6 @@ const commonOptions = () => [
   `ConnectTimeout=${scaled(10)}`,
   'ServerAliveInterval=1',
   `ServerAliveCountMax=${scaled(KEEPALIVE_SECONDS) - 1}`,
-  'StrictHostKeyChecking=yes',
   // overrides options for interactive sessions in the user's ssh_config
   'RemoteCommand=none',
   'ClearAllForwardings=yes',
@@ -33,26 +32,52 @@ const commonOptions = () => [
   'ForwardX11=no',
 ];
 
+const KNOWN_HOSTS_ONLY = 'StrictHostKeyChecking=yes';
+
 /** A connection that is not shared. */
 export const directSsh = (ssh: SshSettings, { config }: Pick<SshPaths, 'config'>, line: string): readonly string[] =>
-  connecting({ ...ssh, configFile: config }, ['LogLevel=ERROR', 'ControlPath=none'], line);
+  connecting({ ...ssh, configFile: config }, [KNOWN_HOSTS_ONLY, 'LogLevel=ERROR'].flatMap(option), ALONE, line);
+
+/** A connection that only logs in. @param acceptsNew ssh records host keys that it does not know yet, and reports that on stderr */
+export function firstSsh(ssh: SshSettings, config: string | undefined, acceptsNew: boolean): readonly string[] {
+  const hostKeys = acceptsNew ? 'StrictHostKeyChecking=accept-new' : KNOWN_HOSTS_ONLY;
+  return connecting({ ...ssh, configFile: config }, [hostKeys, 'LogLevel=INFO'].flatMap(option), ALONE, 'true');
+}
 
 /** A connection that other commands can share until a minute after its last use. */
 export function sharingSsh(ssh: SshSettings, { control, log, config }: SshPaths, line: string): readonly string[] {
-  const share = ['ControlMaster=auto', `ControlPath=${control}`, 'ControlPersist=60', 'LogLevel=INFO'];
-  const [program = '', ...words] = connecting({ ...ssh, configFile: config }, share, line);
-  return [program, '-E', log, ...words];
+  const share = ['ControlMaster=auto', `ControlPath=${control}`, 'ControlPersist=60'];
+  const words = ['-E', log, ...[KNOWN_HOSTS_ONLY, 'LogLevel=INFO'].flatMap(option)];
+  return connecting({ ...ssh, configFile: config }, words, share, line);
 }
 
-const connecting = (ssh: SshSettings, options: readonly string[], line: string): readonly string[] => [
-  'ssh',
-  ...settings(ssh, absolute),
-  '-T',
-  ...[...commonOptions(), ...options].flatMap(option),
-  '--',
-  ssh.host,
-  line,
-];
+const ALONE = ['ControlPath=none'];
+
+/** @param words also apply to the jump host. @param sharing options for the connection to the node only */
+function connecting(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
+  const common = [...words, '-T', ...commonOptions().flatMap(option)];
+  return [
+    'ssh',
+    ...settings(ssh, absolute),
+    ...common,
+    ...[...sharing, ...jump(ssh, common)].flatMap(option),
+    '--',
+    ssh.host,
+    line,
+  ];
+}
+
+/** `ssh -J` would pass on neither the key nor the options that prevent prompts and unknown host keys. */
+function jump({ jumpHost, configFile, identityFile }: SshSettings, common: readonly string[]): readonly string[] {
+  if (!jumpHost) return [];
+  const words = [
+    ...['ssh', ...settings({ ...jumpHost, configFile, identityFile: undefined }, absolute)],
+    ...(identityFile === undefined ? [] : ['-i', absolute(identityFile)]),
+    ...[...common, ...ALONE.flatMap(option)],
+  ];
+  const escaped = (word: string) => shellQuoted(word).replaceAll('%', '%%');
+  return [`ProxyCommand=${words.map(escaped).join(' ')} -W '[%h]:%p' -- ${escaped(jumpHost.host)}`];
+}
 
 /** Uses an existing connection, or fails. Options in the user's ssh_config have no effect. */
 function muxed(paths: SshPaths, ...words: readonly string[]): readonly string[] {
@@ -68,12 +93,13 @@ export const exitingSsh = (paths: SshPaths, { host }: SshSettings): readonly str
 
 /** A command for the user to connect to the same host with the same options. */
 export function sshForPeople(ssh: SshSettings, ...options: readonly string[]): string {
-  const words = ['ssh', ...options.flatMap(option), ...settings(ssh, (path) => path), ssh.host, 'true'];
+  const jumping = ssh.jumpHost ? ['-J', targetOf(ssh.jumpHost)] : [];
+  const words = ['ssh', ...options.flatMap(option), ...settings(ssh, (path) => path), ...jumping, ssh.host, 'true'];
   return words.map(shellQuoted).join(' ');
 }
 
 /** `ubuntu@203.0.113.5:2222` */
-export function targetOf({ user, host, port }: SshSettings): string {
+export function targetOf({ user, host, port }: Pick<SshSettings, 'user' | 'host' | 'port'>): string {
   const at = port !== undefined && host.includes(':') ? `[${host}]` : host;
   return `${user === undefined ? '' : `${user}@`}${at}${port === undefined ? '' : `:${port}`}`;
 }

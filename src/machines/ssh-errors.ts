@@ -3,7 +3,7 @@ import type { SshSettings } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import type { RemoteMachine } from './run-on-node.ts';
-import { absolute, sshForPeople } from './ssh-command.ts';
+import { absolute, sshForPeople, targetOf } from './ssh-command.ts';
 
 /** A known error message of ssh, its meaning and a solution. */
 interface Known {
@@ -32,7 +32,7 @@ const KNOWN: readonly Known[] = [
     said: /No (\S+) host key is known for (\S+) and you have requested strict checking/,
     means: ([, kind = '', name = ''], ssh) => ({
       what: `its host key (${kind}) is not in known_hosts yet, as ${name}`,
-      hint: `${sshForPeople(ssh, 'StrictHostKeyChecking=ask')} shows its fingerprint and accepts it if you answer yes; to compare it, run on the machine: ssh-keygen -lf /etc/ssh/ssh_host_${kind.toLowerCase()}_key.pub`,
+      hint: `${sshForPeople(ssh, 'StrictHostKeyChecking=ask')} shows its fingerprint and accepts it if you answer yes; to compare it, run on the machine: ssh-keygen -lf /etc/ssh/ssh_host_${kind.toLowerCase()}_key.pub. For machines that you have just created: --accept-new-host-keys with \`bootstrap apply\``,
     }),
   },
   {
@@ -64,7 +64,10 @@ const KNOWN: readonly Known[] = [
 const HINTS: readonly (readonly [said: RegExp, hint: string])[] = [
   [/Too many authentication failures/, 'set the right key with spec.ssh.identityFile'],
   [/Could not resolve hostname/, 'check spec.nodes[].ssh.host, and Host in ssh_config'],
-  [/Connection refused/, 'check that sshd is running; set a different port with spec.ssh.port'],
+  [
+    /Connection refused/,
+    'check that sshd is running; set a different port with spec.ssh.port; for machines that are still starting: --wait-for-ssh 5m',
+  ],
   [
     /timed out|No route to host|Network is unreachable|Host is down/,
     'check that the machine is running, its address in spec.nodes[].addresses[0] or spec.nodes[].ssh.host, and firewalls',
@@ -79,20 +82,24 @@ const HINTS: readonly (readonly [said: RegExp, hint: string])[] = [
 
 export function connectError(party: RemoteMachine, ssh: SshSettings, said: string): BootstrapError {
   const text = said.replaceAll('\r', '').trim();
+  const target = `${party.target}${ssh.jumpHost ? ` through ${targetOf(ssh.jumpHost)}` : ''}`;
   for (const { said: pattern, means } of KNOWN) {
     const found = pattern.exec(text);
     if (!found) continue;
     const { what, hint } = means(found, ssh, text);
-    return unreachable(party, `cannot connect to ${party.target}: ${what}`, hint);
+    return unreachable(party, `cannot connect to ${target}: ${what}`, hint);
   }
   for (const [pattern, hint] of HINTS) {
     const line = text.split('\n').find((each) => pattern.test(each));
-    if (line)
-      return unreachable(party, `cannot connect to ${party.target}: ${line.trim().replace(/^ssh: /, '')}`, hint);
+    if (line) return unreachable(party, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint);
   }
   const why = lastLine(text) || 'ssh printed no reason';
-  return unreachable(party, `cannot connect to ${party.target}: ${why}`, `try: ${sshForPeople(ssh)}`);
+  return unreachable(party, `cannot connect to ${target}: ${why}`, `try: ${sshForPeople(ssh)}`);
 }
+
+/** Whether a machine that is starting can cause this error. cloud-init creates the user and its keys while sshd may already run. */
+export const mayBeStarting = (said: string): boolean =>
+  !/Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible| line \d+: |user config file/.test(said);
 
 export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string): BootstrapError =>
   new BootstrapError('unreachable', `${node}: ${what}`, hint === undefined ? {} : { hint });

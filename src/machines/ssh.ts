@@ -186,7 +186,7 @@ function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> 
 }
 
 /** Longer than ConnectTimeout, because the user may have to touch a hardware key. */
-const LOGIN_SECONDS = 60;
+export const LOGIN_SECONDS = 60;
 
 let count = 0;
 
@@ -326,9 +326,10 @@ const FIRST = ['StrictHostKeyChecking yes', 'UpdateHostKeys no', 'CheckHostIP no
  * @param copy path for a private copy
  * @returns the file for `ssh -F`; undefined for the user's own configuration
  */
-function configFor({ config, configFile }: SshSettings, copy: string): string | undefined {
+export function configFor({ config, configFile }: SshSettings, copy: string, acceptsNew = false): string | undefined {
   if (config === undefined) return configFile;
-  writeFileSync(copy, [...FIRST, config].join('\n'), { mode: 0o600 });
+  const first = acceptsNew ? ['StrictHostKeyChecking accept-new'] : [];
+  writeFileSync(copy, [...first, ...FIRST, config].join('\n'), { mode: 0o600 });
   return copy;
 }
 

@@ -7,20 +7,23 @@ import {
   readGenerationRecords,
   staleDirectoryLines,
 } from '../health/generations.ts';
-import { ETCD_MANIFEST } from '../health/managed-node.ts';
+import { ETCD_MANIFEST, type ManagedNode } from '../health/managed-node.ts';
 import { hasRunningContainer, instancesOf } from '../health/pod-verdict.ts';
 import { shutdownDelay } from '../health/process.ts';
 import { desiredPods, manifestsOf } from '../health/wanted.ts';
+import { nameOf } from '../kubernetes/manifest.ts';
 import type { InstalledFiles, NodeAgent } from '../machines/agent.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { podNameOf, podOfFile } from '../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../rollout/control-plane/observer.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { listed } from '../util/text.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { asRead, readCurrent } from './change-cluster-file.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
-import { refreshAll, withConnections } from './connections.ts';
+import { anyApi, type Connections, refreshAll, withConnections } from './connections.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from './load-cluster.ts';
 import { nodeNamed } from './nodes.ts';
 import type { Run } from './run.ts';
@@ -37,70 +40,111 @@ export interface ResetRequest {
   readonly space: Workspace;
   readonly cluster: Cluster;
   readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
-  /** A current or removed node of the cluster (`resetTarget`). */
-  readonly target: ClusterNode;
-  /** Reset it even if a cluster needs it. */
+  /** Current or removed nodes of the cluster (`resetTarget`). */
+  readonly targets: readonly ClusterNode[];
+  /** The whole cluster is removed, so it needs no node. */
+  readonly isAll?: boolean;
+  /** Reset them even if a cluster needs them. With `isAll`, skip those that are unreachable. */
   readonly force: boolean;
   readonly keepData: boolean;
   readonly dryRun: boolean;
   /** Shows what will be deleted. */
-  readonly show: (found: FoundOnNode) => void;
+  readonly show: (result: ResetResult) => void;
   /** Asks the user. @throws if the answer is no */
-  readonly confirm: () => Promise<void>;
+  readonly confirm: (result: ResetResult) => Promise<void>;
+}
+
+export interface ResetResult {
+  /** By node; machines without anything to remove are left out. */
+  readonly found: ReadonlyMap<string, FoundOnNode>;
+  readonly unreachable: ReadonlyMap<string, BootstrapError>;
+  /** With `isAll`: nodes that have joined the cluster, but are not in the cluster file. */
+  readonly unmanaged: readonly string[];
 }
 
 /** Seconds for the kubelet to stop static pods: their grace period of 30 s plus its own delays. */
 const ENDING = 60;
 
 /**
- * Deletes everything that was installed on a machine, and nothing else. If it is interrupted, the same call resumes it.
- * @returns what was found; undefined if there was nothing
- * @throws BootstrapError `refused` if the cluster needs the node, or it may belong to another cluster
+ * Deletes everything that was installed on machines, and nothing else. All are checked before the first one changes. If it is interrupted,
+ * the same call resumes it.
+ * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
  */
-export function reset(run: Run, request: ResetRequest): Promise<FoundOnNode | undefined> {
-  const { space, cluster, target, force, keepData, dryRun } = request;
-  const { name } = target;
-  const isFormer = !allNodes(cluster).includes(target);
+export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
+  const { space, cluster, rendered, targets, isAll = false, force, keepData, dryRun } = request;
+  const names = new Set(targets.map(({ name }) => name));
+  const former = targets.filter((target) => !allNodes(cluster).includes(target));
   const input = {
     space,
-    cluster: isFormer ? { ...cluster, workers: [...cluster.workers, target] } : cluster,
-    rendered: isFormer
-      ? { ...request.rendered, bundles: [...request.rendered.bundles, makeBundle(name, [], [])] }
-      : request.rendered,
-    needed: new Set([name]),
-    machines: new Set([...cluster.nodes.map((node) => node.name), name]),
+    cluster: { ...cluster, workers: [...cluster.workers, ...former] },
+    rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeBundle(name, [], []))] },
+    needed: isAll && force ? new Set<string>() : names,
+    machines: new Set([...cluster.nodes.map((node) => node.name), ...names]),
   };
   return withConnections(run, input, async (connections) => {
-    const found = [...connections.controlPlane, ...connections.workers].find((each) => each.name === name);
-    if (!found) throw new Error(`${name} is not connected`);
-    const { agent, bundle, node } = found;
-    const dataDir = bundle.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
-    const remains = await run.step(`finding installed files on ${name}`, () => agent.remains(dataDir));
-    if (!remains) return undefined;
-    const foreign = await foreignOn(agent, request.rendered.trust);
-    if (foreign !== undefined && !force && !dryRun) throw notOurs(name, foreign);
-    // another cluster would reject our certificates, and would look like one that is down
-    const hasData = cluster.etcd.kind === 'local' && remains.data.size > 0;
-    const needs =
-      foreign === undefined
-        ? await run.step(`checking whether the cluster needs ${name}`, async () => {
-            await refreshAll(connections);
-            return whyNeeded(await connections.observer.cluster(), target, hasData);
-          })
-        : [foreign];
-    if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
-    const { pods } = await agent.runtimePods();
-    const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
-    const shown = { ...remains, pods: remains.kubelet ? running.sort() : [], needs };
-    if (dryRun) return shown;
-    request.show(shown);
-    await request.confirm();
-    await withNodeLocks([found], run.who, async () => {
-      await run.step(`stopping the static pods of ${name}`, () => endPods(run, agent, remains));
-      await run.step(`removing files from ${name}`, () => agent.reset(keepData ? 'keep-data' : 'all', dataDir));
+    const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
+    let view: Promise<ClusterView> | undefined;
+    const observe = () => {
+      view ??= refreshAll(connections).then(() => connections.observer.cluster());
+      return view;
+    };
+    const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
+      mapConcurrent(machines, (machine) => inspect(machine, request, observe), MACHINES_AT_ONCE),
+    );
+    const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
+    const result = {
+      found: new Map(toReset.map(({ name, found }) => [name, found])),
+      unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
+      unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
+    };
+    if (dryRun || !toReset.length) return result;
+    request.show(result);
+    await request.confirm(result);
+    const what =
+      `${keepData ? 'keep-data' : 'all'}${cluster.networking.plugin === 'flannel' ? '+flannel' : ''}` as const;
+    const onEach = (step: string, work: (machine: (typeof toReset)[number]) => Promise<unknown>) =>
+      run.step(`${step} ${listed([...result.found.keys()])}`, () => mapConcurrent(toReset, work, MACHINES_AT_ONCE));
+    await withNodeLocks(toReset, run.who, async () => {
+      await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found));
+      await onEach('removing files from', (machine) => machine.agent.reset(what, dataDirOf(machine)));
     });
-    return shown;
+    return result;
   });
+}
+
+const dataDirOf = ({ bundle, node }: ManagedNode): string | undefined =>
+  bundle.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
+
+/** @returns undefined if there is nothing to remove. @throws BootstrapError `refused` */
+async function inspect(
+  machine: ManagedNode,
+  { cluster, rendered, targets, isAll, force, dryRun }: ResetRequest,
+  observe: () => Promise<ClusterView>,
+): Promise<FoundOnNode | undefined> {
+  const { name, agent, node } = machine;
+  const remains = await agent.remains(dataDirOf(machine));
+  if (!remains) return undefined;
+  const foreign = await foreignOn(agent, rendered.trust);
+  if (foreign !== undefined && !force && !dryRun) throw notOurs(name, foreign);
+  const neededHere = async () => {
+    const { etcd, readyApis } = await observe();
+    const isLeaving = (each: string) => each !== name && targets.some((target) => target.name === each);
+    const staying = new Set([...readyApis].filter((each) => !isLeaving(each)));
+    return whyNeeded({ etcd, readyApis: staying }, node, cluster.etcd.kind === 'local' && remains.data.size > 0);
+  };
+  // another cluster would reject our certificates, and would look like one that is down
+  const needs = foreign === undefined ? (isAll ? [] : await neededHere()) : [foreign];
+  if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
+  const { pods } = await agent.runtimePods();
+  const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
+  return { ...remains, pods: remains.kubelet ? running.sort() : [], needs };
+}
+
+/** Empty if the API does not respond. */
+async function unmanagedNodes(connections: Connections, managed: ReadonlySet<string>): Promise<readonly string[]> {
+  const api = connections.controlPlane.length ? await anyApi(connections) : undefined;
+  const nodes = await api?.list('/api/v1/nodes', { signal: connections.signal }).catch(() => undefined);
+  return (nodes ?? []).map(nameOf).filter((name) => !managed.has(name));
 }
 
 /**
@@ -169,7 +213,7 @@ export function whyNeeded(
 
 function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
   return new BootstrapError('refused', needs.join('\n'), {
-    hint: `remove ${name} from the cluster first, after \`bootstrap recover\` if etcd has no quorum. If you no longer need the cluster: --force`,
+    hint: `remove ${name} from the cluster first, after \`bootstrap recover\` if etcd has no quorum. To remove the whole cluster: \`bootstrap reset --all\`. To reset only this node anyway: --force`,
   });
 }
 

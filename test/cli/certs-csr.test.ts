@@ -69,7 +69,7 @@ describe.runIf(needTool('openssl'))('external CAs', () => {
       [],
     );
 
-    expect(run(dir, ['init']).stdout).toMatch(/^Created a control plane in /);
+    expect(run(dir, ['init']).stdout).toMatch(/^Created the files of a control plane in /);
     expect(run(dir, ['render']).stdout).toContain('nothing to change');
     for (const name of ['apiserver', 'etcd/peer', 'front-proxy-client'])
       expect(

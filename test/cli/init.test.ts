@@ -141,7 +141,7 @@ describe('init', () => {
     const git = (...words: readonly string[]) => execFileSync('git', ['-C', dir, ...words], { encoding: 'utf8' });
     git('init', '--quiet');
     git('add', '--all');
-    expect(git('ls-files')).toBe('.gitignore\ncluster.yaml\n');
+    expect(git('ls-files')).toBe('.gitignore\ncluster.schema.json\ncluster.yaml\n');
     expect(bootstrap(dir, 'init').status).toBe(0);
     expect(readFileSync(join(dir, '.gitignore'), 'utf8')).toBe(ignored);
   });
@@ -256,7 +256,7 @@ describe('init', () => {
   test('--quiet prints one line', () => {
     const dir = emptyDir();
     const ran = bootstrap(dir, 'init', '-q', ...HA_OPTIONS);
-    expect(ran.stdout).toMatch(/^Created a control plane .*\n$/);
+    expect(ran.stdout).toMatch(/^Created the files of a control plane .*\n$/);
     expect(bootstrap(dir, 'render', '-q', '--set', 'spec.apiServer.extraArgs.v=4').stdout).toBe(
       '3 files changed, 120 unchanged\n',
     );

@@ -18,6 +18,9 @@ beforeEach(({ task, onTestFailed }) => {
   onTestFailed(async () => {
     mkdirSync(LOGS, { recursive: true });
     const title = task.name.replace(/[^A-Za-z0-9]+/g, '-').slice(0, 60);
+    // the reporter prints the details only after the last scenario
+    const errors = (task.result?.errors ?? []).map(({ stack, diff }) => `${stack}\n${diff ?? ''}\n`);
+    writeFileSync(join(LOGS, `failed-${title}.log`), errors.join(''));
     for (const node of NAMES) {
       const { stdout, stderr } = await tryRig('exec', node, 'sh', '-c', LOOK);
       writeFileSync(join(LOGS, `failed-${title}-${node}.log`), stdout + stderr);

@@ -1,8 +1,9 @@
 import { spawnSync } from 'node:child_process';
 
-interface Need {
-  /** The Debian package. */
+export interface Need {
   readonly install: string;
+  /** Where the package is; default: in Debian. */
+  readonly from?: 'conda-forge';
   readonly tests: string;
   /** Other programs that are needed too. */
   readonly also?: readonly string[];
@@ -11,6 +12,7 @@ interface Need {
 /** Programs that users do not need. */
 export const TOOLS = {
   age: { install: 'age', tests: 'encrypted keys with age', also: ['age-keygen'] },
+  'ansible-inventory': { install: 'ansible-core', tests: 'inventories of Ansible' },
   'apt-get': { install: 'apt', tests: 'Debian packages on nodes', also: ['dpkg-deb'] },
   bash: { install: 'bash', tests: 'completion in bash' },
   busybox: { install: 'busybox', tests: 'the first boot with busybox as the shell' },
@@ -38,6 +40,7 @@ export const TOOLS = {
   strace: { install: 'strace', tests: 'the order of steps at the first boot' },
   'systemd-analyze': { install: 'systemd', tests: 'systemd units' },
   tcsh: { install: 'tcsh', tests: 'nodes with tcsh as the login shell' },
+  tofu: { install: 'opentofu', from: 'conda-forge', tests: 'outputs of OpenTofu' },
   unshare: { install: 'util-linux', tests: 'simulated machines in namespaces' },
   xorriso: { install: 'xorriso', tests: 'NoCloud images created by xorriso' },
   zsh: { install: 'zsh', tests: 'completion in zsh' },

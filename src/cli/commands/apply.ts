@@ -6,6 +6,7 @@ import { chosenNodes } from '../../workflows/nodes.ts';
 import { applyWithEmulation } from '../../workflows/upgrade.ts';
 import { reportFaults } from '../format.ts';
 import type { Io } from '../io.ts';
+import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
 import { noteRendered } from '../render-text.ts';
 import { objectsAlone } from '../rollout/apply-objects.ts';
 import { appliedData, appliedText } from '../rollout/apply-text.ts';
@@ -20,12 +21,17 @@ import { keyProgress, type OpenedCluster, openCluster } from '../workspace.ts';
 import { plan, readPlanFile } from './plan.ts';
 
 /** `apply`: applies the cluster file, or a saved plan if nothing has changed since. */
-export async function apply(options: ApplyOptions, planFile?: string): Promise<number> {
+export async function apply(options: ApplyOptions & SshOptions, planFile?: string): Promise<number> {
   if (options.objects) return objectsAlone(options, planFile);
   // check the options before reading any files
   rolloutTimes(options);
-  if (options.dryRun) return plan(options);
+  checkSshOptions(options);
+  if (options.dryRun) {
+    if (hasSshOptions(options)) await awaitNewMachines(await openCluster(options), options);
+    return plan(options);
+  }
   const opened = await openCluster(options);
+  await awaitNewMachines(opened, options);
   if (planFile === undefined)
     return applyOpened(opened, options, (run, request) => applyWithEmulation(run, request, options));
   const kept = { file: planFile, plan: await readPlanDocument(readPlanFile(planFile, opened.cluster), planFile) };

@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
+import { editorSchemaText } from '../../config/editor-schema.ts';
 import { masked } from '../../config/masked.ts';
-import { CLUSTER_SCHEMA } from '../../config/schema.ts';
 import { toJson } from '../../config/tree.ts';
 import { notChecked } from '../../render/render.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
@@ -58,6 +58,6 @@ export function showConfig(options: CommonOptions): number {
 }
 
 export function schema(options: CommonOptions): number {
-  processIo(options).out(JSON.stringify(CLUSTER_SCHEMA, null, 2));
+  processIo(options).out(editorSchemaText());
   return 0;
 }

@@ -1,6 +1,9 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/editor-schema.ts';
+import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
+import { isSchedulable, NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { pkiDirectory } from '../../pki/import.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
@@ -12,23 +15,41 @@ import { writeGitignore } from '../../workflows/gitignore.ts';
 import { type CheckedCluster, loadChecked, type Workspace } from '../../workflows/load-cluster.ts';
 import { subjectsText } from '../../workflows/rotation/phases.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { list, machinesIn, parseTime, placeData, reportFaults } from '../format.ts';
-import { type ClusterText, checkedAtSource, clusterText, faultsAtSource } from '../init/cluster-text.ts';
-import { checkOptions } from '../init/describe.ts';
-import { machineOptions } from '../init/machines.ts';
+import { list, machinesIn, parseTime, placeData, reportFaults, wrap } from '../format.ts';
+import {
+  type ClusterText,
+  checkedAtSource,
+  clusterText,
+  faultsAtSource,
+  notCarriedText,
+  setsOf,
+} from '../init/cluster-text.ts';
+import { readOptions } from '../init/describe.ts';
+import type { NewNode } from '../init/new-node.ts';
+import { COMMUNITY_PACKAGES, type FieldOptions, faultsAsWritten, withFaultsAsWritten } from '../init/settings.ts';
 import { processIo, type TextOptions } from '../io.ts';
+import { checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
 import { renderedData, renderedLines } from '../render-text.ts';
 import { unlock, unlockCopies } from '../unlock.ts';
 import { keyProgress, withLock, workspace } from '../workspace.ts';
 
-export interface InitOptions extends CommonOptions {
+export interface InitOptions extends CommonOptions, FieldOptions, SshOptions {
   readonly name?: string;
-  readonly endpoint?: string;
+  readonly endpoint?: string | undefined;
+  readonly controlPlaneEndpoint?: string;
   readonly loadBalancer?: string;
+  readonly worker?: readonly string[];
   readonly host?: readonly string[];
   /** A file that describes the machines; `-` for stdin. */
   readonly nodes?: string;
-  readonly fromKubeadm?: string;
+  /** Not an option: the machines of all options above, control-plane nodes first. */
+  readonly machines?: readonly NewNode[];
+  /** Not an option: what the file of `--nodes` contains in addition. */
+  readonly notCarried?: readonly NotCarried[] | undefined;
+  readonly installPackages?: boolean;
+  readonly schedulable?: boolean;
+  readonly fromKubeadm?: string | undefined;
+  readonly config?: string;
   /** Path of a kubeconfig; true for the default one. */
   readonly fromCluster?: string | true;
   readonly pki?: string;
@@ -41,17 +62,24 @@ export interface InitOptions extends CommonOptions {
  * the cluster file and all its flags are validated.
  */
 export async function init(given: InitOptions): Promise<number> {
-  const found = given.nodes === undefined ? {} : await machineOptions(given.nodes);
-  const options = { ...found, ...given, set: [...(found.set ?? []), ...(given.set ?? [])] };
-  const io = processIo(options);
-  const space = workspace(options);
-  const renewBefore = options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore);
-  checkOptions(options);
-  const text = await clusterText(space, options, io);
+  const io = processIo(given);
+  const space = workspace(given);
+  const renewBefore = given.renewBefore === undefined ? undefined : parseTime('--renew-before', given.renewBefore);
+  checkSshOptions(given);
+  if (hasSshOptions(given) && !given.apply)
+    throw new BootstrapError('usage', '--wait-for-ssh and --accept-new-host-keys need --apply', {
+      hint: 'add it, or pass them to `bootstrap apply`',
+    });
+  const described = await readOptions(given);
+  const text = await clusterText(space, described, io);
+  const options = { ...described, set: setsOf(text.settings, described) };
+  const notes = [...(options.notCarried ?? []).map(notCarriedText), ...text.notes];
   const overlay: CommonOptions = text.sources ? { ...options, set: [], profile: [] } : options;
   const { dryRun = false } = options;
   const clusterFile = space.show(space.clusterFile);
-  const loaded = await checkedAtSource(text, clusterFile, () => loadChecked(space, overlay, { text: text.content }));
+  const loaded = await withFaultsAsWritten(text.settings, () =>
+    checkedAtSource(text, clusterFile, () => loadChecked(space, overlay, { text: text.content })),
+  );
   await unlock(io, space, loaded.cluster);
   if (options.pki !== undefined) await unlockCopies(io, space, [options.pki]);
   const importFrom = text.pki ?? (options.pki === undefined ? undefined : pkiDirectory(resolve(options.pki)));
@@ -60,12 +88,11 @@ export async function init(given: InitOptions): Promise<number> {
   if (dryRun) return finish(loaded, await renderClusterDirectory(space, loaded, settings));
 
   await makeDirectory(space.dir, 0o755);
-  const work = () =>
-    renderClusterDirectory(space, loaded, settings, () => writeOwn(space, text.sources && text.content));
+  const work = () => renderClusterDirectory(space, loaded, settings, () => writeOwn(space, text));
   const rendered = await withLock(space.dir, 'bootstrap init', io, work);
   if (!options.apply) return finish(loaded, rendered);
   // `apply` prints the result and the warnings
-  for (const note of [...text.notes, ...rendered.notes]) io.note(note);
+  for (const note of [...notes, ...rendered.notes]) io.note(note);
   io.progress('');
   io.note(initReport(space, loaded.cluster, rendered, text, dryRun, { ...io, quiet: true }));
   // options and answers are in the cluster file now
@@ -82,12 +109,14 @@ export async function init(given: InitOptions): Promise<number> {
   function finish({ cluster, warnings }: CheckedCluster, rendered: RenderedDirectory): number {
     io.progress('');
     const found = [...warnings, ...rendered.warnings];
-    reportFaults([...text.warnings, ...(dryRun ? faultsAtSource(text, clusterFile, found) : found)], io);
-    for (const note of [...text.notes, ...rendered.notes]) io.note(note);
+    const faults = [...text.warnings, ...(dryRun ? faultsAtSource(text, clusterFile, found) : found)];
+    reportFaults(faultsAsWritten(faults, text.settings), io);
+    const notCarried = text.notCarried ?? options.notCarried;
+    for (const note of [...notes, ...rendered.notes]) io.note(note);
     const data = {
       clusterFile: { path: clusterFile, created: text.sources !== undefined },
       ...(text.running && { carried: text.running.map(({ path, tree }) => ({ to: path, ...placeData(tree) })) }),
-      ...(text.notCarried && { notCarried: text.notCarried.map(({ at, why }) => ({ ...placeData(at), why })) }),
+      ...(notCarried && { notCarried: notCarried.map(({ at, why }) => ({ ...placeData(at), why })) }),
       ...renderedData(rendered),
     };
     io.result(data, () => initReport(space, cluster, rendered, text, dryRun, io));
@@ -95,16 +124,18 @@ export async function init(given: InitOptions): Promise<number> {
   }
 }
 
-/** Files that belong to the user afterwards: written only if they do not exist. */
-async function writeOwn({ dir, clusterFile }: Workspace, text: string | undefined): Promise<void> {
-  if (text !== undefined) {
+/** The cluster file belongs to the user afterwards, so it is written only if it does not exist. */
+async function writeOwn({ dir, clusterFile }: Workspace, { content, sources }: ClusterText): Promise<void> {
+  if (sources) {
     if (existsSync(clusterFile))
       throw new BootstrapError('locked', `${clusterFile} was created by another process`, {
         hint: 'run it again',
       });
     await makeDirectory(dirname(clusterFile), 0o755);
-    await writeFileAtomic(clusterFile, text, 0o644);
+    await writeFileAtomic(clusterFile, content, 0o644);
   }
+  if (content.includes(SCHEMA_LINE))
+    await writeFileAtomic(join(dirname(clusterFile), SCHEMA_FILE), `${editorSchemaText()}\n`, 0o644);
   await writeGitignore(dir);
 }
 
@@ -124,7 +155,7 @@ export function initReport(
   rendered: RenderedDirectory,
   text: ClusterText,
   dryRun: boolean,
-  { quiet, color, clusterFlags = '' }: TextOptions,
+  { quiet, color, columns, clusterFlags = '' }: TextOptions,
 ): string {
   const { sources, pki, lostKeys } = text;
   const [created, adopted] = [sources !== undefined, pki !== undefined];
@@ -145,11 +176,12 @@ export function initReport(
   const lines = renderedLines(rendered, { dryRun, summary: fresh });
   if (!fresh) return quiet ? (lines.at(-1) ?? '') : lines.join('\n');
   const verb = VERBS[lostKeys ? 'restore' : adopted ? 'adopt' : 'create'][dryRun ? 0 : 1];
-  const subject = lostKeys ? 'the cluster directory' : hasControlPlane ? 'a control plane' : 'files for static pods';
+  const files = hasControlPlane ? 'the files of a control plane' : 'files for static pods';
+  const subject = lostKeys ? 'the cluster directory' : adopted ? 'a control plane' : files;
   const head = `${verb} ${subject} in ${color.bold(where)} (${what})`;
   if (quiet) return head;
   const counts = [...new Set(rendered.placed.map((bundle) => bundle.files.length))];
-  const files =
+  const perNode =
     counts.length === 1 ? count(counts[0] ?? 0, 'file') : `${Math.min(...counts)} to ${Math.max(...counts)} files`;
   const { authorities, nodes } = rendered.identities;
   const certificates = authorities.size + 2 + [...nodes.values()].reduce((sum, leaves) => sum + leaves.size, 0);
@@ -165,7 +197,7 @@ export function initReport(
       created ? `cluster file; after changes, run \`bootstrap render${clusterFlags}\`` : 'your cluster file',
     ],
     ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
-    ['nodes/', `${names}: ${files}${rendered.bundles.length > 1 ? ' each' : ''}, with the same paths as on the node`],
+    ['nodes/', `${names}: ${perNode}${rendered.bundles.length > 1 ? ' each' : ''}, with the same paths as on the node`],
     ...(hasControlPlane ? [['admin.conf', 'kubeconfig for administrators; super-admin.conf works without RBAC']] : []),
   ];
   return [
@@ -173,6 +205,9 @@ export function initReport(
     '',
     list(rows.map(([name = '', text = '']) => [`  ${name}`, text])),
     ...(created && cluster.networking.plugin === 'flannel' ? ['', ...POD_NETWORK] : []),
+    ...(created && !adopted && hasControlPlane && !allNodes(cluster).some(({ taints }) => isSchedulable(taints))
+      ? ['', ...wrap(NO_SCHEDULABLE_NODE, { columns, clusterFlags })]
+      : []),
     ...(dryRun ? [] : ['', 'Next', ...steps]),
   ].join('\n');
 }
@@ -210,6 +245,8 @@ const adoptionSteps = (flags: string): readonly string[] => [
   `  bootstrap apply${flags}    applies it, one control-plane node at a time`,
 ];
 
+const PACKAGES = `packages: {repository: "${COMMUNITY_PACKAGES}"}`;
+
 function nextSteps(space: Workspace, cluster: Cluster, flags: string): readonly string[] {
   const nodes = allNodes(cluster);
   const [controlPlaneNode] = cluster.nodes;
@@ -228,6 +265,9 @@ function nextSteps(space: Workspace, cluster: Cluster, flags: string): readonly 
         ]
       : [`  Add a pod:        bootstrap pods add FILE --no-apply${flags}`]),
     `  Install it on ${target}:`,
+    ...(cluster.packages || cluster.bundle
+      ? []
+      : [`    To let \`apply\` install containerd and the kubelet, add to spec: ${PACKAGES}`]),
     `    ${sudo}bootstrap preflight${flags}   checks the machines`,
     `    ${sudo}bootstrap plan${flags}        shows the changes of each file`,
     `    ${sudo}bootstrap apply${flags}       installs the files and waits until the cluster is healthy`,

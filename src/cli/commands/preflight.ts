@@ -6,17 +6,21 @@ import { preflight as lookAhead } from '../../workflows/preflight.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { reportFaults, severityLines, wrap } from '../format.ts';
 import type { Io } from '../io.ts';
+import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
 import { confirm, consentFor, requireConfirmation } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `preflight`: checks whether machines are ready to become nodes. Returns 2 if a check fails. */
-export async function preflight(options: CommonOptions & { readonly fix?: boolean }): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options);
+export async function preflight(options: CommonOptions & SshOptions & { readonly fix?: boolean }): Promise<number> {
+  checkSshOptions(options);
+  const opened = await openCluster(options);
+  const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const consent = consentFor(space, cluster, chosen, options.yes);
   if (options.fix) requireConfirmation(io, consent);
   reportFaults(loaded.warnings, io);
+  await awaitNewMachines(opened, options);
   const found = await withRun(io, { command: 'bootstrap preflight' }, (run) =>
     lookAhead(run, {
       space,

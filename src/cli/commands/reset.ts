@@ -2,60 +2,115 @@ import { dirname } from 'node:path/posix';
 import { allNodes } from '../../config/cluster.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { bytesInWords, count, grouped } from '../../util/text.ts';
-import { type FoundOnNode, reset as resetNode, resetTarget } from '../../workflows/reset.ts';
+import { bytesInWords, count, grouped, listed } from '../../util/text.ts';
+import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } from '../../workflows/reset.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { wrap } from '../format.ts';
-import type { Data, TextOptions } from '../io.ts';
-import { confirm, consentFor, requireConfirmation } from '../rollout/rollout-request.ts';
+import { Interrupted, wrap } from '../format.ts';
+import type { Data, Io, TextOptions } from '../io.ts';
+import { confirm, consentFor, exitStatusWithSkipped, requireConfirmation } from '../rollout/rollout-request.ts';
 import { openRendered, withRun } from '../run.ts';
 
-interface ResetOptions extends Omit<CommonOptions, 'node'> {
-  readonly node?: string;
+interface ResetOptions extends CommonOptions {
+  readonly all?: boolean;
+  /** The name of the cluster, instead of typing it. */
+  readonly confirm?: string;
   readonly address?: string;
   readonly force?: boolean;
   readonly keepData?: boolean;
 }
 
-/** `reset`: removes everything that bootstrap installed on a machine. */
+/** `reset`: removes everything that bootstrap installed on machines. */
 export async function reset(options: ResetOptions): Promise<number> {
-  const { node: name, address, yes, force = false, keepData = false, dryRun = false } = options;
-  if (name === undefined)
-    throw new BootstrapError('usage', 'no machine selected: use --node', {
-      hint: 'to undo the last change instead, run `bootstrap rollback`',
-    });
-  const { io, space, cluster, rendered } = await openRendered(options, 'install');
-  const target = await resetTarget(space, options, cluster, { name, address });
-  const consent = consentFor(space, { ...cluster, workers: [target] }, new Set([name]), yes);
+  const { all: isAll = false, address, force = false, keepData = false, dryRun = false } = options;
+  const selected = selectedNames(options);
+  // a cluster with errors in its settings can be removed too
+  const { io, space, cluster, rendered } = await openRendered(options, isAll ? 'keep' : 'install');
+  const targets = isAll
+    ? allNodes(cluster)
+    : await Promise.all(selected.map((name) => resetTarget(space, options, cluster, { name, address })));
+  const names = targets.map(({ name }) => name);
+  if (isAll && !dryRun) requireName(io, cluster.name, options);
+  const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
   if (!dryRun) requireConfirmation(io, consent);
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
-  const found = await withRun(io, run, (begun) =>
-    resetNode(begun, {
-      space,
-      cluster,
-      rendered,
-      target,
-      force,
-      keepData,
-      dryRun,
-      show: (all) => {
-        if (!options.quiet) io.note(foundText(name, all, keepData, io));
+  const result = await withRun(io, run, (begun) =>
+    resetNodes(begun, {
+      ...{ space, cluster, rendered, targets, isAll, force, keepData, dryRun },
+      show: (found) => {
+        if (!options.quiet) io.note(resetText(found, keepData, io));
       },
-      confirm: () => confirm(io, `Remove all of this from ${name}?`, consent),
+      confirm: async ({ found }) => {
+        if (isAll && options.confirm === undefined) await askForName(cluster.name, keepData);
+        await confirm(io, `Remove all of this from ${listed([...found.keys()])}?`, consent);
+      },
     }),
   );
-  io.result(foundData(name, found, !dryRun), () => {
-    if (!found) return `nothing to remove on ${name}`;
-    return dryRun
-      ? foundText(name, found, keepData, io)
-      : `${name} is reset: ${count(found.files.length, 'file')} removed`;
+  const { found, unreachable } = result;
+  const reached = names.filter((name) => !unreachable.has(name));
+  const nodes = reached.map((name) => foundData(name, found.get(name), !dryRun));
+  const [only] = !isAll && nodes.length === 1 ? nodes : [];
+  io.result(only ?? { nodes, unreached: [...unreachable.keys()], unmanaged: result.unmanaged }, () => {
+    if (!found.size) return `nothing to remove on ${listed(names)}`;
+    if (dryRun) return resetText(result, keepData, io);
+    const line = (name: string, each = found.get(name)) =>
+      each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
+    return reached.map((name) => line(name)).join('\n');
   });
-  if (found && !dryRun && allNodes(cluster).includes(target))
+  const kept = allNodes(cluster).flatMap(({ name }) => (found.has(name) && !dryRun ? [name] : []));
+  if (isAll && kept.length) io.note(wrap(AFTER_ALL, io).join('\n'));
+  for (const name of isAll ? [] : kept)
     io.note(`${name} is still in ${space.show(space.clusterFile)}: \`bootstrap apply\` would make it a node again`);
-  return 0;
+  return exitStatusWithSkipped(io, unreachable, 0);
 }
 
-export function foundText(name: string, found: FoundOnNode, keepData: boolean, io: TextOptions): string {
+const AFTER_ALL =
+  'The machines keep their packages, images, volumes and etcd snapshots, and until they restart, the iptables rules of Services. The cluster directory is unchanged: `bootstrap apply` creates a new cluster with the same CAs, so existing kubeconfigs work there too.';
+
+/** @throws BootstrapError `usage` if the options select no machine, or contradict each other */
+function selectedNames({ node = [], all, address, confirm: name }: ResetOptions): readonly string[] {
+  const names = [...new Set(node)];
+  if (!all && !names.length)
+    throw new BootstrapError('usage', 'no machine selected: use --node, or --all for the whole cluster', {
+      hint: 'to undo the last change instead, run `bootstrap rollback`',
+    });
+  if (!all && name !== undefined)
+    throw new BootstrapError('usage', '--confirm only works with --all', { hint: 'use --yes' });
+  if (address !== undefined && names.length > 1)
+    throw new BootstrapError('usage', '--address only works with one --node', { hint: 'reset them one at a time' });
+  return names;
+}
+
+/** `--yes` is not enough: a script in the wrong directory would delete a different cluster. */
+function requireName(io: Io, name: string, { confirm: given }: ResetOptions): void {
+  if (given === name || (given === undefined && io.interactive)) return;
+  if (given !== undefined)
+    throw new BootstrapError('usage', `--confirm ${given}: the name of this cluster is ${name}`, {
+      hint: 'check that this is the cluster that you want to remove',
+    });
+  throw new BootstrapError('usage', 'you must type the name of the cluster, but stdin or stderr is not a terminal', {
+    hint: 'check what --dry-run lists, then add --confirm NAME',
+  });
+}
+
+/** @throws Interrupted for any other answer */
+async function askForName(name: string, keepData: boolean): Promise<void> {
+  const { text } = await import('@clack/prompts');
+  const message = `This deletes the cluster ${name}${keepData ? '' : ' and all its data in etcd'}. Type its name to continue`;
+  if ((await text({ message, output: process.stderr })) !== name) throw new Interrupted('Nothing was changed.');
+}
+
+/** What a reset would remove. */
+export function resetText({ found, unreachable, unmanaged }: ResetResult, keepData: boolean, io: TextOptions): string {
+  const kept = (names: readonly string[], why: string) =>
+    names.length ? wrap(`not reset, because ${why}: ${names.join(', ')}`, io) : [];
+  return [
+    ...[...found].map(([name, each]) => foundText(name, each, keepData, io)),
+    ...kept([...unreachable.keys()], 'they are unreachable'),
+    ...kept(unmanaged, 'they are not in the cluster file'),
+  ].join('\n');
+}
+
+function foundText(name: string, found: FoundOnNode, keepData: boolean, io: TextOptions): string {
   const label = (what: string, text: string) => wrap(text, io.columns, `  ${what.padEnd(9)}`);
   const folders = [...grouped(found.files.map((path) => [dirname(path), path]))];
   return [

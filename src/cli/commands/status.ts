@@ -70,6 +70,7 @@ export function statusData(status: Status): Data {
       apiService: passed(api),
       pods: Object.fromEntries([...pods].map(([name, error]) => [name, !error])),
     })),
+    schedulable: status.schedulable,
     notSeen: unseen,
     problems: problems.map((each) => pick(each, 'severity', 'code', 'node', 'component', 'what', 'hint')),
   };

@@ -4,6 +4,7 @@ import { join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { Document, isCollection, type Node, parse } from 'yaml';
 import { controlPlaneTrees, isWorker } from '../../config/cluster.ts';
+import { FILE_HEAD } from '../../config/editor-schema.ts';
 import { convertKubeadm, type KubeadmConversion } from '../../config/from-kubeadm/convert.ts';
 import type { KubeadmOptions, PlacedValue } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
@@ -11,21 +12,31 @@ import { atSource, clusterFileError } from '../../config/load.ts';
 import { resolveProfiles } from '../../config/profiles.ts';
 import { checkNewClusterFile, readTextFile } from '../../config/read-file.ts';
 import { readYaml } from '../../config/read-yaml.ts';
-import { applySet, withSets } from '../../config/set-option.ts';
-import { asList, asStrings, asText, at, type Tree } from '../../config/tree.ts';
+import { applySet, parsePath, withSets } from '../../config/set-option.ts';
+import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
 import { formatHostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { DEFAULT_VERSION } from '../../kubernetes/version.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
 import type { PkiSource } from '../../pki/import.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { BootstrapError, describeOrigin, type Fault, type Origin, uniqueFaults } from '../../util/errors.ts';
-import type { Json } from '../../util/json.ts';
+import { type Json, sameJson } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
 import type { CheckedCluster, Workspace } from '../../workflows/load-cluster.ts';
 import { readKubeadmCluster, readManagedCluster } from '../../workflows/read-kubeadm-cluster.ts';
 import type { InitOptions } from '../commands/init.ts';
 import type { Io } from '../io.ts';
 import { withRun } from '../run.ts';
-import { describeCluster, nodesIn } from './describe.ts';
+import { describeCluster } from './describe.ts';
+import type { NewNode } from './new-node.ts';
+import {
+  asSet,
+  COMMUNITY_PACKAGES,
+  faultsAsWritten,
+  type Setting,
+  settingsOf,
+  withFaultsAsWritten,
+} from './settings.ts';
 
 /**
  * Returns the existing cluster file, or a new one: from a kubeadm configuration, options, questions or this machine.
@@ -38,44 +49,77 @@ export async function clusterText(space: Workspace, options: InitOptions, io: Io
   if (!exists && lstatSync(space.clusterFile, { throwIfNoEntry: false })) {
     throw new BootstrapError('usage', `${shown} is a symbolic link to a missing file`);
   }
-  if (exists) {
-    const content = readTextFile(space.clusterFile, shown);
-    const tree = readYaml({ file: shown, text: content }).documents[0];
-    const converted = await fromOthers(space, options, io);
-    if (converted) {
-      const { sources, ...made } = converted;
-      if (sources.faults.length) throw clusterFileError(sources.name, sources.faults);
-      if (!isDeepStrictEqual(parse(made.content), parse(content)))
-        throw conflict(shown, `it differs from the result of --from-${options.fromCluster ? 'cluster' : 'kubeadm'}`);
-      return { ...made, content };
-    }
-    const difference = tree && describesOther(tree, options);
-    if (difference) throw conflict(shown, difference);
-    return { content, notes: tree ? unnamedProfiles(tree, shown, options) : [], warnings: [] };
-  }
+  const content = exists ? readTextFile(space.clusterFile, shown) : undefined;
   const converted = await fromOthers(space, options, io);
-  if (converted) return converted;
-  const described = await describeCluster(options, io);
+  if (content === undefined) return converted ?? newText(space, await describeCluster(options, io));
+  if (!converted) return existingText(space, options, content);
+  const { sources, ...made } = converted;
+  if (sources.faults.length) throw clusterFileError(sources.name, faultsAsWritten(sources.faults, made.settings));
+  if (!isDeepStrictEqual(parse(made.content), parse(content)))
+    throw conflict(shown, `it differs from the result of --from-${options.fromCluster ? 'cluster' : 'kubeadm'}`);
+  return { ...made, content };
+}
+
+function existingText({ clusterFile, show }: Workspace, options: InitOptions, content: string): ClusterText {
+  const shown = show(clusterFile);
+  const tree = readYaml({ file: shown, text: content }).documents[0];
+  if (!tree) return { content, settings: [], notes: [], warnings: [] };
+  const difference = describesOther(tree, options);
+  if (difference) throw conflict(shown, difference);
+  const given = new Map(options.machines?.map((node) => [node.name, node]));
+  const nodes = asList(at(tree, ['spec', 'nodes'])).map((node): NewNode => {
+    const name = asText(at(node, ['name'])) ?? '';
+    return given.get(name) ?? { name, role: isWorker(node) ? 'worker' : undefined, addresses: [], source: shown };
+  });
+  const settings = settingsOf(options, nodes, clusterFile);
+  const final = new Map(settings.map((each) => [each.path, each]));
+  const differing = [...final.values()].filter(({ path, value }) => {
+    const found = at(tree, parsePath(path));
+    const isOverridden = options.set?.some((set) => set.startsWith(`${path}=`));
+    return !isOverridden && !sameJson(found && toJson(found), value);
+  });
+  // inventories change, for example the public addresses of machines
+  const option = differing.find(({ source }) => !source.startsWith('--nodes '));
+  if (option) throw conflict(shown, `${option.source} does not match its ${option.path}`);
+  const paths = listed(differing.map(({ path }) => path));
+  const notes = [
+    ...unnamedProfiles(tree, shown, options),
+    ...(differing.length ? [`note: --nodes sets ${paths} for this run only; to keep that, edit ${shown}`] : []),
+  ];
+  return { content, settings, notes, warnings: [] };
+}
+
+function newText(space: Workspace, options: InitOptions): ClusterText {
+  const shown = space.show(space.clusterFile);
+  const { profile = [], machines = [] } = options;
   const { profiles } = resolveProfiles(
-    described.profiles.map((name) => ({ name })),
+    profile.map((name) => ({ name })),
     space.profileFolders,
   );
   const inProfiles = (...path: readonly string[]) =>
     profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
-  const content = newClusterText(described, inProfiles);
+  const content = newClusterText(options, inProfiles);
   // the next steps take long for a text of this size
   checkNewClusterFile(content, shown);
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
   const [tree] = readYaml({ file: shown, text: content, origin: () => origin }).documents;
-  const sets = options.set ?? [];
+  const settings = settingsOf(options, machines, space.clusterFile);
+  const sets = setsOf(settings, options);
   return {
     content: withSets(content, sets),
+    settings,
     notes: [],
     warnings: [],
-    namesThisMachine: described.nodes.some(({ isHere }) => isHere),
+    namesThisMachine: machines.some(({ isHere }) => isHere),
     ...(tree && { sources: { name: 'the new cluster', tree: sets.reduce(applySet, tree), faults: [] } }),
   };
 }
+
+/** `--set` takes precedence over the other options. */
+export const setsOf = (settings: readonly Setting[], { set = [] }: InitOptions): readonly string[] => [
+  ...settings.map(asSet),
+  ...set,
+];
 
 /**
  * Validates the cluster file. For a file that is not written yet, errors refer to its source instead, and include the
@@ -122,11 +166,12 @@ function describesOther(tree: Tree, options: InitOptions): string | undefined {
     found = asText(at(tree, path)),
   ): string | undefined =>
     given !== undefined && given !== found ? `${option} ${given} does not match it (${found ?? 'not set'})` : undefined;
-  const { nodes, hosts } = nodesIn(options);
-  const described = (option: string, given: readonly NewNode[], found: string) =>
-    given.length && found !== given.map((n) => `${n.name}=${n.addresses.join(',')}`).join(' ')
-      ? `${option} does not match its nodes (${found || 'none'})`
+  const described = (option: string, role: NewNode['role'], found: string) => {
+    const given = (options.machines ?? []).filter((node) => node.role === role);
+    return given.length && found !== given.map((n) => `${n.name}=${n.addresses.join(',')}`).join(' ')
+      ? `${options.nodes === undefined ? option : '--nodes'} does not match its nodes (${found || 'none'})`
       : undefined;
+  };
   return (
     differs('--name', options.name, ['metadata', 'name'], asText(at(tree, ['metadata', 'name'])) ?? 'kubernetes') ??
     differs('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??
@@ -136,8 +181,12 @@ function describesOther(tree: Tree, options: InitOptions): string | undefined {
       ['spec', 'loadBalancer', 'type'],
       asText(at(tree, ['spec', 'loadBalancer', 'type'])) ?? 'external',
     ) ??
-    described('--node', nodes, nodeList(controlPlaneTrees(at(tree, ['spec']) ?? tree))) ??
-    described('--host', hosts, nodeList(asList(at(tree, ['spec', 'nodes'])).filter(isWorker)))
+    described('--node', undefined, nodeList(controlPlaneTrees(at(tree, ['spec']) ?? tree))) ??
+    described(
+      options.host ? '--host' : '--worker',
+      'worker',
+      nodeList(asList(at(tree, ['spec', 'nodes'])).filter(isWorker)),
+    )
   );
 }
 
@@ -154,33 +203,8 @@ function unnamedProfiles(tree: Tree, shown: string, { profile = [] }: InitOption
   ];
 }
 
-export interface NewCluster {
-  readonly name?: string | undefined;
-  readonly profiles: readonly string[];
-  readonly endpoint?: string | undefined;
-  readonly loadBalancer?: string | undefined;
-  readonly nodes: readonly NewNode[];
-}
-
-export interface NewNode {
-  readonly name: string;
-  /** Default: a control-plane node. */
-  readonly role?: 'worker';
-  readonly addresses: readonly string[];
-  /** The machine that runs this command. */
-  readonly isHere?: true;
-  /** `apply` installs the kubelet. */
-  readonly lacksKubelet?: boolean;
-}
-
-/** The official package repository of Kubernetes. */
-const COMMUNITY_PACKAGES = 'https://pkgs.k8s.io/core:/stable:';
-
 /** HAProxy cannot use the port of the API servers on the same node, which is the default port of an endpoint. */
-function writtenEndpoint({
-  endpoint,
-  loadBalancer,
-}: Pick<NewCluster, 'endpoint' | 'loadBalancer'>): string | undefined {
+function writtenEndpoint({ endpoint, loadBalancer }: InitOptions): string | undefined {
   if (endpoint === undefined || loadBalancer !== 'haproxy-keepalived') return endpoint;
   const place = parseEndpoint(endpoint, 8443);
   return 'error' in place ? endpoint : formatHostPort(place);
@@ -190,37 +214,38 @@ function writtenEndpoint({
  * The text of a new cluster file. It contains profiles and version, so that later runs give the same result.
  * @param inProfiles returns the value that the profiles set for a field
  */
-function newClusterText(cluster: NewCluster, inProfiles: (...path: readonly string[]) => string | undefined): string {
+function newClusterText(cluster: InitOptions, inProfiles: (...path: readonly string[]) => string | undefined): string {
+  const { profile: profiles = [], machines: nodes = [] } = cluster;
   // clusters without a control plane need no pod network
-  const needsNetwork = !inProfiles('networking', 'plugin') && cluster.nodes.some(({ role }) => role === undefined);
+  const needsNetwork = !inProfiles('networking', 'plugin') && nodes.some(({ role }) => role === undefined);
   const endpoint = writtenEndpoint(cluster);
-  const installs = cluster.nodes.some(({ lacksKubelet }) => lacksKubelet);
+  const installs = cluster.installPackages || nodes.some(({ lacksKubelet }) => lacksKubelet);
   const file: Json = {
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',
     ...(cluster.name !== undefined && { metadata: { name: cluster.name } }),
     spec: {
-      ...(cluster.profiles.length > 0 && { profiles: cluster.profiles }),
+      ...(profiles.length > 0 && { profiles }),
       kubernetesVersion: inProfiles('kubernetesVersion') ?? DEFAULT_VERSION,
       ...(endpoint !== undefined && { controlPlaneEndpoint: endpoint }),
       ...(cluster.loadBalancer !== undefined && { loadBalancer: { type: cluster.loadBalancer } }),
       ...(needsNetwork && { networking: { plugin: 'flannel' } }),
       // not part of the profile: on a running cluster, `encryption rotate` must introduce it
-      ...(cluster.profiles.includes('hardened') && { encryption: { provider: 'secretbox' } }),
+      ...(profiles.includes('hardened') && { encryption: { provider: 'secretbox' } }),
       ...(installs && { packages: { repository: COMMUNITY_PACKAGES } }),
-      nodes: cluster.nodes.map(({ name, role, addresses, isHere }) => ({
+      nodes: nodes.map(({ name, role, addresses, isHere }) => ({
         name,
         ...(role && { role }),
         addresses: [...addresses],
         ...(isHere && { transport: 'local' }),
         // pods can only run on this node
-        ...(role === undefined && cluster.profiles.includes('single') && { taints: [] }),
+        ...(role === undefined && profiles.includes('single') && { taints: [] }),
       })),
     },
   };
   const doc = new Document(file);
-  doc.commentBefore = ' Cluster file of `bootstrap`. All fields: bootstrap config schema';
-  for (const path of [['spec', 'profiles'], ...cluster.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])]) {
+  doc.commentBefore = FILE_HEAD.map((line) => ` ${line}`).join('\n');
+  for (const path of [['spec', 'profiles'], ...nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])]) {
     const list: unknown = doc.getIn(path, true);
     if (isCollection(list)) list.flow = true;
   }
@@ -238,6 +263,8 @@ function newClusterText(cluster: NewCluster, inProfiles: (...path: readonly stri
 /** The cluster file of `init`: the existing one, or a new one. */
 export interface ClusterText {
   readonly content: string;
+  /** Fields that options set, other than `--set`. */
+  readonly settings: readonly Setting[];
   readonly notes: readonly string[];
   readonly warnings: readonly Fault[];
   /** The user asked for a cluster on this machine, so changing it needs no confirmation. */
@@ -263,20 +290,38 @@ interface Sources {
   readonly faults: readonly Fault[];
 }
 
-type ConvertedText = ClusterText & { readonly sources: Sources };
+type ConvertedText = Omit<ClusterText, 'settings'> & { readonly sources: Sources };
 
 /** The result of `--from-kubeadm` or `--from-cluster`; undefined without these options. */
-async function fromOthers(space: Workspace, options: InitOptions, io: Io): Promise<ConvertedText | undefined> {
-  const { fromKubeadm: file, fromCluster: kubeconfig } = options;
-  if (kubeconfig !== undefined) return fromCluster(space, options, io);
-  if (file === undefined) return undefined;
-  const input = { file, text: readTextFile(resolve(file), file) };
-  return converted(file, convertKubeadm({ ...kubeadmOptions(options), ...input }));
+async function fromOthers(
+  space: Workspace,
+  given: InitOptions,
+  io: Io,
+): Promise<(ClusterText & ConvertedText) | undefined> {
+  const { fromKubeadm: file, fromCluster: kubeconfig, machines = [] } = given;
+  if (file === undefined && kubeconfig === undefined) return undefined;
+  const settings = settingsOf(given, machines, space.clusterFile);
+  // the order of the nodes is not known yet
+  const ofNode = settings.find(({ path }) => path.startsWith('spec.nodes['));
+  if (ofNode)
+    throw new BootstrapError(
+      'usage',
+      `${ofNode.source}: nodes of an existing cluster cannot have different users here`,
+      {
+        hint: 'use --ssh-user, and --set spec.nodes[0].ssh.user=NAME for a single node',
+      },
+    );
+  const options = { ...given, set: setsOf(settings, given) };
+  const convert = async () =>
+    file === undefined
+      ? fromCluster(space, options, io)
+      : converted(file, convertKubeadm({ ...kubeadmOptions(options), file, text: readTextFile(resolve(file), file) }));
+  return { ...(await withFaultsAsWritten(settings, convert)), settings };
 }
 
-const kubeadmOptions = ({ set: sets = [], node = [], endpoint, name, profile }: InitOptions): KubeadmOptions => ({
+const kubeadmOptions = ({ set: sets = [], machines = [], endpoint, name, profile }: InitOptions): KubeadmOptions => ({
   sets,
-  extraNodes: nodesIn({ node }).nodes,
+  extraNodes: machines.filter(({ role }) => role === undefined),
   ...(endpoint !== undefined && { endpoint }),
   ...(name !== undefined && { name }),
   ...(profile && { profiles: profile }),
@@ -293,7 +338,7 @@ const converted = (
   sources: { name, tree, faults },
 });
 
-const notCarriedText = ({ at: { path: field, origin }, why }: NotCarried): string =>
+export const notCarriedText = ({ at: { path: field, origin }, why }: NotCarried): string =>
   `not converted: ${describeOrigin(origin)}: ${field}: ${why}`;
 
 async function fromCluster(space: Workspace, options: InitOptions, io: Io): Promise<ConvertedText> {

@@ -6,9 +6,9 @@ import { applyChange, type ChangeInput } from '../../workflows/change-cluster-fi
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../workflows/change-nodes.ts';
 import { renderClusterDirectory } from '../../workflows/cluster-directory.ts';
 import { reset, resetTarget } from '../../workflows/reset.ts';
-import { foundText } from '../commands/reset.ts';
+import { resetText } from '../commands/reset.ts';
 import { Interrupted } from '../format.ts';
-import { checkNodes } from '../init/describe.ts';
+import { nodeFaults, readNodes } from '../init/new-node.ts';
 import { processIo } from '../io.ts';
 import { type ChangeOptions, changedLines, changeFile } from '../rollout/change-file.ts';
 import { confirm, consentFor } from '../rollout/rollout-request.ts';
@@ -27,11 +27,17 @@ export function add(
   options: ChangeOptions & { readonly role?: string },
   ...described: readonly string[]
 ): Promise<number> {
-  const { nodes, faults } = checkNodes(described);
+  const { nodes, faults: ofForm } = readNodes(described);
+  const faults = [...ofForm, ...nodeFaults(nodes)];
   if (faults.length)
     throw new BootstrapError('usage', `${count(faults.length, 'error')} in the node arguments`, { faults });
   const role = options.role === 'worker' && { role: 'worker' as const };
-  const entries = nodes.map(({ name, addresses }) => ({ name, ...role, addresses }));
+  const entries = nodes.map(({ name, addresses, ssh }) => ({
+    name,
+    ...role,
+    addresses,
+    ...(ssh && { ssh: { user: String(ssh.user) } }),
+  }));
   return changeFile(options, 'nodes add', (input) => addNodes(input, entries), showing(options));
 }
 
@@ -59,18 +65,18 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     for (const [done, target] of targets.entries()) {
       const { name } = target;
       try {
-        const found = await reset(run, {
+        const { found } = await reset(run, {
           space,
           cluster,
           rendered,
-          target,
+          targets: [target],
           force: false,
           keepData: false,
           dryRun: false,
-          show: (there) => io.note(foundText(name, there, false, io)),
+          show: (result) => io.note(resetText(result, false, io)),
           confirm: () => confirm(io, `Remove all of this from ${name}?`, consent),
         });
-        run.note(found ? 'was reset' : 'nothing to remove', name);
+        run.note(found.size ? 'was reset' : 'nothing to remove', name);
       } catch (error) {
         throw withRest(error, targets.slice(done));
       }

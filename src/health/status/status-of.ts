@@ -77,6 +77,7 @@ export function statusOf(observed: ClusterObservation, bundles: readonly Bundle[
     looks: observed.looks ?? [],
     certificates,
     podNetwork: podNetwork?.nodes ?? [],
+    schedulable: podNetwork?.schedulable,
     unseen: [...(observed.unseen ?? []), ...(podNetwork?.unchecked ?? [])],
     problems: worstFirst(problems),
   };

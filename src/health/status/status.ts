@@ -44,6 +44,8 @@ export interface Status {
   readonly podNetwork: readonly NodeNetwork[];
   /** What was not checked, as text. */
   readonly unseen: readonly string[];
+  /** Whether a node accepts pods without tolerations; undefined if unknown. */
+  readonly schedulable?: boolean | undefined;
   /** Worst first. */
   readonly problems: readonly Problem[];
 }

@@ -46,7 +46,7 @@ import {
   stage,
   type Task,
 } from './plan.ts';
-import { awaitPodNetwork } from './pod-network.ts';
+import { awaitPodNetwork, lacksSchedulableNode } from './pod-network.ts';
 import { publishedPods, serverCertificate } from './published-pods.ts';
 import { nodesToReset, removedNodes } from './removed-nodes.ts';
 
@@ -147,6 +147,7 @@ export interface Applied {
   readonly uncertified?: MissingServingCertificates;
   /** There is no pod network, and the cluster file does not install one. */
   readonly lacksPodNetwork?: boolean;
+  readonly lacksSchedulableNode?: boolean;
 }
 
 /** Applies the cluster file. The caller holds the lock of the cluster directory. */
@@ -171,7 +172,8 @@ export async function apply(run: Run, request: ApplyClusterRequest): Promise<App
     const applied = await applyConnected(run, { ...request, ...(check && { check }) }, connections, rendered, resolve);
     // a recovery restores the data first
     if (request.createsNewEtcd || isStopped(request, applied)) return applied;
-    return { ...applied, lacksPodNetwork: await awaitPodNetwork(run, request, connections, applied) };
+    const lacksPodNetwork = await awaitPodNetwork(run, request, connections, applied);
+    return { ...applied, lacksPodNetwork, lacksSchedulableNode: await lacksSchedulableNode(cluster, connections) };
   });
 }
 

@@ -1,10 +1,11 @@
-import { allNodes } from '../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { type ObjectApi, pendingIfSilent, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
 import { watchObjects } from '../../health/api-watch.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
 import { withoutPodNetwork } from '../../health/pod-network.ts';
 import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/pod-network-problems.ts';
 import { ignoreProbeError } from '../../health/probe-error.ts';
+import { hasSchedulableNode, isSchedulable } from '../../health/schedulable.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, listAt } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
@@ -28,6 +29,16 @@ export async function requirePodNetworkCheck(api: ObjectApi, retry: RetryOptions
 async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
   const nodes = await readObject(api, '/api/v1/nodes', 'the nodes', retry);
   return withoutPodNetwork(listAt(nodes, 'items').filter(isMap)).length > 0;
+}
+
+/** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
+export async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
+  if (!cluster.nodes.length || allNodes(cluster).some(({ taints }) => isSchedulable(taints))) return false;
+  const list = async () => (await readyApi(connections, 0)).list('/api/v1/nodes', { signal: connections.signal });
+  return list().then(
+    (nodes) => !hasSchedulableNode(nodes),
+    () => false,
+  );
 }
 
 /**

@@ -89,7 +89,7 @@ find_installed() {
 
 # TOKEN pods|all|keep-data [ETCD_DATA_DIR]: removes everything that was installed, and nothing else. `pods` only removes the manifests,
 # and does not wait until the pods have terminated. `all` removes the rest, the records last, so that an interrupted reset can be
-# repeated.
+# repeated. `all+flannel` and `keep-data+flannel` also remove the pod network.
 do_reset() {
   [ $# = 2 ] || [ $# = 3 ] || usage
   wanted_data=${3:-}
@@ -98,13 +98,14 @@ do_reset() {
   read_state
   # shellcheck disable=SC2086
   find_installed $current
-  case $2 in
+  case ${2%+flannel} in
     pods) remove_installed manifest || fail "$(describe_error 'the manifests cannot be removed' "$root/etc")" ;;
     all | keep-data)
       [ -z "$own_kubelet" ] || end_kubelet
+      case $own_kubelet,$2 in yes,*+flannel) remove_flannel ;; esac
       remove_installed manifest && remove_installed && remove_units && remove_generated ||
         fail "$(describe_error 'the installed files cannot be removed' "$root/etc")"
-      [ "$2" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
+      [ "${2%+flannel}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
       remove_folders
       # sync before the records are removed
       try sync -f -- "$root/etc" "$root/var/lib" && remove_records ||
@@ -142,6 +143,16 @@ end_kubelet() {
     ! has_processes "$group" || fail "pods still run here and cannot be stopped: restart this machine, then run the same command again"
   done
   words
+}
+
+# In the next cluster, this node may get a different subnet. Pods would not start while the bridge has an address of the old one.
+remove_flannel() {
+  [ -f "$root/etc/cni/net.d/10-flannel.conflist" ] || return 0
+  if find_program ip; then
+    for link in cni0 flannel.1 flannel-v6.1; do "$tool" link delete "$link" 2>/dev/null; done
+  fi
+  try rm -rf -- "$root/run/flannel" "$root/var/lib/cni/flannel" "$root/var/lib/cni/networks/cbr0" \
+    "$root/etc/cni/net.d/10-flannel.conflist" || fail "$(describe_error 'the files of flannel cannot be removed' "$root/etc")"
 }
 
 remove_units() {

@@ -2,12 +2,13 @@ import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'no
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
+import { onTerminal } from '../../support/terminal.ts';
 import { needTool } from '../../support/tools.ts';
 import { eventually } from '../../world/world.ts';
 import { run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
 
 // @module-tag slow: 30 s
-describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
+describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('script'))(
   'a cluster with a worker',
   { timeout: TIMEOUT_MS },
   () => {
@@ -90,6 +91,29 @@ w1  worker  10.250.0.101  -  v1.36.2  Ready
       expect(stdout).toMatch(/^cp1 is reset: \d+ files removed\n$/);
       expect(Object.values(given().node('cp1').pods()).filter(({ running }) => running)).toEqual([]);
       expect([isThere('cp1', '/etc/kubernetes'), isThere('cp1', '/var/lib/etcd/member')]).toEqual([false, true]);
+    });
+
+    test('is removed from all machines only with its name, and can be created again', async () => {
+      const world = given();
+      ok('reset', '--node', 'cp1', '--yes', '--force');
+      expect(ok('apply', '--yes').stdout).toContain('No node runs ordinary pods');
+      expect(ok('status', '-o', 'json').stdout).toContain('"schedulable": false');
+      world.clusterFile();
+      expect(ok('apply', '--yes').stdout).not.toContain('No node runs ordinary pods');
+      const remains = () => ['cp1', 'w1'].filter((node) => isThere(node, '/var/lib/bootstrap'));
+      expect(run(world.dir, ['reset', '--node', 'w1,cp1', '--yes'], { status: 76 }).stderr).toContain('reset --all');
+      expect(run(world.dir, ['reset', '--all', '--yes'], { status: 64 }).stderr).toContain('--confirm NAME');
+      const name = /the name of this cluster is (\S+)/.exec(
+        run(world.dir, ['reset', '--all', '--confirm', 'other'], { status: 64 }).stderr,
+      )?.[1];
+      expect(ok('reset', '--all', '--dry-run').stdout).toMatch(/^cp1: this will be removed[\s\S]*^w1: this will/m);
+      const answering = (answer: string) =>
+        onTerminal(world.dir, ['reset', '--all'], [['Type its name', `${answer}\r`]]);
+      expect((await answering('yes')).printed).toContain('Nothing was changed.');
+      expect(remains()).toEqual(['cp1', 'w1']);
+      expect(await answering(name ?? '')).toMatchObject({ status: 0, printed: expect.stringContaining('w1 is reset') });
+      expect([remains(), isThere('cp1', '/var/lib/etcd/member')]).toEqual([[], false]);
+      expect(ok('reset', '--all', '--confirm', name ?? '').stdout).toBe('nothing to remove on cp1 and w1\n');
     });
   },
 );

@@ -1,0 +1,40 @@
+import type { NewNode } from '../new-node.ts';
+
+export type Machine = Omit<NewNode, 'source'>;
+
+/** What the reader of one format found. */
+export interface Inventory {
+  readonly machines: readonly Machine[];
+  readonly endpoint?: string | undefined;
+  /** Everything else in the file. Only names, because values may be secret. */
+  readonly unused: readonly { readonly names: readonly string[]; readonly why: string }[];
+}
+
+/** An error in the file; the caller adds its name. */
+export class InventoryError extends Error {
+  readonly hint: string | undefined;
+
+  constructor(message: string, hint?: string) {
+    super(message);
+    this.hint = hint;
+  }
+}
+
+/** Names of groups, outputs and roles. The first of each are Kubespray's. */
+export const CONTROL_PLANE = /^(?:kube[_-]control[_-]plane|kube-master|control[_-]plane|masters)$/;
+export const WORKERS = /^(?:kube[_-]node|workers)$/;
+
+/** Less certain names, for files that have none of the above. */
+export const LIKELY_CONTROL_PLANE =
+  /^(?:(?:k8s|kube)[_-])?(?:control[ _-]?plane|master|controller|server|cp)s?(?:[_-]nodes?)?$/i;
+export const LIKELY_WORKERS = /^(?:(?:k8s|kube)[_-])?(?:worker|node|agent)s?(?:[_-]nodes?)?$/i;
+
+/** Ports are often text. Other text is kept for the error message. */
+export const portOf = (text: string | undefined) => (text !== undefined && /^\d+$/.test(text) ? Number(text) : text);
+
+/** The value of `spec.ssh.jumpHost`. */
+export function jumpHostOf(host: string | undefined, user?: string, port?: string): string | undefined {
+  if (host === undefined) return undefined;
+  const place = port === undefined ? host : `${host.includes(':') ? `[${host}]` : host}:${port}`;
+  return user === undefined ? place : `${user}@${place}`;
+}

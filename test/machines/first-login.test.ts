@@ -1,0 +1,87 @@
+import { execFileSync } from 'node:child_process';
+import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { bootstrap, bootstrapHere, clusterDir, emptyDir } from '../support/cli.ts';
+import { type Sshd, sshConfigIn, startSshd } from '../support/sshd.ts';
+import { needTool } from '../support/tools.ts';
+
+async function started(): Promise<Sshd> {
+  const sshd = await startSshd({ root: emptyDir() });
+  onTestFinished(() => sshd.stop());
+  return sshd;
+}
+
+/** A cluster whose node is this sshd. */
+function clusterAt(sshd: Sshd, more: object = {}): string {
+  const dir = clusterDir('');
+  const ssh = { host: sshd.host, port: sshd.port, configFile: sshConfigIn(dir, sshd), ...more };
+  const spec = { nodes: [{ name: 'w1', role: 'worker', addresses: ['10.0.0.21'], ssh }] };
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
+  return dir;
+}
+
+const PREFLIGHT = ['preflight', '--trust-cluster-file'];
+const ACCEPT = '--accept-new-host-keys';
+/** The exit statuses of `preflight` if it could connect. */
+const CONNECTED = [0, 2];
+
+describe.runIf(needTool('sshd'))('a machine that was just created', { timeout: 60_000 }, () => {
+  test('gets its host key recorded only on request', async () => {
+    const sshd = await started();
+    const dir = clusterAt(sshd);
+    writeFileSync(sshd.knownHosts, '');
+    const strict = bootstrap(dir, ...PREFLIGHT, '--wait-for-ssh', '1h');
+    expect([strict.status, readFileSync(sshd.knownHosts, 'utf8')]).toEqual([69, '']);
+    expect(strict.stderr).toContain(ACCEPT);
+    const accepting = bootstrap(dir, ...PREFLIGHT, ACCEPT);
+    expect(accepting.stderr).toContain(`w1  added the host key of [127.0.0.1]:${sshd.port} (ED25519) to known_hosts`);
+    expect(CONNECTED).toContain(accepting.status);
+    expect(CONNECTED).toContain(bootstrap(dir, ...PREFLIGHT).status);
+  });
+
+  test.each(['ed25519', 'ecdsa'])('is rejected at once if it had a different %s key', async (type) => {
+    const sshd = await started();
+    const old = join(emptyDir(), 'old');
+    execFileSync('ssh-keygen', ['-q', '-t', type, '-N', '', '-f', old]);
+    const known = `[127.0.0.1]:${sshd.port} ${readFileSync(`${old}.pub`, 'utf8')}`;
+    writeFileSync(sshd.knownHosts, known);
+    const { status, stderr } = bootstrap(clusterAt(sshd), ...PREFLIGHT, ACCEPT, '--wait-for-ssh', '1h');
+    expect([status, readFileSync(sshd.knownHosts, 'utf8')]).toEqual([69, known]);
+    expect(stderr).toContain('its host key has CHANGED');
+  });
+
+  test('a cluster file from others cannot choose the file to which ssh writes', async () => {
+    const sshd = await started();
+    writeFileSync(sshd.knownHosts, '');
+    const { status, stderr } = bootstrap(clusterAt(sshd), 'preflight', ACCEPT);
+    expect([status, readFileSync(sshd.knownHosts, 'utf8')]).toEqual([64, '']);
+    expect(stderr).toContain('UserKnownHostsFile');
+  });
+
+  test('is awaited until it accepts the key, or reported when the time is over', async () => {
+    const sshd = await started();
+    const dir = clusterAt(sshd);
+    const keys = join(dirname(sshd.knownHosts), 'authorized');
+    renameSync(keys, `${keys}.later`);
+    const late = bootstrap(dir, ...PREFLIGHT, '--wait-for-ssh', '1s');
+    expect([late.status, late.stderr]).toEqual([69, expect.stringContaining('it rejects')]);
+    const attempts = () => sshd.log().split('[preauth]').length;
+    const before = attempts();
+    const waiting = bootstrapHere(dir, ...PREFLIGHT, '--wait-for-ssh', '1m');
+    await expect.poll(attempts, { timeout: 30_000 }).toBeGreaterThan(before);
+    renameSync(`${keys}.later`, keys);
+    expect(CONNECTED).toContain((await waiting).status);
+  });
+
+  test('is reached through a jump host, whose key is checked too', async () => {
+    const [sshd, jump] = [await started(), await started()];
+    writeFileSync(join(dirname(jump.knownHosts), 'authorized'), readFileSync(`${sshd.identityFile}.pub`));
+    const dir = clusterAt(sshd, { jumpHost: `${jump.user}@127.0.0.1:${jump.port}`, identityFile: sshd.identityFile });
+    const unknown = bootstrap(dir, ...PREFLIGHT);
+    expect(unknown.status).toBe(69);
+    expect(unknown.stderr).toContain(`is not in known_hosts yet, as [127.0.0.1]:${jump.port}`);
+    expect(CONNECTED).toContain(bootstrap(dir, ...PREFLIGHT, ACCEPT).status);
+    expect(jump.log()).toContain('Accepted publickey');
+  });
+});
