@@ -321,6 +321,10 @@ export function userDataCommand(root: CliCommand): void {
     )
     .option('--url <address>', 'URL for --secrets fetch; a final / gets the file name; {node} and {file} are replaced')
     .option('--merge <file>', 'your own cloud-config or script, added for every machine')
+    .option(
+      '--allow-metadata',
+      'let pods on control-plane nodes connect to the metadata service, which returns the keys',
+    )
     .option('--iso', 'with --provider nocloud: also create an ISO image with the label cidata')
     .option('--out <dir>', 'directory for the files; - for stdout (default: user-data in the cluster directory)')
     .runs(async () => (await import('./user-data/user-data.ts')).userData)

@@ -43,6 +43,19 @@ export function readNodeScript(packageDir: string) {
   };
 }
 
+/** A function of a script: on one line, or up to the closing bracket at the start of a line. */
+const FUNCTION = /^(\w+)\(\) (?:\{ (?!#).*\}.*|[{(].*\n(?:.*\n)*?[})])\n/gm;
+
+/** Removes the functions that neither these functions nor the top level of a script without comments refer to. */
+export function onlyFunctions(script: string, entries: readonly string[]): string {
+  const bodies = new Map([...script.matchAll(FUNCTION)].map(([body, name]) => [name, body]));
+  const wordsOf = (text = '') => text.match(/\w+/g) ?? [];
+  const used = new Set([...entries, ...wordsOf(script.replace(FUNCTION, ''))]);
+  // the loop also visits the words that it adds
+  for (const name of used) for (const word of wordsOf(bodies.get(name))) used.add(word);
+  return script.replace(FUNCTION, (body, name: string) => (used.has(name) ? body : ''));
+}
+
 /**
  * The command that runs a script. The script is sent through standard input, followed by the input of the verb, so that it is not
  * installed on the node and process lists stay short. `dd` reads exactly the given number of bytes, unlike some versions of

@@ -9,6 +9,8 @@
 #   payload      see src/publish/user-data/payload.ts
 #   fetch.sh     instead of a payload that has to be downloaded
 #   bundle.sh    for machines without internet access
+#   packages.sh  installs spec.packages
+#   root/<path>  files that are not part of the revision
 # shellcheck disable=SC2154 # settings
 set -eu
 umask 077
@@ -206,6 +208,8 @@ if [ ! -f "$state/current" ]; then
   : >"$here/begun"
   # shellcheck source=/dev/null
   [ "$secrets" != fetch ] || . "$here/fetch.sh"
+  # shellcheck source=/dev/null
+  [ ! -f "$here/packages.sh" ] || . "$here/packages.sh"
 fi
 mkdir -p "$state/revisions"
 chmod 700 "$state"
@@ -240,6 +244,7 @@ else
     say "the kubelet waits for the secrets: run \`bootstrap apply\`"
     exit 0
   fi
+  [ ! -d "$here/root" ] || cp -R "$here/root/." "$root/"
   record
 fi
 what='the kubelet cannot be started'

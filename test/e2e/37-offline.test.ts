@@ -1,7 +1,8 @@
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, linkSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, linkSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { shelveContainerd } from './bare-hosts.ts';
 import { bootstrap, startBootstrap } from './bootstrap.ts';
 import { edit, must, NAMES, newHosts, reinstallHosts, waitUntilHealthy } from './cluster.ts';
 import { figure } from './figures.ts';
@@ -23,18 +24,14 @@ const DISTRIBUTION = 'localhost/rig-debian:13';
 /** A flat repository with containerd, and one for each minor version with the kubelet. */
 function makeRepositories(): void {
   rmSync(SHELF, { recursive: true, force: true });
-  mkdirSync(join(SHELF, 'debian'), { recursive: true });
+  mkdirSync(SHELF, { recursive: true });
   const kubelets = [
     [OLDER, OLDER_BIN],
     [VERSION, KUBE_BIN],
   ].map(([version = '', dir = '']) => `${version.slice(1)}=${join(dir, 'kubelet')}`);
   execFileSync('sh', [join(ROOT, 'test/e2e/programs/packages.sh'), SHELF, ...kubelets]);
   copyFileSync(join(SHELF, 'kubernetes.asc'), join(CLUSTER, 'kubernetes.asc'));
-  const [deb = ''] = readdirSync(join(RIG, 'debs')).filter((name) => name.startsWith('containerd'));
-  copyFileSync(join(RIG, 'debs', deb), join(SHELF, 'debian', deb));
-  const index = `cd "$1" && { dpkg-deb -f "$2"; echo "Filename: ./$2"; echo "Size: $(stat -c %s "$2")"
-    echo "SHA256: $(sha256sum "$2" | cut -d " " -f 1)"; } >Packages`;
-  execFileSync('sh', ['-c', index, 'sh', join(SHELF, 'debian'), deb]);
+  shelveContainerd(join(SHELF, 'debian'));
 }
 
 function makeDistribution(): void {

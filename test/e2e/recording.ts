@@ -16,6 +16,8 @@ const MARGIN = 16;
 const COLORS: Readonly<Record<number, string>> = { 1: '#ff7b72', 2: '#7ee787', 3: '#e3b341', 6: '#79c0ff' };
 /** Seconds between two frames. */
 const FRAME = 0.15;
+/** Seconds before it plays again. */
+const PAUSE = 5;
 
 /** A line of the terminal, with the time when it appears and the time when it changes. */
 interface Shown {
@@ -26,7 +28,7 @@ interface Shown {
 }
 
 /**
- * Returns an SVG that plays the output once. Viewers without animation show the last frame.
+ * Returns an SVG that plays the output repeatedly. Viewers without animation show the last frame.
  * @param label description for screen readers
  */
 export async function recordingSvg(written: readonly Written[], label: string): Promise<string> {
@@ -61,13 +63,16 @@ export async function recordingSvg(written: readonly Written[], label: string): 
     await new Promise<void>((resolve) => terminal.write(text, resolve));
   }
   look();
-  const lines = [...closed, ...open.values()].sort((a, b) => a.from - b.from || a.row - b.row).map(lineMarkup);
+  const end = now + PAUSE;
+  const lines = [...closed, ...open.values()]
+    .sort((a, b) => a.from - b.from || a.row - b.row)
+    .map((line) => lineMarkup(line, end));
   const [width, height] = [COLUMNS * CHARACTER + 2 * MARGIN, ROWS * LINE + 2 * MARGIN];
   return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" role="img" xml:space="preserve" aria-label="${escaped(label)}">
 <style>text{font:14px ui-monospace,SFMono-Regular,Menlo,Consolas,monospace;fill:#e6edf3;white-space:pre}.b{font-weight:700}.d{opacity:.6}</style>
 <rect width="${width}" height="${height}" rx="8" fill="#0d1117"/>
 <svg x="${MARGIN}" y="${MARGIN}" width="${width - 2 * MARGIN}" height="${ROWS * LINE}">
-<g transform="translate(0 ${-(tops.at(-1)?.top ?? 0) * LINE})">${scrolling(tops, now)}
+<g transform="translate(0 ${-(tops.at(-1)?.top ?? 0) * LINE})">${scrolling(tops, end)}
 ${lines.join('\n')}
 </g></svg></svg>
 `;
@@ -82,17 +87,13 @@ function scrolling(tops: readonly { readonly at: number; readonly top: number }[
   if (tops.length < 2) return '';
   const times = tops.map(({ at }) => (at / end).toFixed(4)).join(';');
   const values = tops.map(({ top }) => `0 ${-top * LINE}`).join(';');
-  return `<animateTransform attributeName="transform" type="translate" calcMode="discrete" dur="${seconds(end)}" fill="freeze" keyTimes="${times}" values="${values}"/>`;
+  return `<animateTransform attributeName="transform" type="translate" calcMode="discrete" dur="${seconds(end)}" repeatCount="indefinite" keyTimes="${times}" values="${values}"/>`;
 }
 
-function lineMarkup({ row, markup, from, until }: Shown): string {
-  const y = row * LINE + 14;
-  if (until === undefined) {
-    const hidden = from > 0 ? `<set attributeName="visibility" to="hidden" dur="${seconds(from)}"/>` : '';
-    return `<text y="${y}">${markup}${hidden}</text>`;
-  }
-  const shown = `<set attributeName="visibility" to="visible" begin="${seconds(from)}" dur="${seconds(until - from)}"/>`;
-  return `<text y="${y}" visibility="hidden">${markup}${shown}</text>`;
+function lineMarkup({ row, markup, from, until }: Shown, end: number): string {
+  const times = [0, from, until ?? end].map((time) => (time / end).toFixed(4)).join(';');
+  const shown = `<animate attributeName="visibility" values="hidden;visible;hidden" keyTimes="${times}" calcMode="discrete" dur="${seconds(end)}" repeatCount="indefinite"/>`;
+  return `<text y="${row * LINE + 14}"${until === undefined ? '' : ' visibility="hidden"'}>${markup}${shown}</text>`;
 }
 
 type Line = NonNullable<ReturnType<xterm.Terminal['buffer']['active']['getLine']>>;

@@ -3,6 +3,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
+import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { Compress, Format } from '../../publish/user-data/encode.ts';
 import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
@@ -20,9 +21,9 @@ import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, type Fault, systemErrorReason } from '../../util/errors.ts';
+import { BootstrapError, type Fault, systemErrorReason, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
-import { listed } from '../../util/text.ts';
+import { grouped, listed } from '../../util/text.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../workflows/cluster-directory.ts';
 import { withApiOnly } from '../../workflows/connections.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../workflows/gitignore.ts';
@@ -66,10 +67,11 @@ export async function userData(given: UserDataOptions): Promise<number> {
     if (!group) noteRendered(io, rendered);
     const token = group === undefined ? undefined : await tokenFor(group, options, opened, rendered);
     const made: UserData[] = [];
+    const { generations } = rendered.trust;
     for (const node of allNodes(cluster).filter(({ name }) => chosen.has(name))) {
       const bundle = rendered.bundles.find((each) => each.node === node.name);
       const own = bundle && token ? withToken(bundle, token.token) : bundle;
-      if (own) made.push(await userDataOf(cluster, node, own, settings, scripts));
+      if (own) made.push(await userDataOf(cluster, node, own, { ...settings, generations }, scripts));
     }
     const written = isPiped ? [] : await writeUserData(made, out, options, opened);
     const files = rendered.bundles.filter(({ node }) => chosen.has(node)).flatMap((bundle) => bundle.files);
@@ -82,12 +84,16 @@ export async function userData(given: UserDataOptions): Promise<number> {
         secrets: files.some(({ sensitive }) => sensitive),
         authority: files.some(({ path }) => path === `${PKI}/ca.key`),
         token,
+        blocksMetadata: made.some(({ blocksMetadata }) => blocksMetadata),
       },
     };
   };
   const { made, written, warnings, holds } = await withLock(space.dir, 'bootstrap user-data', io, work);
-  const unprepared = made.filter(({ configuresContainerd }) => !configuresContainerd).map(({ node }) => node);
-  if (unprepared.length) warnings.push(unconfigured(unprepared));
+  warnings.push(
+    ...unsupportedSettings(cluster, settings.format, settings.provider),
+    ...tooLargeFor(made, settings),
+    ...olderFiles(written, out, space),
+  );
   reportFaults([...loaded.warnings, ...warnings, ...(settings.own?.warnings ?? [])], io);
   if (isPiped) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(written, settings, holds.token), () => userDataText(written, settings));
@@ -114,11 +120,37 @@ function tokenFor(
   );
 }
 
-const unconfigured = (nodes: readonly string[]): Fault => ({
-  severity: 'warning',
-  message: `${listed(nodes)}: the user-data does not configure containerd, because it would be too large for the provider`,
-  hint: 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin; or use --secrets fetch',
-});
+/** What the user-data does not do, and the alternative. */
+const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: string]>> = {
+  backup: ['install the timer of spec.etcd.backup', 'snapshots start after the first `bootstrap apply` over SSH'],
+  packages: ['install spec.packages', 'the image must have containerd and the kubelet'],
+  containerd: ['configure containerd', 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin'],
+  metadata: ['block pods from the metadata service', 'pods can read its keys'],
+};
+
+function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Fault[] {
+  const nodes = grouped(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
+  const fix = secrets.kind === 'inline' ? 'use --secrets fetch' : 'make it smaller';
+  return [...nodes].map(([addition, names]) => {
+    const [what, otherwise] = LEFT_OUT[addition];
+    const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
+    return warning(message, `${fix}; otherwise ${otherwise}`);
+  });
+}
+
+/** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
+function olderFiles(written: readonly Written[], out: string, { show }: OpenedCluster['space']): readonly Fault[] {
+  const older = written.flatMap(({ made: { node, document } }) =>
+    ['yaml', 'mime']
+      .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
+      .filter((extension) => /^(?:yaml|mime)/.test(document.extension) && extension !== document.extension)
+      .map((extension) => join(out, `${node}.${extension}`))
+      .filter((path) => existsSync(path)),
+  );
+  return older.length
+    ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
+    : [];
+}
 
 /** @throws BootstrapError `usage` if it cannot be read */
 function readOwnFile(file: string): Own {
@@ -139,6 +171,7 @@ interface UserDataOptions extends CommonOptions {
   readonly url?: string;
   readonly merge?: string;
   readonly iso?: boolean;
+  readonly allowMetadata?: boolean;
   readonly out?: string;
   /** The name of a group of workers. */
   readonly workers?: string;
@@ -175,6 +208,7 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     refuse('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
   return {
     isGroup: workers !== undefined,
+    allowsMetadata: options.allowMetadata,
     format,
     provider,
     compress,
@@ -277,6 +311,7 @@ interface Contents {
   readonly authority: boolean;
   /** With which any number of workers can join. */
   readonly token: CreatedToken | undefined;
+  readonly blocksMetadata: boolean;
 }
 
 function adviceText(written: readonly Written[], settings: UserDataSettings, holds: Contents, columns: number) {
@@ -294,9 +329,16 @@ function adviceText(written: readonly Written[], settings: UserDataSettings, hol
     if (settings.format !== 'tar')
       lines.push(
         ...say('  ', `${provider.readBy}${kept}`),
-        ...say('  ', `${provider.narrow} Or leave the keys out with --secrets fetch or --secrets none.`),
+        ...say('  ', `${provider.narrow ?? ''} --secrets fetch or --secrets none leaves the keys out.`.trim()),
       );
   }
+  if (holds.blocksMetadata)
+    lines.push(
+      ...say(
+        '',
+        'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.',
+      ),
+    );
   if (settings.secrets.kind === 'none')
     lines.push(
       ...say('', 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.'),

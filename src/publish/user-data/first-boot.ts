@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { readScript } from '../../machines/node-script.ts';
+import { onlyFunctions, readScript } from '../../machines/node-script.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Payload } from './payload.ts';
 import { BY, type Machine, type Secrets } from './seal.ts';
@@ -37,6 +37,8 @@ export function firstBootFiles(
     text('install.sh', scripts.install, 0o700),
     text('settings', settings(machine, secrets, payload)),
     ...(machine.offline ? [text('bundle.sh', scripts.bundle)] : []),
+    ...Object.entries(machine.packages?.files ?? {}).map(([name, content]) => text(name, content)),
+    ...(machine.additional ?? []).map(({ path, content }) => text(`root${path}`, content.toString())),
   ];
   if (secrets.kind !== 'fetch')
     return [...common, { path: `${FIRST_BOOT_DIR}/payload`, content: payload.content, mode: 0o600, isText: false }];
@@ -57,6 +59,7 @@ function settings(machine: Machine, secrets: Secrets, payload: Payload): string 
     sha256: payload.sha256,
     by: BY,
     ...machine.offline,
+    ...machine.packages?.settings,
     ...(secrets.kind === 'fetch' && { encrypted: secrets.sealed.sha256 }),
   };
   return Object.entries(values)
@@ -119,6 +122,12 @@ export interface InstallScripts {
   readonly fetch: string;
   /** An additional part of `install` that installs an offline bundle. */
   readonly bundle: string;
+  /** An additional part of `install` that installs packages from repositories. */
+  readonly packages: string;
+  /** The script with which `apply` installs packages. */
+  readonly installer: string;
+  /** node.sh with only the verbs for scheduled snapshots. The first change by `apply` replaces it. */
+  readonly backup: string;
   /** A shorter version for user-data that would be too large: containerd keeps the configuration of the image. */
   readonly small?: InstallScripts;
 }
@@ -129,7 +138,15 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   const [install, machine] = [read('user-data/install.sh'), read('node/machine.sh')];
   const containerd = read('node/containerd.sh');
   const shorter = (script: string) => script.replace(containerd, () => 'configure_containerd() { :; }\n');
-  const parts = { fetch: read('user-data/fetch.sh'), bundle: read('user-data/bundle.sh') };
+  // these have multi-line strings
+  const whole = (name: string) => readScript(join(packageDir, 'templates/node', name)).replace(/^ *(?:#.*)?\n/gm, '');
+  const parts = {
+    fetch: read('user-data/fetch.sh'),
+    bundle: read('user-data/bundle.sh'),
+    packages: read('user-data/packages.sh'),
+    installer: whole('packages.sh'),
+    backup: onlyFunctions(whole('node.sh'), ['do_backup', 'do_try_snapshot']),
+  };
   return { install, machine, ...parts, small: { install: shorter(install), machine: shorter(machine), ...parts } };
 }
 

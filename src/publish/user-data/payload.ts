@@ -114,9 +114,10 @@ export function copyOf({ path, content }: BundleFile): RecordFile {
 }
 
 /** All of `revisionFiles` except for the copies. */
-export function revisionRecords({ bundle, digest }: Machine): readonly RecordFile[] {
+export function revisionRecords({ bundle, digest, additional = [] }: Machine): readonly RecordFile[] {
   const record = (path: string, text: string): RecordFile => ({ path, content: Buffer.from(text), mode: 0o600 });
   return [
+    ...additional,
     record(`${FIRST}/index`, revisionIndex(bundle)),
     record(`${FIRST}/meta`, `${digest}\t-\t${BY}\n`),
     record(`${NODE_STATE}/last-known-good`, '1\n'),

@@ -45,16 +45,22 @@ export interface Provider {
   /** Who can read the user-data there, in complete sentences. */
   readonly readBy: string;
   /** How to restrict that, in complete sentences. */
-  readonly narrow: string;
+  readonly narrow?: string;
+  /** Addresses of the metadata service, if it returns the user-data. */
+  readonly metadata?: readonly string[];
+  /** What prevents a virtual IP address there; continues "which PROVIDER …". */
+  readonly virtualIp?: string;
 }
 
 /** Applies to every machine that cloud-init has set up (cloudinit/helpers.py: user-data.txt; cloudinit/sources: obj.pkl). */
 export const KEPT_ON_THE_MACHINE =
   'cloud-init keeps a copy in /var/lib/cloud/instances, which only root can read: run `cloud-init clean` before you create an image or a snapshot of the disk.';
 
-/** Includes pods, unless they are blocked. */
-const METADATA = 'Every process on the machine that can connect to 169.254.169.254 can read it, also pods';
-const POLICY = 'Block connections of pods to 169.254.169.254 with a NetworkPolicy or a firewall on the node';
+const ADDRESS = '169.254.169.254';
+const METADATA = `Every process on the machine that can connect to ${ADDRESS} can read it`;
+
+/** Their networks deliver packets by their own tables, and ignore ARP announcements. */
+const NO_ARP = 'does not support';
 
 /**
  * The limits are the providers' own. cloud-init decompresses gzip from every data source (user_data.py, convert_string), so gzip works
@@ -73,6 +79,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
     readBy: `${METADATA}, and so can all users of the account with the permission ec2:DescribeInstanceAttribute or with access to the launch template.`,
     narrow:
       'Require IMDSv2 with a hop limit of 1 (`--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1`): then only pods with hostNetwork can connect to it. Restrict the permissions ec2:DescribeInstanceAttribute and ec2:DescribeLaunchTemplateVersions.',
+    metadata: [ADDRESS, 'fd00:ec2::254'],
+    virtualIp: NO_ARP,
   },
   azure: {
     title: 'Azure',
@@ -91,6 +99,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
       'The metadata service does not return customData. Root on the machine can read it (/var/lib/waagent), and so can all users with access to the deployment or the Terraform state.',
     narrow:
       'Never use userData instead, which 169.254.169.254 returns to every process. In a template, use a parameter of type securestring; otherwise the deployment history contains it.',
+    virtualIp: NO_ARP,
   },
   gcp: {
     title: 'Google Cloud',
@@ -104,7 +113,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
       `gcloud compute instances create … --metadata-from-file=user-data=${posixQuoted(file)}` +
       (form === 'plain' ? '' : ' --metadata=user-data-encoding=base64'),
     readBy: `${METADATA} if it sends \`Metadata-Flavor: Google\`, and so can all users of the project with the permission compute.instances.get.`,
-    narrow: `Remove it when the machine is running: \`gcloud compute instances remove-metadata … --keys=user-data\`. ${POLICY}.`,
+    narrow: `Remove it when the machine is running: \`gcloud compute instances remove-metadata … --keys=user-data\`.`,
+    metadata: [ADDRESS, 'fd20:ce::254'],
+    virtualIp: NO_ARP,
   },
   openstack: {
     title: 'OpenStack',
@@ -117,7 +128,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
     // read as bytes and encoded: openstackclient/compute/v2/server.py
     handOver: ({ file }) => `openstack server create … --user-data ${posixQuoted(file)}`,
     readBy: `${METADATA} (only root if there is only a config drive), and so can the administrators of the cloud.`,
-    narrow: `${POLICY}, or use a config drive (\`--config-drive true\`) in a network without a metadata service.`,
+    narrow: 'Use a config drive (`--config-drive true`) in a network without a metadata service.',
+    metadata: [ADDRESS],
+    virtualIp: 'only supports if it is in the allowed address pairs of their ports',
   },
   hetzner: {
     title: 'Hetzner Cloud',
@@ -129,7 +142,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
     auto: 'smaller',
     handOver: ({ file }) => `hcloud server create … --user-data-from-file ${posixQuoted(file)}`,
     readBy: `${METADATA}. The API does not return it.`,
-    narrow: `${POLICY}.`,
+    metadata: [ADDRESS],
+    virtualIp: NO_ARP,
   },
   digitalocean: {
     title: 'DigitalOcean',
@@ -140,8 +154,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
     gzip: 'no',
     auto: 'needed',
     handOver: ({ file }) => `doctl compute droplet create … --user-data-file ${posixQuoted(file)}`,
-    readBy: `${METADATA}.`,
-    narrow: `${POLICY}: it cannot be removed or changed.`,
+    readBy: `${METADATA}. It cannot be removed or changed.`,
+    metadata: [ADDRESS],
+    virtualIp: NO_ARP,
   },
   vsphere: {
     title: 'vSphere',
@@ -169,7 +184,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
     // read as bytes and encoded: oci_cli_compute/compute_cli_extended.py
     handOver: ({ file }) => `oci compute instance launch … --user-data-file ${posixQuoted(file)}`,
     readBy: `${METADATA} if it sends \`Authorization: Bearer Oracle\`, and so can all users with access to the instances of the compartment.`,
-    narrow: `${POLICY}. Disable version 1 of the service, which requires no header (\`--instance-options '{"areLegacyImdsEndpointsDisabled": true}'\`).`,
+    narrow: `Disable version 1 of the service, which requires no header (\`--instance-options '{"areLegacyImdsEndpointsDisabled": true}'\`).`,
+    metadata: [ADDRESS, 'fd00:c1::a9fe:a9fe'],
+    virtualIp: NO_ARP,
   },
   nocloud: {
     title: 'NoCloud',
@@ -193,7 +210,7 @@ export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
     auto: 'needed',
     handOver: ({ file }) => `pass ${file} to the machine as its user-data`,
     readBy: `${METADATA} in most clouds, and so can all users with access to the machine there.`,
-    narrow: `${POLICY}.`,
+    metadata: [ADDRESS],
   },
 };
 

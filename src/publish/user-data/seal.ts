@@ -2,6 +2,8 @@ import { createCipheriv, createHash, hkdfSync, pbkdf2Sync } from 'node:crypto';
 import { type Bundle, makeBundle } from '../../bundle/bundle.ts';
 import { BootstrapError, type Fault } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
+import type { PackageInstaller } from './additions.ts';
+import type { RecordFile } from './payload.ts';
 
 /** The defaults of `openssl enc -pbkdf2` (OpenSSL apps/enc.c): iterations, and bytes of salt, key and IV. */
 const ROUNDS = 10_000;
@@ -98,6 +100,9 @@ export interface Machine {
   readonly prepare: string;
   /** The offline bundle that is installed first: its location, and the SHA-256 of its SHA256SUMS. */
   readonly offline: { readonly bundle: string; readonly sums: string } | undefined;
+  readonly packages?: PackageInstaller | undefined;
+  /** Files that are not part of the revision. */
+  readonly additional?: readonly RecordFile[];
 }
 
 /** How the machine gets its secrets. */

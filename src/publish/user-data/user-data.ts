@@ -1,10 +1,12 @@
-import { type Bundle, bundleDigest, makeBundle } from '../../bundle/bundle.ts';
+import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../bundle/bundle.ts';
 import { FIRST, openOfflineBundle } from '../../bundle/offline.ts';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';
 import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
+import { ADDITIONS, type Addition, additionalFiles, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
 import { firstBootFiles, type InstallScripts } from './first-boot.ts';
@@ -24,6 +26,9 @@ export interface UserDataSettings {
   readonly own: Own | undefined;
   /** For any number of machines, which keep their own host names. */
   readonly isGroup?: boolean;
+  /** Pods on control-plane nodes can connect to the metadata service, although it returns their keys. */
+  readonly allowsMetadata?: boolean | undefined;
+  readonly generations?: readonly Generation[];
 }
 
 export interface UserData {
@@ -34,8 +39,9 @@ export interface UserData {
   readonly upload: { readonly name: string; readonly url: string; readonly sealed: Sealed } | undefined;
   /** See {@link Machine}. */
   readonly hostname: string | undefined;
-  /** Whether the machine configures its containerd; if not, there was no space for that. */
-  readonly configuresContainerd: boolean;
+  /** What the machine should get, but the provider has no space for. */
+  readonly leftOut: readonly Addition[];
+  readonly blocksMetadata: boolean;
 }
 
 /**
@@ -50,41 +56,64 @@ export async function userDataOf(
   settings: UserDataSettings,
   scripts: InstallScripts,
 ): Promise<UserData> {
-  // the backup script is too large for user-data: the first `apply` installs it together with its timer
-  const files = whole.files.filter(({ path }) => path !== BACKUP_SERVICE && path !== BACKUP_TIMER);
-  const bundle = makeBundle(whole.node, whole.directories, files);
-  const machine = machineOf(cluster, node, bundle, settings.isGroup);
-  if (machine.offline && settings.format !== 'cloud-config')
-    throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${settings.format}`, {
+  const { format, secrets, provider: name, generations = [] } = settings;
+  if (cluster.bundle?.url && format !== 'cloud-config')
+    throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${format}`, {
       hint: 'add the packages and images to the image of the machines, and use --set spec.bundle.url=null',
     });
-  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecrets(bundle) : bundle);
-  const { secrets, upload } = secretsOf(settings, node.name, payload.content);
-  const provider = PROVIDERS[settings.provider];
-  const made = (document: Buffer): Encoded => encode(document, provider, settings.compress, settings.format);
-  const documentOf = async (scripts: InstallScripts): Promise<Encoded> => {
-    const ignition = (packed: boolean): Encoded =>
-      made(ignitionConfig({ machine, secrets, scripts, payload, compress: settings.compress !== 'none', packed }));
-    switch (settings.format) {
-      case 'cloud-config': {
-        const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, payload, scripts));
-        if (!settings.own) return made(Buffer.from(cloudConfigText(ours)));
-        return made(Buffer.from(mergeOwn(ours, settings.own, new Set(bundle.files.map(({ path }) => path)))));
-      }
-      case 'ignition': {
-        // include the files directly, unless that is too large
-        const document = ignition(false);
-        return settings.secrets.kind === 'inline' && !fits(document, provider) ? ignition(true) : document;
-      }
-      case 'tar':
-        return made(await tarOf(machine, secrets));
-    }
+  const isBackup = ({ path }: BundleFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
+  const { metadata = [] } = PROVIDERS[name];
+  const packages = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
+  const isReadable = node.role === 'control-plane' && secrets.kind !== 'none' && format !== 'tar';
+  const applies: Readonly<Record<Addition, boolean>> = {
+    // without secrets, `apply` follows
+    backup: secrets.kind !== 'none' && whole.files.some(isBackup),
+    packages: packages !== undefined,
+    containerd: true,
+    metadata: isReadable && metadata.length > 0 && !settings.allowsMetadata,
   };
-  const complete = await documentOf(scripts);
-  const small = fits(complete, provider) ? undefined : scripts.small;
-  const document = small ? await documentOf(small) : complete;
-  if (!fits(document, provider)) throw tooLarge(cluster, node.name, document, settings);
-  return { node: node.name, document, upload, hostname: machine.hostname, configuresContainerd: !small };
+  const wanted = ADDITIONS.filter((each) => applies[each]);
+  for (let dropped = 0; ; dropped++) {
+    const has = (addition: Addition) => wanted.includes(addition, dropped);
+    const files = whole.files.filter((file) => has('backup') || !isBackup(file));
+    const additional = { backup: has('backup') ? generations : undefined, blocked: has('metadata') ? metadata : [] };
+    const machine = {
+      ...machineOf(cluster, node, makeBundle(whole.node, whole.directories, files), settings.isGroup),
+      packages: has('packages') ? packages : undefined,
+      additional: additionalFiles(additional, scripts),
+    };
+    const made = await documentOf(machine, settings, has('containerd') ? scripts : (scripts.small ?? scripts));
+    const about = { node: node.name, hostname: machine.hostname, blocksMetadata: has('metadata') };
+    if (fits(made.document, PROVIDERS[name])) return { ...about, ...made, leftOut: wanted.slice(0, dropped) };
+    if (dropped === wanted.length) throw tooLarge(cluster, node.name, made.document, settings);
+  }
+}
+
+async function documentOf(machine: Machine, settings: UserDataSettings, scripts: InstallScripts) {
+  const { bundle } = machine;
+  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecrets(bundle) : bundle);
+  const { secrets, upload } = secretsOf(settings, bundle.node, payload.content);
+  const provider = PROVIDERS[settings.provider];
+  const made = (content: Buffer) => ({
+    document: encode(content, provider, settings.compress, settings.format),
+    upload,
+  });
+  switch (settings.format) {
+    case 'cloud-config': {
+      const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, payload, scripts));
+      if (!settings.own) return made(Buffer.from(cloudConfigText(ours)));
+      return made(Buffer.from(mergeOwn(ours, settings.own, new Set(bundle.files.map(({ path }) => path)))));
+    }
+    case 'ignition': {
+      const ignition = (packed: boolean) =>
+        made(ignitionConfig({ machine, secrets, scripts, payload, compress: settings.compress !== 'none', packed }));
+      // include the files directly, unless that is too large
+      const direct = ignition(false);
+      return settings.secrets.kind === 'inline' && !fits(direct.document, provider) ? ignition(true) : direct;
+    }
+    case 'tar':
+      return made(await tarOf(machine, secrets));
+  }
 }
 
 function machineOf(cluster: Cluster, node: ClusterNode, bundle: Bundle, isGroup = false): Machine {

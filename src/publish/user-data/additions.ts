@@ -1,0 +1,120 @@
+import { type Cluster, type ClusterNode, holdsAddress } from '../../config/cluster.ts';
+import { type Generation, generationsText } from '../../pki/generation.ts';
+import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
+import { type Fault, warning } from '../../util/errors.ts';
+import { posixQuoted } from '../../util/posix-quote.ts';
+import type { Format } from './encode.ts';
+import type { InstallScripts } from './first-boot.ts';
+import type { RecordFile } from './payload.ts';
+import { PROVIDERS, type ProviderName } from './providers.ts';
+
+/** What user-data installs in addition to the files of the node, in the order in which it is left out if the provider has no space. */
+export const ADDITIONS = ['backup', 'packages', 'containerd', 'metadata'] as const;
+export type Addition = (typeof ADDITIONS)[number];
+
+/** The first-boot files and settings that install spec.packages. */
+export interface PackageInstaller {
+  /** By their names in the directory of the first boot. */
+  readonly files: Readonly<Record<string, string>>;
+  readonly settings: Readonly<Record<string, string>>;
+}
+
+/** @returns undefined if the cluster has no spec.packages, or the machine cannot download them */
+export function packageInstaller(
+  { packages, version, upgradedFrom, bundle }: Cluster,
+  node: ClusterNode,
+  scripts: InstallScripts,
+): PackageInstaller | undefined {
+  if (!packages || bundle) return undefined;
+  const { kubelet, containerd, containerdVersion } = packages;
+  // until an upgrade is finished, kubelets keep the previous minor version
+  const { text, minor } = upgradedFrom ?? version;
+  const usesContainerd = node.kubelet.criSocket.includes('containerd');
+  const key = kubelet.kind === 'repository' && kubelet.key ? { 'packages.asc': kubelet.key } : {};
+  if (kubelet.kind === 'repository' && containerd.kind === 'repository') {
+    const settings = {
+      ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
+      ...{ runtime: usesContainerd ? containerd.name : '', runtime_version: containerdVersion },
+    };
+    return { files: { 'packages.sh': scripts.packages, ...key }, settings };
+  }
+  // single files need the script of `apply`, which is larger
+  const programs = [
+    ...(usesContainerd ? [['containerd', containerdVersion, containerd] as const] : []),
+    ['kubelet', text.slice(1), kubelet] as const,
+  ];
+  const lines = ["what='containerd and the kubelet cannot be installed'", ': >>"$here/packages.asc"'];
+  for (const [program, wanted, origin] of programs) {
+    if (origin.kind === 'bundle' || origin.kind === 'file') return undefined;
+    const prepare =
+      origin.kind === 'repository'
+        ? ['prepare-repository', program, wanted, origin.name, origin.url && `${origin.url}/v1.${minor}`]
+        : ['prepare-file', program, wanted, origin.sha256, origin.place];
+    const run = `${wanted ? '' : `find_program ${program} || `}{ sh "$here/installer.sh"`;
+    const install = `sh "$here/installer.sh" install ${program} $prepare`;
+    lines.push(`${run} ${prepare.map(posixQuoted).join(' ')} <"$here/packages.asc"; ${install}; }`);
+  }
+  return { files: { 'packages.sh': `${lines.join('\n')}\n`, 'installer.sh': scripts.installer, ...key }, settings: {} };
+}
+
+/** Not part of a revision, so `apply` keeps it. */
+const DROP_IN = KUBELET_DROP_IN.replace(/[^/]*$/, '30-user-data.conf');
+
+interface FileAdditions {
+  /** The cluster's history, if the node takes snapshots: their names contain its first entry. */
+  readonly backup: readonly Generation[] | undefined;
+  /** Addresses that pods must not connect to. */
+  readonly blocked: readonly string[];
+}
+
+/** The files that start the backup timer and block the metadata service, whenever the kubelet starts. */
+export function additionalFiles({ backup, blocked }: FileAdditions, scripts: InstallScripts): readonly RecordFile[] {
+  const lines = [
+    ...(backup ? ['[Unit]', 'Wants=bootstrap-backup.timer'] : []),
+    ...(blocked.length ? ['[Service]', ...blocked.map(blockingLine)] : []),
+  ];
+  const texts = {
+    ...(lines.length > 0 && { [DROP_IN]: `${lines.join('\n')}\n` }),
+    ...(backup && { [`${NODE_STATE}/node.sh`]: scripts.backup }),
+    ...(backup?.length && { [`${NODE_STATE}/generations`]: generationsText(backup.slice(0, 1)) }),
+  };
+  return Object.entries(texts).map(([path, text]) => ({ path, content: Buffer.from(text), mode: 0o600 }));
+}
+
+/**
+ * Only packets of pods are forwarded. The table mangle comes before the rules with which pod networks accept them. Some clouds serve DNS
+ * at the same address. With `-`, the kubelet also starts on an image without iptables.
+ */
+function blockingLine(address: string): string {
+  const program = `${address.includes(':') ? 'ip6tables' : 'iptables'} -w -t mangle`;
+  const rule = `FORWARD -d ${address} -p tcp ! --dport 53 -j DROP`;
+  return `ExecStartPre=-/bin/sh -c '${program} -C ${rule} 2>/dev/null || ${program} -I ${rule}'`;
+}
+
+/** Warnings about settings of the cluster that do not work with this format or provider. */
+export function unsupportedSettings(cluster: Cluster, format: Format, name: ProviderName): readonly Fault[] {
+  const { packages, bundle, loadBalancer } = cluster;
+  const { title, virtualIp } = PROVIDERS[name];
+  const isLocal = [packages?.kubelet.kind, packages?.containerd.kind].includes('file');
+  const noPackages = (why: string, instead: string) =>
+    warning(
+      `the user-data does not install ${why}`,
+      `${instead}; otherwise the image must have containerd and the kubelet`,
+    );
+  return [
+    ...(bundle && !bundle.url ? [noPackages('spec.bundle.file', 'upload it, and set spec.bundle.url')] : []),
+    ...(packages && !bundle && format !== 'cloud-config'
+      ? [noPackages(`spec.packages with --format ${format}`, 'use --format cloud-config')]
+      : !bundle && isLocal
+        ? [noPackages('packages from files on this machine', 'use a URL as their source')]
+        : []),
+    ...(virtualIp && holdsAddress(cluster) && !loadBalancer.bgp
+      ? [
+          warning(
+            `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`,
+            'use the type external with a load balancer of the cloud, or the type local (docs/load-balancer.md)',
+          ),
+        ]
+      : []),
+  ];
+}

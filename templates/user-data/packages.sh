@@ -1,0 +1,51 @@
+# The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
+# templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
+# Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime ('' if it is not containerd) and
+# runtime_version. /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
+# shellcheck shell=sh disable=SC2034,SC2154
+
+what='containerd and the kubelet cannot be installed'
+umask 022
+
+# FILE PATH: saves the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
+save_key() {
+  mkdir -p "${1%/*}"
+  cp "$here/packages.asc" "$1" 2>/dev/null || for each in $(seq $((minor + 9)) -1 "$minor"); do
+    url=$repository/v1.$each/$2
+    { curl -fsL --retry 5 -o "$1" "$url" || /usr/lib/apt/apt-helper download-file "$url" "$1"; } >/dev/null 2>&1 && grep -q PGP "$1" && break
+    rm -f "$1"
+  done
+  chmod 644 "$1" || fail "cannot download $url; the next boot retries"
+}
+
+! find_program containerd || [ "$runtime_version" ] || runtime=
+if command -v apt-get >/dev/null; then
+  add() {
+    DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold --no-install-recommends \
+      --allow-downgrades --allow-change-held-packages install "$@"
+  }
+  key=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc
+  if [ "$repository" ]; then
+    save_key "$key" deb/Release.key
+    echo "deb [signed-by=$key] $repository/v1.$minor/deb/ /" >"$root/etc/apt/sources.list.d/kubernetes.list"
+  fi
+  [ "$root" ] || dpkg --configure -a || : # after a power failure
+  # automatic updates often have the lock at first boot
+  for each in $(seq 30); do apt-get -q update && break; sleep 5; done
+  add "$kubelet=$kubelet_version-*" ${runtime:+"$runtime${runtime_version:+=$runtime_version*}"}
+  apt-mark hold "$kubelet" ${runtime:+"$runtime"}
+else
+  add() { dnf -y --setopt=disable_excludes=kubernetes install "$@"; }
+  key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
+  if [ "$repository" ]; then
+    save_key "$key" rpm/repodata/repomd.xml.key
+    printf '%s\n' '[kubernetes]' name=Kubernetes "baseurl=$repository/v1.$minor/rpm/" enabled=1 gpgcheck=1 "gpgkey=file://$key" \
+      'exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni' >"$root/etc/yum.repos.d/kubernetes.repo"
+  fi
+  add "$kubelet-$kubelet_version"
+  each=${runtime_version:+-$runtime_version*}
+  [ ! "$runtime" ] || add "$runtime$each" || add "containerd.io$each"
+fi
+add cri-tools 2>/dev/null || :
+[ ! "$runtime" ] || systemd enable --now containerd.service
+umask 077

@@ -1,0 +1,27 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { ROOT, VERSION } from './places.ts';
+
+/** The commands of the README's quick start. */
+export const QUICK_START: readonly string[] = (
+  /## Quick start[\s\S]*?```sh\n([\s\S]*?)\n```/.exec(readFileSync(join(ROOT, 'README.md'), 'utf8'))?.[1] ?? ''
+).split(/(?<!\\)\n/);
+
+/** The rig has packages and images of only one version; its network uses the default subnets; its hosts share a kernel. */
+const FOR_RIG = `--kubernetes-version ${VERSION} --service-cidr 10.32.0.0/16 --pod-network-cidr 10.245.0.0/16 --set spec.proxy.config.conntrack.maxPerCore=0`;
+
+/** The rig's own load balancer has 10.99.0.10. */
+const ADDRESSES = [
+  ['10.0.0.10', '10.99.0.20'],
+  ['10.0.0.', '10.99.0.'],
+] as const;
+
+export const forRig = (command: string): string =>
+  ADDRESSES.reduce(
+    (text, [readme, rig]) => text.replaceAll(readme, rig),
+    command.startsWith('bootstrap init') ? `${command} ${FOR_RIG}` : command,
+  );
+
+/** Output with the addresses of the README. */
+export const asInReadme = (output: string): string =>
+  ADDRESSES.reduce((text, [readme, rig]) => text.replaceAll(rig, readme), output);
