@@ -1,4 +1,4 @@
-# Overlay for Red Hat Enterprise Linux, Fedora, Rocky and Alma, with their directories of CA certificates.
+# Overlay that mounts only the directories of CA certificates that Red Hat Enterprise Linux, Fedora, Rocky and Alma use.
 # /etc/ssl/certs is always mounted; there it contains links into /etc/pki.
 apiVersion: bootstrap/v1alpha1
 kind: Profile

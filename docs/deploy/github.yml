@@ -12,7 +12,7 @@ jobs:
   plan:
     if: github.event_name == 'pull_request'
     runs-on: self-hosted    # can connect to the APIs of the clusters
-    container: registry.example.com/bootstrap-kubernetes:0.1.0
+    container: registry.example.com/bootstrap-kubernetes:0.2.0
     permissions:
       contents: read
       pull-requests: write
@@ -42,7 +42,7 @@ jobs:
   apply:
     if: github.event_name != 'pull_request'
     runs-on: self-hosted    # can connect to the nodes with SSH
-    container: registry.example.com/bootstrap-kubernetes:0.1.0
+    container: registry.example.com/bootstrap-kubernetes:0.2.0
     environment: clusters    # restrict its secrets to the branch main
     concurrency: clusters
     permissions:

@@ -1,6 +1,6 @@
 default:
   image:
-    name: registry.example.com/bootstrap-kubernetes:0.1.0
+    name: registry.example.com/bootstrap-kubernetes:0.2.0
     entrypoint: ['']
   tags: [clusters]    # a runner that can connect to the clusters
 

@@ -174,7 +174,13 @@ function buildPackages(
   const originOf = (program: string, repository: string): PackageOrigin => {
     const [source, sha256] = [text(program, 'source'), text(program, 'sha256')];
     if (source) return { kind: files.has(source) ? 'file' : 'url', place: files.get(source) ?? source, sha256 };
-    return { kind: 'repository', name: text(program, 'name') || program, url: repository, key };
+    return {
+      kind: 'repository',
+      name: text(program, 'name') || program,
+      url: repository,
+      key,
+      dnfRepository: text(program, 'dnfRepository'),
+    };
   };
   return {
     kubelet: originOf('kubelet', text('repository').replace(/\/+$/, '')),

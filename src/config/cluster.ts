@@ -141,6 +141,8 @@ export type PackageOrigin =
       readonly url: string;
       /** '' = the key that the repository itself publishes. */
       readonly key: string;
+      /** URL of a .repo file to add if dnf has no such package; '' = none. */
+      readonly dnfRepository?: string;
     }
   /** The offline bundle, whose packages were copied to the machine before. */
   | { readonly kind: 'bundle'; readonly name: string }

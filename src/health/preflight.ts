@@ -209,7 +209,12 @@ function ofContainerd(said: Said): void {
 function ofKernel(said: Said): void {
   const { cluster, node, value, has, say, error, warn } = said;
   const { plugin, podSubnets, serviceSubnets } = cluster.networking;
-  if (has('swap') && refusesSwap(node))
+  if (has('swap') && refusesSwap(node) && brings(said))
+    warn(
+      'swap will be disabled permanently, because the kubelet does not start with it',
+      'to keep it, set spec.kubelet.config.failSwapOn to false',
+    );
+  else if (has('swap') && refusesSwap(node))
     error(
       'swap is enabled, so the kubelet does not start',
       'run `swapoff -a` and remove it from /etc/fstab (or set spec.kubelet.config.failSwapOn to false)',

@@ -50,9 +50,13 @@ export function machinePackages(transport: Transport, { packageDir, signal }: Sc
      */
     async prepare(program: Program, version: string, origin: PackageOrigin) {
       if (origin.kind === 'repository') {
-        const { name, url, key } = origin;
+        const { name, url, key, dnfRepository = '' } = origin;
         const [, minor = ''] = /^(\d+\.\d+)/.exec(version) ?? [];
-        await call('prepare-repository', [program, version, name, url && `${url}/v${minor}`], Buffer.from(key));
+        await call(
+          'prepare-repository',
+          [program, version, name, url && `${url}/v${minor}`, dnfRepository],
+          Buffer.from(key),
+        );
         return;
       }
       if (origin.kind === 'bundle') {

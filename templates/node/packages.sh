@@ -124,10 +124,10 @@ download() { # URL FILE
   fi
 }
 
-# PROGRAM VERSION NAME REPOSITORY; the repository's key on standard input. NAME is the package, VERSION may be incomplete. REPOSITORY is a URL,
-# `bundle`, or '' for the package sources of this machine.
+# PROGRAM VERSION NAME REPOSITORY [REPO_FILE]; the repository's key on standard input. NAME is the package, VERSION may be incomplete.
+# REPOSITORY is a URL, `bundle`, or '' for the package sources of this machine. The URL REPO_FILE is added if dnf has no containerd.
 do_prepare_repository() {
-  [ $# = 4 ] || exit 64
+  [ $# -ge 4 ] || exit 64
   program=$1 wanted=$2 name=$3 repository=$4 kind=repository
   mkdir -p -- "$state" || exit 1
   case $repository in
@@ -157,8 +157,9 @@ EOF
     dnf_fetch "$name" || case $name:$said in
       containerd:*' match'*)
         # the package name in Docker's repository; RHEL, Rocky Linux and AlmaLinux have no containerd package
-        dnf_fetch containerd.io || refuse "dnf has no containerd${wanted:+ $wanted} here: add a repository that has it. For RHEL: \
-\`dnf config-manager --add-repo https://download.docker.com/linux/rhel/docker-ce.repo\`" ;;
+        dnf_fetch containerd.io || { add_repo_file "${5:-}" && dnf_fetch containerd.io; } ||
+          refuse "dnf has no containerd${wanted:+ $wanted} here: set spec.packages.containerd.dnfRepository to a repository that has it, \
+such as https://download.docker.com/linux/rhel/docker-ce.repo" ;;
       *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;;
     esac
     # the kubelet package does not depend on it, only kubeadm's does
@@ -238,6 +239,13 @@ gpgcheck=1
 gpgkey=file://$root$DNF_KEY
 exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni
 EOF
+}
+
+# URL
+add_repo_file() {
+  file=$root/etc/yum.repos.d/${1##*/}
+  [ -n "$1" ] && [ ! -e "$file" ] && mkdir -p -- "${file%/*}" || return 1
+  download "$1" "$file.new" && try mv -f -- "$file.new" "$file" || fail "$1 cannot be downloaded: $(why)"
 }
 
 # FILE URL: saves the key from standard input or, if that is empty, from the URL.

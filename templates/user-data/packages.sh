@@ -1,7 +1,7 @@
 # The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
 # templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
-# Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime ('' if it is not containerd) and
-# runtime_version. /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
+# Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime ('' if it is not containerd),
+# runtime_version and runtime_repo. /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
 # shellcheck shell=sh disable=SC2034,SC2154
 
 what='containerd and the kubelet cannot be installed'
@@ -44,7 +44,10 @@ else
   fi
   add "$kubelet-$kubelet_version"
   each=${runtime_version:+-$runtime_version*}
-  [ ! "$runtime" ] || add "$runtime$each" || add "containerd.io$each"
+  [ ! "$runtime" ] || add "$runtime$each" || {
+    [ ! "$runtime_repo" ] || curl -fsSL --retry 5 -o "$root/etc/yum.repos.d/${runtime_repo##*/}" "$runtime_repo"
+    add "containerd.io$each"
+  }
 fi
 add cri-tools 2>/dev/null || :
 [ ! "$runtime" ] || systemd enable --now containerd.service

@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap } from './bootstrap.ts';
-import { must, NAMES, newHosts, toggleLogLevel, waitUntilHealthy } from './cluster.ts';
+import { edit, must, NAMES, newHosts, toggleLogLevel, waitUntilHealthy } from './cluster.ts';
 import { figure } from './figures.ts';
 import { allReady, bootWith, OUT } from './first-boot.ts';
 import { etcdMembers, filesOn } from './kube.ts';
@@ -71,8 +71,9 @@ describe('new machines become control-plane nodes automatically', { timeout: 15 
 });
 
 describe('the example of docs/user-data.md', { timeout: 15 * 60_000 }, () => {
-  test('turns plain Debian images, with containerd from apt and no kubelet, into a control plane', async () => {
+  test('and spec.packages turn Debian images with containerd and no kubelet into a control plane', async () => {
     await newHosts();
+    edit({ 'spec.packages': { repository: 'https://pkgs.k8s.io/core:/stable:' } });
     const [example] = /^#cloud-config\n.*?(?=^```)/ms.exec(readFileSync(join(ROOT, 'docs/user-data.md'), 'utf8')) ?? [];
     const file = join(HOME, 'example.yaml');
     writeFileSync(file, example ?? '');
@@ -86,7 +87,8 @@ describe('the example of docs/user-data.md', { timeout: 15 * 60_000 }, () => {
       (Date.now() - began) / 1000,
       's',
     );
-    for (const name of NAMES) expect(await inHost(name, 'apt-mark showhold'), name).toBe('kubelet\n');
+    for (const name of NAMES)
+      expect(await inHost(name, 'apt-mark showhold; ls -d /srv/volumes'), name).toBe('kubelet\n/srv/volumes\n');
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
     await waitUntilHealthy();
   });

@@ -49,8 +49,15 @@ describe('with dnf', () => {
     const without = recording(`*containerd*) ${missing}`);
     await expect(without.packages.prepare('containerd', '', named('containerd'))).rejects.toMatchObject({
       code: 'refused',
-      message: expect.stringContaining('`dnf config-manager --add-repo https://download.docker.com/'),
+      message: expect.stringContaining('set spec.packages.containerd.dnfRepository'),
     });
+    const added = recording(
+      `*containerd.io) [ -e "$BOOTSTRAP_NODE_ROOT/etc/yum.repos.d/docker.repo" ] || ${missing} *containerd) ${missing}`,
+    );
+    program(join(added.box.dir, 'bin/curl'), 'while [ "$1" != -o ]; do shift; done; echo "$3" >"$2"');
+    const origin = { ...named('containerd'), dnfRepository: 'https://example.com/docker.repo' };
+    await added.packages.prepare('containerd', '', origin);
+    expect(readFileSync(added.box.at('etc/yum.repos.d/docker.repo'), 'utf8')).toBe(`${origin.dnfRepository}\n`);
   });
 
   test('the error of a failed installation is shown, not that of the downgrade after it', async () => {

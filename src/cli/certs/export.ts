@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
+import { isEncrypted } from '../../pki/age/keys.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../pki/external/accept.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../pki/external/export.ts';
 import { stillMissing } from '../../pki/external/requests.ts';
@@ -59,7 +60,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const data = exported.map((each) => ({
     name: each.entry.name,
     certificate: `${copyOf(each)}.crt`,
-    key: `${copyOf(each)}.key`,
+    key: `${copyOf(each)}.key${isEncrypted(join(space.dir, 'pki')) ? '.age' : ''}`,
     wasThere: each.written.length === 0,
     removed: removes,
   }));

@@ -128,7 +128,8 @@ function certificateTable({ rows, keys, now, live, cluster }: Overview, color: T
   const line = (row: CertificateRow): Line => {
     const { facts, state } = row;
     const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
-    const renewal = row.change?.kind === 'own' ? 'itself' : (row.change?.kind ?? '-');
+    const kind = row.change?.kind ?? '-';
+    const renewal = RENEWALS[kind] ?? kind;
     const common = [`  ${labelOf(row)}`, ...time, STATES[state]];
     if (live) return { cells: [...common, live.agreements.get(row)?.text ?? '-'], state };
     return { cells: [...common, ...(row.kind === 'authority' ? ['-', 'rotate'] : [issuerCell(row), renewal])], state };
@@ -155,6 +156,9 @@ function certificateTable({ rows, keys, now, live, cluster }: Overview, color: T
     return state === 'ending' || state === 'misfit' ? color.yellow(cell) : color.red(cell);
   });
 }
+
+/** Words for the kinds of renewals that are not clear by themselves. */
+const RENEWALS: Readonly<Record<string, string>> = { nothing: 'not in use', own: 'automatic' };
 
 const STATES: Readonly<Record<ListedState, string>> = {
   ok: 'ok',

@@ -20,6 +20,9 @@ export interface Setting {
 /** The official package repository of Kubernetes. */
 export const COMMUNITY_PACKAGES = 'https://pkgs.k8s.io/core:/stable:';
 
+/** RHEL and its rebuilds have no package of containerd. */
+const DOCKER_PACKAGES = 'https://download.docker.com/linux/rhel/docker-ce.repo';
+
 /** Options with a value, by their names in `InitOptions`, and their fields. */
 const FIELDS = {
   sshUser: 'spec.ssh.user',
@@ -45,11 +48,14 @@ export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clus
     const flag = `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
     return value === undefined ? [] : [{ source: `${flag} ${value}`, path, value }];
   });
-  const packages = { source: '--install-packages', path: 'spec.packages.repository', value: COMMUNITY_PACKAGES };
+  const packages = [
+    { path: 'spec.packages.repository', value: COMMUNITY_PACKAGES },
+    { path: 'spec.packages.containerd.dnfRepository', value: DOCKER_PACKAGES },
+  ].map((each) => ({ ...each, source: '--install-packages' }));
   return [
     ...sshSettings(nodes, options),
     ...ofOptions,
-    ...(options.installPackages ? [packages] : []),
+    ...(options.installPackages ? packages : []),
     ...nodes.flatMap((node, i) => nodeSettings(node, `spec.nodes[${i}]`, options.schedulable)),
   ].map((each) =>
     each.path.endsWith('.identityFile') ? { ...each, value: keyPath(String(each.value), clusterFile) } : each,

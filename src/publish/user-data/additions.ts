@@ -35,6 +35,7 @@ export function packageInstaller(
     const settings = {
       ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
       ...{ runtime: usesContainerd ? containerd.name : '', runtime_version: containerdVersion },
+      runtime_repo: containerd.dnfRepository ?? '',
     };
     return { files: { 'packages.sh': scripts.packages, ...key }, settings };
   }
@@ -48,7 +49,14 @@ export function packageInstaller(
     if (origin.kind === 'bundle' || origin.kind === 'file') return undefined;
     const prepare =
       origin.kind === 'repository'
-        ? ['prepare-repository', program, wanted, origin.name, origin.url && `${origin.url}/v1.${minor}`]
+        ? [
+            'prepare-repository',
+            program,
+            wanted,
+            origin.name,
+            origin.url && `${origin.url}/v1.${minor}`,
+            origin.dnfRepository ?? '',
+          ]
         : ['prepare-file', program, wanted, origin.sha256, origin.place];
     const run = `${wanted ? '' : `find_program ${program} || `}{ sh "$here/installer.sh"`;
     const install = `sh "$here/installer.sh" install ${program} $prepare`;

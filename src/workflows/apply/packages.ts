@@ -9,7 +9,7 @@ import { isVersion, minorText, releaseOf, skewOf } from '../../kubernetes/versio
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { InstalledPrograms } from '../../machines/packages.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
-import { prepareArguments } from '../../render/machine-options.ts';
+import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/versions.ts';
 import { moveLeader } from '../../rollout/control-plane/change-members.ts';
 import { passGates } from '../../rollout/control-plane/gates.ts';
@@ -180,7 +180,7 @@ async function preparePackages(
     mapConcurrent(bare, async ({ node, change }) => {
       for (const { program } of change.programs) {
         run.waiting(`installing ${program} on ${node.name}`);
-        await node.packages?.install(program, prepareArguments(node.node, false));
+        await node.packages?.install(program, prepareArguments(node.node, refusesSwap(node.node)));
       }
       run.note(`has ${change.programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),

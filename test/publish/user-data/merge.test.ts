@@ -64,13 +64,10 @@ describe.runIf(needTool('cloud-init'))('cloud-init merges', () => {
     expect(config('locale: C\n', ours)).toEqual({ ...ours, locale: 'C' });
   });
 
-  it('the example of the documentation, which installs the kubelet before the first boot', () => {
+  it('the example of the documentation, whose commands run before the first boot', () => {
     const docs = readFileSync(new URL('../../../docs/user-data.md', import.meta.url), 'utf8');
-    const { packages, runcmd } = config(/^#cloud-config\n(.*?)^```$/ms.exec(docs)?.[1] ?? '') ?? {};
-    // no distribution has a package called kubelet
-    expect(packages).not.toContain('kubelet');
-    expect(runcmd).toContain('apt-get install -y kubelet cri-tools');
-    expect(Array.isArray(runcmd) && runcmd.at(-1)).toEqual(OURS.runcmd[0]);
+    const { runcmd } = config(/^#cloud-config\n(.*?)^```$/ms.exec(docs)?.[1] ?? '') ?? {};
+    expect(runcmd).toEqual(['set -e', 'mkdir -p /srv/volumes', ...OURS.runcmd]);
   });
 });
 

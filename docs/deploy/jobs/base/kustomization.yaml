@@ -4,4 +4,4 @@ commonAnnotations:
 images:
   - name: bootstrap-kubernetes
     newName: registry.example.com/bootstrap-kubernetes    # to where you copied the image of the release
-    newTag: 0.1.0
+    newTag: 0.2.0

@@ -1,0 +1,186 @@
+import { execFileSync } from 'node:child_process';
+import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test } from 'vitest';
+import { parse } from 'yaml';
+import { makeAptBox, sha256Of } from '../machines/apt-box.ts';
+import { type ScratchBoot, scratchBoot } from '../publish/user-data/scratch.ts';
+import { replay } from '../recorded/recorded.ts';
+import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { file } from '../support/spec.ts';
+import { needTool } from '../support/tools.ts';
+
+const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
+const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;
+const DROP_IN = '/etc/systemd/system/kubelet.service.d/30-user-data.conf';
+const FETCH = ['--secrets', 'fetch', '--url', 'https://example.com/'];
+
+function cluster(spec = ''): string {
+  const dir = clusterDir(file(`${SMALL}\n${spec}`));
+  expect(bootstrap(dir, 'init').status).toBe(0);
+  return dir;
+}
+
+/** The warnings of `user-data`. */
+function warnings(dir: string, ...args: readonly string[]): string {
+  const { status, stderr } = bootstrap(dir, 'user-data', '-q', '--out', emptyDir(), ...args);
+  expect(status, stderr).toBe(0);
+  return stderr;
+}
+
+/** Writes the files of cp1's cloud-config like cloud-init, and returns the machine before its first boot. */
+function machineFor(dir: string, root?: string): ScratchBoot {
+  const boot = scratchBoot(root === undefined ? {} : { root });
+  onTestFinished(() => boot.remove());
+  const { write_files: files } = parse(bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-').stdout);
+  for (const { path, content, encoding, permissions } of files)
+    boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), Number.parseInt(permissions, 8));
+  return boot;
+}
+
+describe('spec.packages in user-data', () => {
+  test.runIf(needTool('apt-get'))('installs and holds the right versions with apt', { timeout: 60_000 }, () => {
+    const box = makeAptBox();
+    onTestFinished(() => box.remove());
+    box.publish(
+      ...['1.36.2', '1.36.20'].map((version) => box.packageOf('kubelet', `${version}-1.1`, `Kubernetes v${version}`)),
+      ...['2.2.1', '2.3.0'].map((version) => box.packageOf('containerd', version, `containerd x v${version}`)),
+    );
+    const boot = machineFor(cluster('packages: {containerd: {version: "2.2"}}'), box.root);
+    expect(boot.run(box.env), boot.root).toMatchObject({ status: 0 });
+    const installed = execFileSync('dpkg-query', [
+      `--admindir=${boot.at('/var/lib/dpkg')}`,
+      '-Wf',
+      '${Package} ${Version} ${Status}\n',
+    ]);
+    expect(String(installed)).toBe('containerd 2.2.1 hold ok installed\nkubelet 1.36.2-1.1 hold ok installed\n');
+  });
+
+  test.runIf(needTool('apt-get'))('stops before the files are installed if a package is missing', () => {
+    const box = makeAptBox();
+    onTestFinished(() => box.remove());
+    box.publish(box.packageOf('kubelet', '1.35.0-1.1', 'Kubernetes v1.35.0'));
+    const boot = machineFor(cluster('packages: {}'), box.root);
+    expect(boot.run(box.env).stderr).toContain('containerd and the kubelet cannot be installed; the next boot retries');
+    expect(boot.has('/etc/kubernetes')).toBe(false);
+  });
+
+  /** A PATH without apt. Its curl serves the key only for Kubernetes 1.37, and the program `kubelet`. */
+  function withDnf(boot: ScratchBoot): NodeJS.ProcessEnv {
+    const bin = join(boot.beside, 'bin');
+    mkdirSync(bin);
+    const repo = boot.at('/etc/yum.repos.d/docker.repo');
+    const dnf = (situation: string) => replay('dnf-4.23.0', situation);
+    const programs = {
+      dnf: `echo "$*" >>${bin}/calls; case "$*" in *containerd) ${dnf('unknown package')} ;; *containerd.io) [ -e ${repo} ] ;; *) ${dnf('install')} ;; esac`,
+      curl: `while [ "$1" != -o ]; do shift; done; case $3 in */v1.37/*|*.repo) echo "PGP $3" ;; */kubelet) printf '${KUBELET}' ;; *) exit 22 ;; esac >"$2"`,
+    };
+    for (const [name, text] of Object.entries(programs))
+      writeFileSync(join(bin, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
+    symlinkSync('/bin/true', join(bin, 'sync'));
+    mkdirSync(boot.at('/etc/yum.repos.d'));
+    // the script adds the directories of this machine to PATH
+    const script = '/etc/bootstrap/packages.sh';
+    boot.write(script, boot.read(script).replace('command -v apt-get', 'command -v no-apt-get'));
+    return { PATH: `${bin}:${boot.path}` };
+  }
+  const KUBELET = '#!/bin/sh\\necho Kubernetes v1.36.2\\n';
+
+  test("uses dnf, the newest key, and Docker's repository if there is no containerd", () => {
+    const packages =
+      '{repository: "https://example.com/k8s", containerd: {dnfRepository: "https://example.com/docker.repo"}}';
+    const boot = machineFor(cluster(`packages: ${packages}`));
+    expect(boot.run(withDnf(boot))).toMatchObject({ status: 0 });
+    expect(boot.read('/etc/yum.repos.d/kubernetes.repo')).toContain('baseurl=https://example.com/k8s/v1.36/rpm/\n');
+    expect(boot.read('/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes')).toContain('/v1.37/rpm/');
+    const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
+    expect(installed).toEqual(['kubelet-1.36.2', 'containerd', 'containerd.io', 'cri-tools']);
+    expect(boot.systemctl()).toContain('enable --now containerd.service');
+  });
+
+  test('downloads and verifies a single file', () => {
+    const from = (sha256: string) => {
+      const boot = machineFor(
+        cluster(`packages: {kubelet: {source: "https://example.com/kubelet", sha256: "${sha256}"}}`),
+      );
+      boot.write('/usr/bin/containerd', '#!/bin/sh\n');
+      chmodSync(boot.at('/usr/bin/containerd'), 0o755);
+      return { boot, ran: boot.run(withDnf(boot)) };
+    };
+    const good = from(sha256Of(Buffer.from(KUBELET.replaceAll('\\n', '\n'))));
+    expect([good.ran.status, good.boot.has('/usr/bin/kubelet')], good.ran.stderr).toEqual([0, true]);
+    const { boot, ran } = from('a'.repeat(64));
+    expect([ran.stderr, boot.has('/etc/kubernetes')]).toEqual([expect.stringContaining('its SHA-256 is'), false]);
+  });
+
+  test('causes a warning if the format cannot install it', () => {
+    expect(warnings(cluster('packages: {}'), '--format', 'ignition')).toContain('does not install spec.packages');
+  });
+});
+
+describe('spec.etcd.backup in user-data', () => {
+  test('installs the timer, and a script that knows the verb of its service', () => {
+    const boot = machineFor(cluster('etcd: {backup: {schedule: daily}}'));
+    expect(boot.run().status).toBe(0);
+    expect(boot.read(DROP_IN)).toContain('Wants=bootstrap-backup.timer');
+    expect(boot.read('/etc/systemd/system/bootstrap-backup.timer')).toContain('OnCalendar=daily');
+    const service = boot.read('/etc/systemd/system/bootstrap-backup.service');
+    const [, command = ''] = service.split('node.sh');
+    const { stderr } = boot.run({}, [
+      'sh',
+      boot.at('/var/lib/bootstrap/node.sh'),
+      ...command.split(/[\s\\]+/).filter(Boolean),
+    ]);
+    expect(stderr).toMatch(/^no etcd programs were found: etcd is not running there.*\n$/);
+    expect(boot.read('/var/lib/bootstrap/backup')).toContain('no etcd programs were found');
+  });
+
+  test.each(['ignition', 'tar'])('is part of the format %s too', (format) => {
+    const [dir, out] = [cluster('etcd: {backup: {schedule: daily}}'), emptyDir()];
+    bootstrap(dir, 'user-data', '--node', 'cp1', '--format', format, '--compress', 'none', '--out', out);
+    const text = readFileSync(join(out, format === 'tar' ? 'cp1.tar' : 'cp1.ign'), 'latin1');
+    for (const name of ['bootstrap-backup.timer', 'var/lib/bootstrap/node.sh', '30-user-data.conf'])
+      expect(text).toContain(name);
+  });
+});
+
+describe('user-data for AWS', () => {
+  test('has space for the defaults and spec.packages; with backups, it says what to do', () => {
+    const dir = emptyDir();
+    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
+    expect(warnings(dir, '--provider', 'aws')).toBe('');
+    const backup = ['--provider', 'aws', '--set', 'spec.etcd.backup.schedule=daily'];
+    expect(warnings(dir, ...backup)).toMatch(
+      /^warning: cp1, cp2 and cp3: .* spec\.etcd\.backup.*use --secrets fetch.*\n$/,
+    );
+    expect(warnings(dir, ...backup, ...FETCH)).toBe('');
+  });
+
+  test('causes a warning for a virtual IP address', () => {
+    const dir = cluster('controlPlaneEndpoint: 10.0.0.10\nloadBalancer: {type: kube-vip}');
+    expect(warnings(dir, '--provider', 'aws')).toContain(
+      'moves an address between nodes, which AWS EC2 does not support',
+    );
+    expect(warnings(dir, '--provider', 'vsphere')).toBe('');
+  });
+});
+
+describe('the metadata service', () => {
+  test('is blocked for pods where the user-data has the keys of a control-plane node', () => {
+    const dir = cluster();
+    const blocks = (node: string, ...args: readonly string[]) => {
+      const out = emptyDir();
+      bootstrap(dir, 'user-data', '--node', node, '--compress', 'none', '--out', out, ...args);
+      return readFileSync(join(out, `${node}.yaml`), 'utf8').match(/ip6?tables -w -t mangle -I [^']*/g);
+    };
+    const rule = (address: string) => `-w -t mangle -I FORWARD -d ${address} -p tcp ! --dport 53 -j DROP`;
+    expect(blocks('cp1', '--provider', 'hetzner')).toEqual([`iptables ${rule('169.254.169.254')}`]);
+    expect(blocks('cp1', '--provider', 'aws', ...FETCH)).toEqual([
+      `iptables ${rule('169.254.169.254')}`,
+      `ip6tables ${rule('fd00:ec2::254')}`,
+    ]);
+    for (const args of [['--allow-metadata'], ['--secrets', 'none'], ['--provider', 'azure']])
+      expect(blocks('cp1', ...args)).toBeNull();
+    expect(blocks('w1')).toBeNull();
+  });
+});

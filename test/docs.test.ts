@@ -1,0 +1,164 @@
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import type { Command } from 'commander';
+import { describe, expect, test } from 'vitest';
+import { parseAllDocuments, stringify } from 'yaml';
+import { program } from '../src/cli/program.ts';
+import { readYaml } from '../src/config/read-yaml.ts';
+import { validateDocument } from '../src/config/validate-document.ts';
+import { bootstrap, clusterDir } from './support/cli.ts';
+
+const ROOT = fileURLToPath(new URL('..', import.meta.url));
+const below = (dir: string, ending: string) =>
+  readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' })
+    .filter((path) => path.endsWith(ending))
+    .map((path) => join(dir, path));
+const read = (path: string) => readFileSync(join(ROOT, path), 'utf8');
+const PAGES = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...below('docs', '.md')];
+
+const blocksOf = (page: string, language: string) =>
+  [...read(page).matchAll(new RegExp(`^( *)\`\`\`(?:${language})\\n(.*?)^\\1\`\`\``, 'gms'))].map(
+    ([, indent, text = '']) => text.replace(new RegExp(`^${indent}`, 'gm'), ''),
+  );
+
+describe('YAML examples', () => {
+  const examples = PAGES.flatMap((page) => blocksOf(page, 'yaml').map((text) => ({ page, text })));
+
+  test('are valid YAML, and parts of cluster files match the schema', () => {
+    const faults = examples.flatMap(({ page, text }) =>
+      parseAllDocuments(text).flatMap((document) => {
+        if (document.errors.length) return [`${page}: ${document.errors[0]?.message}`];
+        // an indented example is a part of the spec
+        const value = /^ {2}\w/.test(text) ? { spec: document.toJS() } : document.toJS();
+        const { kind = 'Cluster' } = value;
+        if (!value.spec || (kind !== 'Cluster' && kind !== 'Profile')) return [];
+        const [tree] = readYaml({
+          file: page,
+          text: stringify({ apiVersion: 'bootstrap/v1alpha1', kind, ...value }),
+        }).documents;
+        return (tree ? validateDocument(tree, kind) : []).map(({ at, message }) => `${page}: ${at?.path}: ${message}`);
+      }),
+    );
+    expect(examples.length).toBeGreaterThan(20);
+    expect(faults).toEqual([]);
+  });
+
+  test('with nodes pass `config validate`, except that the files they refer to are missing', () => {
+    const faults = examples.flatMap(({ page, text }) => {
+      const [value] = parseAllDocuments(text).map((document) => document.toJS());
+      if (!Array.isArray(value.spec?.nodes)) return [];
+      const dir = clusterDir(stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...value }));
+      const { error } = JSON.parse(bootstrap(dir, 'config', 'validate', '-o', 'json').stdout);
+      return (error?.faults ?? [])
+        .filter(
+          ({ severity, message }: Record<string, string>) =>
+            severity === 'error' && !/cannot be read|not found/.test(message ?? ''),
+        )
+        .map(({ path, message }: Record<string, string>) => `${page}: ${path}: ${message}`);
+    });
+    expect(faults).toEqual([]);
+  });
+});
+
+describe('commands', () => {
+  const root = program(() => {});
+  const named = (command: Command, word = '') =>
+    command.commands.find((each) => [each.name(), ...each.aliases()].includes(word));
+
+  /** Why commander would reject these words. @param isComplete required values and arguments must be there too */
+  function problemOf(words: readonly string[], isComplete: boolean): string | undefined {
+    let [command, rest]: [Command, readonly string[]] = [root, words];
+    for (let next = named(command, rest[0]); next; next = named(command, rest[0]))
+      [command, rest] = [next, rest.slice(1)];
+    const options = [...command.options, ...root.options];
+    const operands: string[] = [];
+    for (let i = 0; i < rest.length; i++) {
+      const word = rest[i] ?? '';
+      if (!word.startsWith('-') || word === '-' || command.name() === 'explain') operands.push(word);
+      else if (word !== '--help') {
+        const option = options.find(({ long, short }) => [long, short].includes(word.replace(/=.*/s, '')));
+        if (!option) return `unknown option ${word}`;
+        if (word.includes('=') || !(option.required || (option.optional && !rest[i + 1]?.startsWith('-')))) continue;
+        const value = rest[++i];
+        if (value === undefined && option.required && isComplete) return `${word} needs a value`;
+        if (value && !PLACEHOLDER.test(value) && option.argChoices?.includes(value) === false)
+          return `${word} ${value}`;
+      }
+    }
+    const given = operands.filter((word) => isComplete || !PLACEHOLDER.test(word));
+    const { registeredArguments: all } = command;
+    if (given.length > all.length && !all.at(-1)?.variadic) return `unknown command or argument ${given.at(-1)}`;
+    return isComplete && given.length < all.filter(({ required }) => required).length
+      ? 'an argument is missing'
+      : undefined;
+  }
+  const PLACEHOLDER = /^(?:[A-Z][A-Z-]+|.*….*)$/;
+
+  /** Up to the next operator or comment of the shell. */
+  function wordsOf(line: string): readonly string[] {
+    const words = line.match(/(?:'[^']*'|"[^"]*"|[^\s'"])+/g) ?? [];
+    const end = words.findIndex((word) => /^(?:[#|&;<>)]|2>)/.test(word));
+    return (end < 0 ? words : words.slice(0, end)).map((word) => word.replace(/['"]|[;)]$/g, ''));
+  }
+
+  const problemsIn = (where: string, text: string, pattern: RegExp, isComplete: boolean) =>
+    [...text.matchAll(pattern)].flatMap(([, line = '']) => {
+      const problem = problemOf(wordsOf(line), isComplete);
+      return problem === undefined ? [] : [`${where}: bootstrap ${line}: ${problem}`];
+    });
+
+  const IN_SHELL = /(?:^ *|\$ |\$\(|[|&] |sudo )bootstrap (.*)/gm;
+
+  test('in the documentation exist, with their options', () => {
+    const problems = PAGES.flatMap((page) => [
+      ...problemsIn(page, blocksOf(page, 'sh|console').join('').replaceAll('\\\n', ' '), IN_SHELL, true),
+      ...problemsIn(page, read(page).replaceAll(/\s+/g, ' '), /`bootstrap ([^`]+)`/g, false),
+    ]);
+    expect(problems).toEqual([]);
+  });
+
+  test('in the examples of the help exist', () => {
+    const all = (command: Command): readonly Command[] => [command, ...command.commands.flatMap(all)];
+    const problems = all(root).flatMap((command) => {
+      let help = '';
+      command.configureOutput({ writeOut: (text) => (help += text) }).outputHelp();
+      return problemsIn(command.name(), help.replaceAll('\\\n', ' '), /(?:\$ |\| )bootstrap (.*)/g, true);
+    });
+    expect(problems).toEqual([]);
+  });
+
+  test('in messages exist', () => {
+    const problems = below('src', '.ts')
+      .filter((path) => !path.includes('generated'))
+      .flatMap((path) => {
+        // inserted values are unknown here
+        const text = read(path).replaceAll(/\$\{[^{}`]*\}/g, ' … ');
+        return problemsIn(path, text, /(?<=\\|^[^*\n]*'[^`\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false);
+      });
+    expect(problems).toEqual([]);
+  });
+
+  test('with a mistake are noticed', () => {
+    const lines = ['plann', 'plan --fast', 'plan cp1', 'certs renw', 'status -o xml', 'init --node', 'etcd restore'];
+    expect(lines.filter((line) => problemOf(wordsOf(line), true) === undefined)).toEqual([]);
+  });
+});
+
+test('links lead to existing files and headings', () => {
+  const anchorsOf = (page: string) =>
+    [...read(page).matchAll(/^#+ (.*)/gm)].map(([, title = '']) =>
+      title
+        .toLowerCase()
+        .replace(/[^\w -]/g, '')
+        .replaceAll(' ', '-'),
+    );
+  const broken = PAGES.flatMap((page) =>
+    [...read(page).matchAll(/\]\((?!\w+:)([^)#]*)(?:#([^)]*))?\)/g)].flatMap(([link, path = '', anchor]) => {
+      const target = path ? join(dirname(page), path) : page;
+      const exists = existsSync(join(ROOT, target)) && (anchor === undefined || anchorsOf(target).includes(anchor));
+      return exists ? [] : [`${page}: ${link}`];
+    }),
+  );
+  expect(broken).toEqual([]);
+});
