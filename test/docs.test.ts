@@ -134,7 +134,7 @@ describe('commands', () => {
       .flatMap((path) => {
         // inserted values are unknown here
         const text = read(path).replaceAll(/\$\{[^{}`]*\}/g, ' … ');
-        return problemsIn(path, text, /(?<=\\|^[^*\n]*'[^`\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false);
+        return problemsIn(path, text, /(?<=\\|^[^*\n]*[ (]'[^'`\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false);
       });
     expect(problems).toEqual([]);
   });

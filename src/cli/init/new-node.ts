@@ -58,28 +58,30 @@ export const optionFault = (text: string, message: string, hint?: string): Fault
 
 /** Invalid and repeated names, addresses and users. */
 export function nodeFaults(nodes: readonly NewNode[]): readonly Fault[] {
-  const earlier: NewNode[] = [];
+  const names = new Set<string>();
+  const owners = new Map<string, string>();
   return nodes.flatMap((node) => {
-    const wrong = [nodeNameFault(node.name, earlier), ...addressFaults(node, earlier)];
-    earlier.push(node);
+    const wrong = [nodeNameFault(node.name, names), ...addressFaults(node, owners)];
+    names.add(node.name);
+    for (const address of node.addresses) if (!owners.has(address)) owners.set(address, node.name);
     return wrong.flatMap((message) => (message === undefined ? [] : [optionFault(node.source, message)]));
   });
 }
 
-export function nodeNameFault(name: string, nodes: readonly NewNode[]): string | undefined {
+export function nodeNameFault(name: string, taken: ReadonlySet<string>): string | undefined {
   if (isAddress(name)) return `"${name}" is an IP address, not a node name`;
-  const taken = nodes.some((node) => node.name === name);
-  return FORMATS['node-name']?.(name) ?? (taken ? `a node "${name}" exists already` : undefined);
+  return FORMATS['node-name']?.(name) ?? (taken.has(name) ? `a node "${name}" exists already` : undefined);
 }
 
+/** @param owners names of other nodes by their addresses */
 export function addressFaults(
   { addresses, ssh }: Pick<NewNode, 'addresses' | 'ssh'>,
-  nodes: readonly NewNode[],
+  owners: ReadonlyMap<string, string>,
 ): readonly string[] {
   const wrong = [
     ...addresses.map((address) => {
-      const owner = nodes.find((node) => node.addresses.includes(address));
-      return FORMATS['ip']?.(address) ?? (owner && `"${address}" is already the address of ${owner.name}`);
+      const owner = owners.get(address);
+      return FORMATS['ip']?.(address) ?? (owner && `"${address}" is already the address of ${owner}`);
     }),
     addresses.length > 2 ? 'has more than two addresses' : undefined,
     addresses.length ? undefined : 'has no address',

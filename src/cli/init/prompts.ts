@@ -31,12 +31,13 @@ export async function askForOptions(
   const add = async (what: string, prefix: string, role?: 'worker') => {
     const number = machines.filter((each) => each.role === role).length + 1;
     const name = await ask.text(`Name of ${what} ${number}`, `${prefix}${number}`, (value) =>
-      nodeNameFault(value, machines),
+      nodeNameFault(value, new Set(machines.map((each) => each.name))),
     );
+    const owners = new Map(machines.flatMap((each) => each.addresses.map((address) => [address, each.name] as const)));
     const address = await ask.text(
       `IP address of ${name}`,
       undefined,
-      (value) => addressFaults(readAddresses(value), machines)[0],
+      (value) => addressFaults(readAddresses(value), owners)[0],
     );
     machines.push({ name, role, source: `${name}=${address}`, ...readAddresses(address) });
   };

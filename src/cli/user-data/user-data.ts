@@ -84,7 +84,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
         secrets: files.some(({ sensitive }) => sensitive),
         authority: files.some(({ path }) => path === `${PKI}/ca.key`),
         token,
-        blocksMetadata: made.some(({ blocksMetadata }) => blocksMetadata),
+        added: new Set(made.flatMap(({ added }) => added)),
       },
     };
   };
@@ -311,7 +311,7 @@ interface Contents {
   readonly authority: boolean;
   /** With which any number of workers can join. */
   readonly token: CreatedToken | undefined;
-  readonly blocksMetadata: boolean;
+  readonly added: ReadonlySet<Addition>;
 }
 
 function adviceText(written: readonly Written[], settings: UserDataSettings, holds: Contents, columns: number) {
@@ -332,7 +332,9 @@ function adviceText(written: readonly Written[], settings: UserDataSettings, hol
         ...say('  ', `${provider.narrow ?? ''} --secrets fetch or --secrets none leaves the keys out.`.trim()),
       );
   }
-  if (holds.blocksMetadata)
+  if (holds.added.has('packages')) lines.push('The machines install containerd and the kubelet at first boot.');
+  if (holds.added.has('backup')) lines.push('Control-plane nodes take the scheduled snapshots of spec.etcd.backup.');
+  if (holds.added.has('metadata'))
     lines.push(
       ...say(
         '',

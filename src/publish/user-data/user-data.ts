@@ -41,7 +41,7 @@ export interface UserData {
   readonly hostname: string | undefined;
   /** What the machine should get, but the provider has no space for. */
   readonly leftOut: readonly Addition[];
-  readonly blocksMetadata: boolean;
+  readonly added: readonly Addition[];
 }
 
 /**
@@ -83,7 +83,7 @@ export async function userDataOf(
       additional: additionalFiles(additional, scripts),
     };
     const made = await documentOf(machine, settings, has('containerd') ? scripts : (scripts.small ?? scripts));
-    const about = { node: node.name, hostname: machine.hostname, blocksMetadata: has('metadata') };
+    const about = { node: node.name, hostname: machine.hostname, added: wanted.slice(dropped) };
     if (fits(made.document, PROVIDERS[name])) return { ...about, ...made, leftOut: wanted.slice(0, dropped) };
     if (dropped === wanted.length) throw tooLarge(cluster, node.name, made.document, settings);
   }

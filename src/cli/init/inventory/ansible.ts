@@ -19,7 +19,7 @@ import {
 const BASTION = 'bastion';
 
 const UNKNOWN = 'variables without a field in the cluster file';
-const TEMPLATE = 'only Ansible can evaluate templates and decrypt values; set them in the cluster file';
+const TEMPLATE = 'only Ansible can evaluate {{ templates }} and decrypt values; set them in the cluster file';
 const SSH_ARGUMENTS = 'ssh options other than one jump host; put them into your ssh_config';
 
 /** Reads the output of `ansible-inventory --list`. */
