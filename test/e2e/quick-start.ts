@@ -2,10 +2,13 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { ROOT, VERSION } from './places.ts';
 
-/** The commands of the README's quick start. */
-export const QUICK_START: readonly string[] = (
-  /## Quick start[\s\S]*?```sh\n([\s\S]*?)\n```/.exec(readFileSync(join(ROOT, 'README.md'), 'utf8'))?.[1] ?? ''
-).split(/(?<!\\)\n/);
+/** The commands in the first block below a heading of a page. */
+export function commandsIn(page: string, heading: string): readonly string[] {
+  const [, section = ''] = readFileSync(join(ROOT, page), 'utf8').split(`\n## ${heading}\n`);
+  return (/```sh\n(.*?)\n```/s.exec(section)?.[1] ?? '').split(/(?<!\\)\n/);
+}
+
+export const QUICK_START = commandsIn('README.md', 'Quick start');
 
 /** The rig has packages and images of only one version; its network uses the default subnets; its hosts share a kernel. */
 const FOR_RIG = `--kubernetes-version ${VERSION} --service-cidr 10.32.0.0/16 --pod-network-cidr 10.245.0.0/16 --set spec.proxy.config.conntrack.maxPerCore=0`;

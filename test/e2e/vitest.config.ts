@@ -13,8 +13,8 @@ export default defineConfig({
   test: {
     root: fileURLToPath(new URL('../..', import.meta.url)),
     include: ['test/e2e/**/*.test.ts'],
-    // it takes half an hour, so it runs only when it is named
-    exclude: process.argv.some((arg) => /^46|virtual/.test(arg)) ? [] : ['**/46-virtual-machine.test.ts'],
+    // each takes half an hour, so they run only when they are named
+    exclude: process.argv.some((arg) => /^(?:46|50)|virtual|laptop/.test(arg)) ? [] : ['**/{46,50}-*.test.ts'],
     setupFiles: ['test/e2e/keep-evidence.ts'],
     // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
     env: { PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}` },
