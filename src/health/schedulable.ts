@@ -1,7 +1,12 @@
-import { type JsonMap, listAt, textAt } from '../util/json.ts';
+import { type Json, type JsonMap, listAt, textAt } from '../util/json.ts';
 
-export const NO_SCHEDULABLE_NODE =
-  'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker`, or set `taints: []` for nodes in the cluster file and run `bootstrap apply`.';
+const ADD_WORKER =
+  'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker';
+
+/** For a running cluster: `apply` does not remove taints. */
+export const NO_SCHEDULABLE_NODE = `${ADD_WORKER}\`, or run \`kubectl taint nodes --all node-role.kubernetes.io/control-plane-\`.`;
+
+export const NO_SCHEDULABLE_NODE_YET = `${ADD_WORKER} --no-apply\`, or set \`taints: []\` for nodes in the cluster file, as \`init --schedulable\` does.`;
 
 /** Taints that Kubernetes sets temporarily: while a node starts, is cordoned or has a problem. */
 const TEMPORARY = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
@@ -10,10 +15,18 @@ const TEMPORARY = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
 export const isSchedulable = (taints: readonly { readonly key: string; readonly effect: string }[]): boolean =>
   taints.every(({ key, effect }) => effect === 'PreferNoSchedule' || TEMPORARY.test(key));
 
-/** @param nodes Node objects */
-export const hasSchedulableNode = (nodes: readonly JsonMap[]): boolean =>
-  nodes.some((node) =>
+/** Whether one of these Node objects accepts pods with these tolerations. */
+export function hasSchedulableNode(nodes: readonly JsonMap[], tolerations: readonly Json[] = []): boolean {
+  const read = (each: Json) => ({ key: textAt(each, 'key'), effect: textAt(each, 'effect') });
+  const isTolerated = (taint: ReturnType<typeof read>) =>
+    tolerations
+      .map(read)
+      .some(({ key, effect }) => ['', taint.key].includes(key) && ['', taint.effect].includes(effect));
+  return nodes.some((node) =>
     isSchedulable(
-      listAt(node, 'spec', 'taints').map((taint) => ({ key: textAt(taint, 'key'), effect: textAt(taint, 'effect') })),
+      listAt(node, 'spec', 'taints')
+        .map(read)
+        .filter((taint) => !isTolerated(taint)),
     ),
   );
+}

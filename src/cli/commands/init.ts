@@ -3,7 +3,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/editor-schema.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
-import { isSchedulable, NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
+import { isSchedulable, NO_SCHEDULABLE_NODE_YET } from '../../health/schedulable.ts';
 import { pkiDirectory } from '../../pki/import.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
@@ -206,7 +206,7 @@ export function initReport(
     list(rows.map(([name = '', text = '']) => [`  ${name}`, text])),
     ...(created && cluster.networking.plugin === 'flannel' ? ['', ...POD_NETWORK] : []),
     ...(created && !adopted && hasControlPlane && !allNodes(cluster).some(({ taints }) => isSchedulable(taints))
-      ? ['', ...wrap(NO_SCHEDULABLE_NODE, { columns, clusterFlags })]
+      ? ['', ...wrap(NO_SCHEDULABLE_NODE_YET, { columns, clusterFlags })]
       : []),
     ...(dryRun ? [] : ['', 'Next', ...steps]),
   ].join('\n');

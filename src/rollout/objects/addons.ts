@@ -1,13 +1,14 @@
 import { type ApiClient, conditionOf } from '../../health/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
 import { watchObjects } from '../../health/api-watch.ts';
+import { hasSchedulableNode } from '../../health/schedulable.ts';
 import { rolloutOf } from '../../health/workload-rollout.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, type Json, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
+import { below, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { ObjectChange } from '../plan.ts';
@@ -275,21 +276,9 @@ function ranked(objects: readonly AddonObject[]): readonly (readonly AddonObject
 
 const WORKLOADS = ['Deployment', 'DaemonSet', 'StatefulSet'] as const;
 
-/** Taints that are set automatically according to the node's state. */
-const PASSING = /^node(\.cloudprovider)?\.kubernetes\.io\//;
-
-/** Whether a node, ready or not, tolerates these pods: a new cluster has no worker yet. */
-function hasNode(workload: JsonMap | undefined, nodes: readonly JsonMap[]): boolean {
-  const tolerations = listAt(workload, 'spec', 'template', 'spec', 'tolerations');
-  return nodes.some((node) =>
-    listAt(node, 'spec', 'taints').every((taint) => {
-      const [key, effect] = [textAt(taint, 'key'), textAt(taint, 'effect')];
-      const isMet = (each: Json) =>
-        ['', key].includes(textAt(each, 'key')) && ['', effect].includes(textAt(each, 'effect'));
-      return effect === 'PreferNoSchedule' || PASSING.test(key) || tolerations.some(isMet);
-    }),
-  );
-}
+/** Whether a node, ready or not, accepts these pods: a new cluster has no worker yet. */
+const hasNode = (workload: JsonMap | undefined, nodes: readonly JsonMap[]): boolean =>
+  hasSchedulableNode(nodes, listAt(workload, 'spec', 'template', 'spec', 'tolerations'));
 
 const workloadKind = (object: ClusterObject) =>
   WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');

@@ -33,7 +33,7 @@ async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boo
 
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
 export async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
-  if (!cluster.nodes.length || allNodes(cluster).some(({ taints }) => isSchedulable(taints))) return false;
+  if (!cluster.nodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
   const list = async () => (await readyApi(connections, 0)).list('/api/v1/nodes', { signal: connections.signal });
   return list().then(
     (nodes) => !hasSchedulableNode(nodes),
