@@ -108,6 +108,7 @@ function showProgress(io: Io): Run['onEvent'] {
     waiting.delete(node);
     show();
   };
+  const briefly = (text: string) => (io.interactive ? io.progress(cutLine(io, text)) : say(text));
   const isDue = atMostEvery(RARELY);
   const wait = (node: string, why: string, pending: readonly string[]) => {
     const text = `${why} ${pending[0] ?? ''}${pending.length > 1 ? ` (+${pending.length - 1})` : ''}`;
@@ -121,6 +122,8 @@ function showProgress(io: Io): Run['onEvent'] {
         return io.progress(cutLine(io, event.text));
       case 'note':
         return event.about === undefined ? say(event.text) : line(event.about, event.text);
+      case 'progress':
+        return briefly(event.text);
       case 'warning': {
         io.progress('');
         io.warn(event.text);
@@ -134,7 +137,8 @@ function showProgress(io: Io): Run['onEvent'] {
       case 'phase':
         return say(`${event.isProven ? `${green('✓')} ${event.phase}` : bold(event.phase)}: ${event.text}`);
       case 'object':
-        return say(`${event.object} ${event.what}`);
+        // a new cluster has dozens
+        return (event.what === 'created' ? briefly : say)(`${event.object} ${event.what}`);
       case 'order':
         if (event.nodes.length < 2) return;
         return say(`${event.allAtOnce ? 'In parallel' : 'One at a time'}: ${event.nodes.join(', ')}`);

@@ -9,6 +9,8 @@ type RunEvent =
   | ApplyEvent
   /** Something was done. `about`: the node or phase at the start of the line. */
   | { readonly kind: 'note'; readonly text: string; readonly about?: string }
+  /** A note that later ones supersede: a terminal shows only the latest. */
+  | { readonly kind: 'progress'; readonly text: string }
   | { readonly kind: 'warning'; readonly text: string; readonly hint?: string }
   | { readonly kind: 'faults'; readonly faults: readonly Fault[] }
   /** A phase of a rotation has started, or was finished and verified. */

@@ -96,7 +96,7 @@ export async function awaitPodNetwork(
         // log lines of pods that are starting would only be confusing
         const what = first.replace(/: ".*"/, '');
         const text = `pods cannot use the cluster yet: ${what}${more.length ? ` (+${more.length})` : ''}`;
-        if (text !== said) run.note(text);
+        if (text !== said) run.onEvent({ kind: 'progress', text });
         said = text;
       },
     });
