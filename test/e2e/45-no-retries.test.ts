@@ -45,7 +45,7 @@ describe('writes succeed without retries behind a load balancer that checks /rea
     for (const node of NAMES) await rig('push', node, join(OLDER_BIN, 'kubelet'), '/usr/bin/kubelet');
     edit({ 'spec.kubernetesVersion': OLDER });
     must(await earlierRelease(RELEASE)('apply', '--yes'));
-    balancer = await cloudBalancer(2);
+    balancer = await cloudBalancer(2, { cp4: '10.99.0.14' });
   });
   afterAll(() => balancer?.stop());
 

@@ -9,7 +9,7 @@ const [ADDRESS, PORT] = ['10.99.0.10', 7443];
 
 export const BALANCER = `${ADDRESS}:${PORT}`;
 
-const config = (seconds: number) => `defaults
+const config = (seconds: number, more: object) => `defaults
     mode tcp
     timeout connect 5s
     timeout check 5s
@@ -21,19 +21,23 @@ listen kube-apiserver
     option httpchk GET /readyz
     http-check expect status 200
     default-server check check-ssl verify none inter ${seconds}s fall 2 rise 2
-${Object.entries({ ...NODE_ADDRESSES, cp4: '10.99.0.14' })
+${Object.entries({ ...NODE_ADDRESSES, ...more })
   .map(([name, address]) => `    server ${name} ${address}:6443\n`)
   .join('')}`;
 
 /**
  * Starts a load balancer like those of clouds: it checks `/readyz` every few seconds, stops using a server after two failed checks, and does
  * not retry connections. It uses the HAProxy of the rig's hosts.
+ * @param more addresses of future nodes by name. They get connections until their first check
  * @returns a kubeconfig that connects through it
  */
-export async function cloudBalancer(seconds = 10): Promise<{ readonly kubeconfig: string; stop(): void }> {
+export async function cloudBalancer(
+  seconds = 10,
+  more: object = {},
+): Promise<{ readonly kubeconfig: string; stop(): void }> {
   const dir = join(HOME, 'cloud-balancer');
   mkdirSync(dir, { recursive: true, mode: 0o700 });
-  writeFileSync(join(dir, 'haproxy.cfg'), config(seconds));
+  writeFileSync(join(dir, 'haproxy.cfg'), config(seconds, more));
   const kubeconfig = join(dir, 'admin.conf');
   const through = readFileSync(join(CLUSTER, 'admin.conf'), 'utf8').replace(
     /server: \S+/,

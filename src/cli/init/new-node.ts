@@ -6,7 +6,7 @@ import { errorAt, type Fault } from '../../util/errors.ts';
 export const SSH_FIELDS = ['host', 'user', 'port', 'identityFile', 'jumpHost'] as const;
 
 /** Fields of `spec.ssh`. The cluster file's schema checks their values. */
-export type NewSsh = { readonly [key in (typeof SSH_FIELDS)[number]]?: string | number | undefined };
+type NewSsh = { readonly [key in (typeof SSH_FIELDS)[number]]?: string | number | undefined };
 
 /** A machine from the command line, an inventory or the prompts. */
 export interface NewNode {
