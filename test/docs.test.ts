@@ -1,65 +1,9 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import type { Command } from 'commander';
 import { describe, expect, test } from 'vitest';
-import { parseAllDocuments, stringify } from 'yaml';
 import { program } from '../src/cli/program.ts';
-import { readYaml } from '../src/config/read-yaml.ts';
-import { validateDocument } from '../src/config/validate-document.ts';
-import { bootstrap, clusterDir } from './support/cli.ts';
-
-const ROOT = fileURLToPath(new URL('..', import.meta.url));
-const below = (dir: string, ending: string) =>
-  readdirSync(join(ROOT, dir), { recursive: true, encoding: 'utf8' })
-    .filter((path) => path.endsWith(ending))
-    .map((path) => join(dir, path));
-const read = (path: string) => readFileSync(join(ROOT, path), 'utf8');
-const PAGES = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...below('docs', '.md')];
-
-const blocksOf = (page: string, language: string) =>
-  [...read(page).matchAll(new RegExp(`^( *)\`\`\`(?:${language})\\n(.*?)^\\1\`\`\``, 'gms'))].map(
-    ([, indent, text = '']) => text.replace(new RegExp(`^${indent}`, 'gm'), ''),
-  );
-
-describe('YAML examples', () => {
-  const examples = PAGES.flatMap((page) => blocksOf(page, 'yaml').map((text) => ({ page, text })));
-
-  test('are valid YAML, and parts of cluster files match the schema', () => {
-    const faults = examples.flatMap(({ page, text }) =>
-      parseAllDocuments(text).flatMap((document) => {
-        if (document.errors.length) return [`${page}: ${document.errors[0]?.message}`];
-        // an indented example is a part of the spec
-        const value = /^ {2}\w/.test(text) ? { spec: document.toJS() } : document.toJS();
-        const { kind = 'Cluster' } = value;
-        if (!value.spec || (kind !== 'Cluster' && kind !== 'Profile')) return [];
-        const [tree] = readYaml({
-          file: page,
-          text: stringify({ apiVersion: 'bootstrap/v1alpha1', kind, ...value }),
-        }).documents;
-        return (tree ? validateDocument(tree, kind) : []).map(({ at, message }) => `${page}: ${at?.path}: ${message}`);
-      }),
-    );
-    expect(examples.length).toBeGreaterThan(20);
-    expect(faults).toEqual([]);
-  });
-
-  test('with nodes pass `config validate`, except that the files they refer to are missing', () => {
-    const faults = examples.flatMap(({ page, text }) => {
-      const [value] = parseAllDocuments(text).map((document) => document.toJS());
-      if (!Array.isArray(value.spec?.nodes)) return [];
-      const dir = clusterDir(stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...value }));
-      const { error } = JSON.parse(bootstrap(dir, 'config', 'validate', '-o', 'json').stdout);
-      return (error?.faults ?? [])
-        .filter(
-          ({ severity, message }: Record<string, string>) =>
-            severity === 'error' && !/cannot be read|not found/.test(message ?? ''),
-        )
-        .map(({ path, message }: Record<string, string>) => `${page}: ${path}: ${message}`);
-    });
-    expect(faults).toEqual([]);
-  });
-});
+import { below, blocksOf, PAGES, ROOT, read } from './support/manual.ts';
 
 describe('commands', () => {
   const root = program(() => {});

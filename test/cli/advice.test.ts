@@ -150,7 +150,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'a space is missing after a colon': {
     given: editCluster((text) => text.replace('kubernetesVersion: ', 'kubernetesVersion:')),
     typed: 'bootstrap config validate',
-    says: /cluster\.yaml:7:3: a space is missing after the colon; write `kubernetesVersion: v/,
+    says: /cluster\.yaml:8:3: a space is missing after the colon; write `kubernetesVersion: v/,
     byHand: (dir, said) => {
       const [line = ''] = linesIn(said);
       edit(join(dir, CLUSTER), (text) => text.replace(/kubernetesVersion:v.*/, line));
@@ -167,13 +167,13 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
       text.replace(/( *kubernetesVersion: )(.*\n)/, '<<<<<<< HEAD\n$1$2=======\n$1v1.36.2\n>>>>>>> other\n'),
     ),
     typed: 'bootstrap config validate',
-    says: /cluster\.yaml:7:1: unresolved merge conflict; keep one side/,
+    says: /cluster\.yaml:8:1: unresolved merge conflict; keep one side/,
     byHand: editCluster((text) => text.replace(/<<<<<<<.*\n(.*\n)=======\n[^>]*>>>>>>>.*\n/, '$1')),
   },
   'a duplicate key': {
     given: editCluster((text) => text.replace(/( *kubernetesVersion: .*\n)/, '$1$1')),
     typed: 'bootstrap config validate',
-    says: /cluster\.yaml:8:3: duplicate key "kubernetesVersion"; remove one of them/,
+    says: /cluster\.yaml:9:3: duplicate key "kubernetesVersion"; remove one of them/,
     byHand: editCluster((text) => text.replace(/ *kubernetesVersion: .*\n/, '')),
   },
   'a node is given without its option': {

@@ -56,7 +56,7 @@ describe('certs list', () => {
     expect([status, stderr]).toEqual([0, '']);
     for (const line of stdout.split('\n')) expect(line.length, line).toBeLessThanOrEqual(80);
     expect(stdout).toMatch(/^ {2}serve +\d{4}-\d\d-\d\d +364d +ok +kubernetes +reload$/m);
-    expect(stdout).toMatch(/^node01\n {2}kubelet .* itself\nnode02\n {2}kubelet .* itself$/m);
+    expect(stdout).toMatch(/^node01\n {2}kubelet .* automatic\nnode02\n {2}kubelet .* automatic$/m);
     expect(rowOf(dir, 'kubelet', 'node01')).toMatchObject({
       uses: [{ component: 'kubelet', by: '/etc/kubernetes/kubelet.conf' }],
       nodePaths: ['/etc/kubernetes/pki/kubelet/client.crt', '/etc/kubernetes/pki/kubelet/client.key'],

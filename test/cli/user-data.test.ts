@@ -70,6 +70,7 @@ describe('user-data', () => {
     expect(parse(stdout).write_files.map(({ path }: { path: string }) => path)).toEqual([
       '/etc/bootstrap/install.sh',
       '/etc/bootstrap/settings',
+      '/etc/bootstrap/root/etc/systemd/system/kubelet.service.d/30-user-data.conf',
       '/etc/bootstrap/payload',
     ]);
     expect(run(dir, ['--out', '-'], 64).stderr).toMatch(/only works with one node, not 3\n.*--node cp1/);

@@ -1,10 +1,11 @@
+import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { allPlans, planChanges } from '../../rollout/plan/make-plan.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan.ts';
 import { type ApplyClusterRequest, apply as applyNow } from '../../workflows/apply/apply.ts';
 import { chosenNodes } from '../../workflows/nodes.ts';
 import { applyWithEmulation } from '../../workflows/upgrade.ts';
-import { reportFaults } from '../format.ts';
+import { reportFaults, wrap } from '../format.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
 import { noteRendered } from '../render-text.ts';
@@ -71,6 +72,7 @@ export async function applyOpened(
   // if there are changes, their plan lists these files
   if (!planChanges(applied.plan)) warnOfStrays(io, applied.plan);
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));
+  if (applied.lacksSchedulableNode) io.note(wrap(NO_SCHEDULABLE_NODE, io).join('\n'));
   return exitStatusWithSkipped(io, applied.unreached, 0);
 }
 

@@ -1,22 +1,15 @@
 import { join } from 'node:path';
 import { podNetworkHint } from '../../health/pod-network.ts';
-import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { allPlans } from '../../rollout/plan/make-plan.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, grouped, listed } from '../../util/text.ts';
 import type { Applied } from '../../workflows/apply/apply.ts';
-import { machinesIn, wrap } from '../format.ts';
+import { machinesIn } from '../format.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
 
 /** The result of `apply`, and the next steps for a new cluster. */
-export function appliedText(applied: Applied, opened: OpenedCluster): string {
-  const { io } = opened;
-  const advice = applied.lacksSchedulableNode && !io.quiet ? ['', ...wrap(NO_SCHEDULABLE_NODE, io)] : [];
-  return [resultText(applied, opened), ...advice].join('\n');
-}
-
-function resultText(
+export function appliedText(
   { plan, revisions, objects, lacksPodNetwork }: Applied,
   { io: { quiet, clusterFlags }, space, cluster }: OpenedCluster,
 ): string {

@@ -96,10 +96,10 @@ w1  worker  10.250.0.101  -  v1.36.2  Ready
     test('is removed from all machines only with its name, and can be created again', async () => {
       const world = given();
       ok('reset', '--node', 'cp1', '--yes', '--force');
-      expect(ok('apply', '--yes').stdout).toContain('No node runs ordinary pods');
+      expect(ok('apply', '--yes').stderr).toContain('No node runs ordinary pods');
       expect(ok('status', '-o', 'json').stdout).toContain('"schedulable": false');
       world.clusterFile();
-      expect(ok('apply', '--yes').stdout).not.toContain('No node runs ordinary pods');
+      expect(ok('apply', '--yes').stderr).not.toContain('No node runs ordinary pods');
       const remains = () => ['cp1', 'w1'].filter((node) => isThere(node, '/var/lib/bootstrap'));
       expect(run(world.dir, ['reset', '--node', 'w1,cp1', '--yes'], { status: 76 }).stderr).toContain('reset --all');
       expect(run(world.dir, ['reset', '--all', '--yes'], { status: 64 }).stderr).toContain('--confirm NAME');

@@ -105,7 +105,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       ]);
       expect(secretsIn([ended.stdout, ended.stderr, ...logs].join('\n'), lines)).toEqual([]);
       expect(ended.stdout).toMatch(/^The control plane of kubernetes is running: .*36 API objects applied\n/);
-      expect(ended.stdout).toContain('bootstrap token create');
+      expect(ended.stdout).toContain('bootstrap nodes add w1=ADDRESS --role worker');
       for (const node of NODES) expect(ended.stderr).toMatch(new RegExp(`^${node} +✓ revision 1 is healthy`, 'm'));
     });
 
@@ -160,7 +160,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const second = run(world.dir, ['apply'], { status: 0 });
       expect(second).toMatchObject({
         stdout: 'nothing to do: 3 control-plane nodes match the cluster file\n',
-        stderr: '',
+        stderr: expect.stringMatching(/^No node runs ordinary pods(?:.*\n){3}$/),
       });
       expect(kept((_, node) => [marks(world, node), alive(world, node).pods])).toEqual(before);
       const status = run(world.dir, ['status'], { status: 0 }).stdout;

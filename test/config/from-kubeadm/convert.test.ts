@@ -319,7 +319,7 @@ describe('the file', () => {
     const { text } = convert(
       `${INIT}certificateKey: ${'0f'.repeat(32)}\nbootstrapTokens: [{token: abcdef.0123456789abcdef}]`,
     );
-    expect(text).toMatch(/^# Cluster file of `bootstrap`/);
+    expect(text).toMatch(/^# Cluster file of `bootstrap`/m);
     expect(text).toContain('from kubeadm.yaml (kubeadm.k8s.io/v1beta4)');
     expect(text).toContain('#   kubeadm.yaml:8:1: bootstrapTokens: create tokens on the running cluster');
     expect(text).not.toMatch(/0f0f|abcdef/);

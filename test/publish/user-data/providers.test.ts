@@ -8,7 +8,8 @@ describe.each(names)('%s', (name) => {
   const provider = PROVIDERS[name];
 
   test('has complete sentences about who can read user-data there and how to restrict that', () => {
-    for (const text of [provider.readBy, provider.narrow]) expect(text).toMatch(/^[A-Z].*\.$/s);
+    for (const text of [provider.readBy, provider.narrow ?? []].flat()) expect(text).toMatch(/^[A-Z].*\.$/s);
+    expect(provider.narrow ?? provider.metadata).toBeDefined();
   });
 
   test('has a command that contains the file name', () => {

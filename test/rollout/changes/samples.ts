@@ -24,7 +24,14 @@ const COMPONENT: Block = {
 /** Settings that can be overridden for a node. */
 const BLOCKS: Block = {
   transport: 'ssh',
-  ssh: { host: 'jump.example.com', port: 22, user: 'ubuntu', identityFile: '~/.ssh/one', configFile: 'ssh-1' },
+  ssh: {
+    host: 'jump.example.com',
+    port: 22,
+    user: 'ubuntu',
+    identityFile: '~/.ssh/one',
+    jumpHost: 'one.example.com',
+    configFile: 'ssh-1',
+  },
   apiServer: { ...COMPONENT, bindPort: 6443, certSANs: ['api.example.com'] },
   controllerManager: COMPONENT,
   scheduler: COMPONENT,
@@ -199,6 +206,7 @@ const OF_BLOCKS: Block = {
     port: 2222,
     user: 'root',
     identityFile: '~/.ssh/two',
+    jumpHost: 'two.example.com',
     configFile: 'ssh-2',
   }),
 };
@@ -310,7 +318,7 @@ export const ALONE: readonly string[] = [
   'spec.bundle.file',
   'spec.bundle.url',
   ...['repository', 'key', 'kubelet.source', 'kubelet.sha256', 'drain'].map((name) => `spec.packages.${name}`),
-  ...['name', 'version', 'source', 'sha256'].map((name) => `spec.packages.containerd.${name}`),
+  ...['name', 'dnfRepository', 'version', 'source', 'sha256'].map((name) => `spec.packages.containerd.${name}`),
 ];
 
 /** More changes that are rejected in a running cluster, with the field that the error must name. */
