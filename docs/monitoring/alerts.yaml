@@ -17,12 +17,13 @@ groups:
     annotations:
       summary: "{{ $labels.cluster }} {{ $labels.node }}: {{ $labels.code }}"
       description: "`bootstrap status` shows the problem and what to do."
-  # without the etcd members that EtcdQuorumAtRisk reports
+  # without the etcd members that EtcdQuorumAtRisk reports, and the components of their nodes, which depend on them
   - alert: ComponentDown
     expr: |
       bootstrap_status_component_ok == 0 unless (
-        bootstrap_status_component_ok{component="etcd"} and on (cluster)
-        (bootstrap_status_etcd_healthy_voters <= bootstrap_status_etcd_quorum and bootstrap_status_etcd_voters > 2)
+        bootstrap_status_component_ok{component!="kubelet"}
+        and on (cluster, node) bootstrap_status_component_ok{component="etcd"} == 0
+        and on (cluster) (bootstrap_status_etcd_healthy_voters <= bootstrap_status_etcd_quorum and bootstrap_status_etcd_voters > 2)
       )
     for: 15m
     labels: {severity: critical}

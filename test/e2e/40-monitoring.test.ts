@@ -192,7 +192,7 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
     await inHost('cp2', 'systemctl start bootstrap-backup.timer bootstrap-backup');
   });
 
-  test('a stopped etcd member triggers only its alert', async () => {
+  test('a stopped etcd member triggers its alert, and none for the components of its node', async () => {
     // another process takes its peer port, so that it cannot start again although no file has changed
     await inHost(
       'cp3',
@@ -200,7 +200,8 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
       systemd-run --unit other-server --socket-property ListenStream=${NODE_ADDRESSES.cp3}:2380 sleep infinity
       systemctl start kubelet`,
     );
-    await untilAlerts('EtcdQuorumAtRisk');
+    // the API server of cp3 is not ready either, and `status` reports that the rig's load balancer still uses it
+    await untilAlerts('ClusterProblem', 'EtcdQuorumAtRisk');
     // on a busy machine, single scrapes of other targets can fail
     await until('only this member was down for a minute', async () => {
       expect(await query('max_over_time(up[1m]) == 0', 'job', 'instance')).toEqual(['etcd 10-99-0-13']);
@@ -215,7 +216,13 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
 
   test('no other alert has fired at any time', async () => {
     const fired = await query(`count_over_time(ALERTS{alertstate="firing",${CAUSED}}[1h])`, 'alertname');
-    expect(fired).toEqual(['BackupOverdue', 'CertificateExpires', 'EtcdQuorumAtRisk', 'FilesChanged']);
+    expect(fired).toEqual([
+      'BackupOverdue',
+      'CertificateExpires',
+      'ClusterProblem',
+      'EtcdQuorumAtRisk',
+      'FilesChanged',
+    ]);
     const slow = await query('count_over_time(ALERTS{alertstate="firing",alertname="EtcdDiskSlow"}[1h])');
     figure(SCENARIO, 'etcd members whose disk was reported as slow', slow.length);
   });
