@@ -17,7 +17,8 @@ async function restartKubelet(): Promise<void> {
   const renewed = async () =>
     (await kubeJson('-n', 'kube-node-lease', 'get', 'lease', WORKER)).spec.renewTime as string;
   await inHost(WORKER, 'systemctl restart kubelet');
-  const before = await renewed();
+  // a worker that has just joined has none yet
+  const before = await until('the worker has a Lease', renewed, 60);
   await until('the kubelet renews its Lease', async () => (await renewed()) !== before || undefined, 60);
 }
 
