@@ -57,13 +57,14 @@ async function expectService(): Promise<void> {
     );
 }
 
+/** @returns what the terminal shows until the Deployment is available */
 async function quickStart(): Promise<readonly Written[]> {
   const written: Written[] = [];
-  expect(QUICK_START.at(-1)).toMatch(/^bootstrap reset .*--all/);
-  for (const command of QUICK_START) {
-    if (command === QUICK_START.at(-1)) await expectService();
-    written.push(...(await typed(command)));
-  }
+  const reset = QUICK_START.at(-1) ?? '';
+  expect(reset).toMatch(/^bootstrap reset .*--all/);
+  for (const command of QUICK_START.slice(0, -1)) written.push(...(await typed(command)));
+  await expectService();
+  await typed(reset);
   const left = `ls -d /etc/kubernetes /var/lib/etcd/member /var/lib/bootstrap /sys/class/net/cni0 2>/dev/null
     pgrep -l 'kube|etcd|nginx|flannel|coredns'; ip -o address | grep -F 10.99.0.20; :`;
   for (const node of NAMES) expect(await inHost(node, left), node).toBe('');

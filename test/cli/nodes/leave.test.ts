@@ -1,7 +1,7 @@
 import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { emptyDir } from '../../support/cli.ts';
+import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { onTerminal } from '../../support/terminal.ts';
 import { needTool } from '../../support/tools.ts';
 import { eventually } from '../../world/world.ts';
@@ -96,10 +96,13 @@ w1  worker  10.250.0.101  -  v1.36.2  Ready
     test('is removed from all machines only with its name, and can be created again', async () => {
       const world = given();
       ok('reset', '--node', 'cp1', '--yes', '--force');
-      expect(ok('apply', '--yes').stderr).toContain('No node runs ordinary pods');
+      expect(bootstrap(world.dir, 'apply', '--yes').stderr).toContain('No node runs ordinary pods');
       expect(ok('status', '-o', 'json').stdout).toContain('"schedulable": false');
       world.clusterFile();
-      expect(ok('apply', '--yes').stderr).not.toContain('No node runs ordinary pods');
+      expect(bootstrap(world.dir, 'apply', '--yes')).toMatchObject({
+        status: 0,
+        stderr: expect.not.stringContaining('No node runs'),
+      });
       const remains = () => ['cp1', 'w1'].filter((node) => isThere(node, '/var/lib/bootstrap'));
       expect(run(world.dir, ['reset', '--node', 'w1,cp1', '--yes'], { status: 76 }).stderr).toContain('reset --all');
       expect(run(world.dir, ['reset', '--all', '--yes'], { status: 64 }).stderr).toContain('--confirm NAME');

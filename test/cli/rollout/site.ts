@@ -53,9 +53,11 @@ export function begin(dir: string, args: readonly string[]): Running {
   return { child, ended, isRunning, said: () => stderr };
 }
 
-/** The world's apiservers listen on loopback only. */
+/** The world's apiservers listen on loopback only, and most of its clusters have no worker. */
 function withoutTheUsual(stderr: string): string {
-  return stderr.replace(/^warning: cluster\.yaml:.*: kube-apiserver listens on 127\.0\.0\.1 only, .*\n/gm, '');
+  return stderr
+    .replace(/^warning: cluster\.yaml:.*: kube-apiserver listens on 127\.0\.0\.1 only, .*\n/gm, '')
+    .replace(/^No node runs ordinary pods[\s\S]*?control-plane-`\.\n/m, '');
 }
 
 /** Whatever happens: no stack, nothing of Node's own, no secret, and without a terminal nothing for one. */

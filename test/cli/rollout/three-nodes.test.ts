@@ -160,7 +160,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const second = run(world.dir, ['apply'], { status: 0 });
       expect(second).toMatchObject({
         stdout: 'nothing to do: 3 control-plane nodes match the cluster file\n',
-        stderr: expect.stringMatching(/^No node runs ordinary pods(?:.*\n){3}$/),
+        stderr: '',
       });
       expect(kept((_, node) => [marks(world, node), alive(world, node).pods])).toEqual(before);
       const status = run(world.dir, ['status'], { status: 0 }).stdout;
