@@ -19,7 +19,7 @@ save_key() {
 }
 
 ! find_program containerd || [ "$runtime_version" ] || runtime=
-if command -v apt-get >/dev/null; then
+if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   add() {
     DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold --no-install-recommends \
       --allow-downgrades --allow-change-held-packages install "$@"

@@ -65,7 +65,7 @@ describe('spec.packages in user-data', () => {
     expect(boot.has('/etc/kubernetes')).toBe(false);
   });
 
-  /** A PATH without apt. Its curl serves the key only for Kubernetes 1.37, and the program `kubelet`. */
+  /** A PATH with dnf. Its curl serves the key only for Kubernetes 1.37, and the program `kubelet`. */
   function withDnf(boot: ScratchBoot): NodeJS.ProcessEnv {
     const bin = join(boot.beside, 'bin');
     mkdirSync(bin);
@@ -79,9 +79,6 @@ describe('spec.packages in user-data', () => {
       writeFileSync(join(bin, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
     symlinkSync('/bin/true', join(bin, 'sync'));
     mkdirSync(boot.at('/etc/yum.repos.d'));
-    // the script adds the directories of this machine to PATH
-    const script = '/etc/bootstrap/packages.sh';
-    boot.write(script, boot.read(script).replace('command -v apt-get', 'command -v no-apt-get'));
     return { PATH: `${bin}:${boot.path}` };
   }
   const KUBELET = '#!/bin/sh\\necho Kubernetes v1.36.2\\n';
