@@ -12,7 +12,8 @@ save_key() {
   mkdir -p "${1%/*}"
   cp "$here/packages.asc" "$1" 2>/dev/null || for each in $(seq $((minor + 9)) -1 "$minor"); do
     url=$repository/v1.$each/$2
-    { curl -fsL --retry 5 -o "$1" "$url" || /usr/lib/apt/apt-helper download-file "$url" "$1"; } >/dev/null 2>&1 && grep -q PGP "$1" && break
+    if command -v curl; then curl -fsL --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1 &&
+      grep -q PGP "$1" && break
     rm -f "$1"
   done
   chmod 644 "$1" || fail "cannot download $url; the next boot retries"

@@ -13,7 +13,7 @@ import { needTool } from '../support/tools.ts';
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/30-user-data.conf';
-const FETCH = ['--secrets', 'fetch', '--url', 'https://example.com/'];
+const FETCH = ['--secrets', 'fetch', '--url', 'https://127.0.0.1:1/'];
 
 function cluster(spec = ''): string {
   const dir = clusterDir(file(`${SMALL}\n${spec}`));
@@ -32,6 +32,8 @@ function warnings(dir: string, ...args: readonly string[]): string {
 function machineFor(dir: string, root?: string): ScratchBoot {
   const boot = scratchBoot(root === undefined ? {} : { root });
   onTestFinished(() => boot.remove());
+  // the real one would wait for all disks of this machine
+  if (root !== undefined) symlinkSync('/bin/true', join(boot.beside, 'instead/sync'));
   const { write_files: files } = parse(bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-').stdout);
   for (const { path, content, encoding, permissions } of files)
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), Number.parseInt(permissions, 8));
@@ -77,7 +79,6 @@ describe('spec.packages in user-data', () => {
     };
     for (const [name, text] of Object.entries(programs))
       writeFileSync(join(bin, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
-    symlinkSync('/bin/true', join(bin, 'sync'));
     mkdirSync(boot.at('/etc/yum.repos.d'));
     return { PATH: `${bin}:${boot.path}` };
   }
@@ -85,10 +86,10 @@ describe('spec.packages in user-data', () => {
 
   test("uses dnf, the newest key, and Docker's repository if there is no containerd", () => {
     const packages =
-      '{repository: "https://example.com/k8s", containerd: {dnfRepository: "https://example.com/docker.repo"}}';
+      '{repository: "https://127.0.0.1:1/k8s", containerd: {dnfRepository: "https://127.0.0.1:1/docker.repo"}}';
     const boot = machineFor(cluster(`packages: ${packages}`));
     expect(boot.run(withDnf(boot))).toMatchObject({ status: 0 });
-    expect(boot.read('/etc/yum.repos.d/kubernetes.repo')).toContain('baseurl=https://example.com/k8s/v1.36/rpm/\n');
+    expect(boot.read('/etc/yum.repos.d/kubernetes.repo')).toContain('baseurl=https://127.0.0.1:1/k8s/v1.36/rpm/\n');
     expect(boot.read('/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes')).toContain('/v1.37/rpm/');
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
     expect(installed).toEqual(['kubelet-1.36.2', 'containerd', 'containerd.io', 'cri-tools']);
@@ -98,7 +99,7 @@ describe('spec.packages in user-data', () => {
   test('downloads and verifies a single file', () => {
     const from = (sha256: string) => {
       const boot = machineFor(
-        cluster(`packages: {kubelet: {source: "https://example.com/kubelet", sha256: "${sha256}"}}`),
+        cluster(`packages: {kubelet: {source: "https://127.0.0.1:1/kubelet", sha256: "${sha256}"}}`),
       );
       boot.write('/usr/bin/containerd', '#!/bin/sh\n');
       chmodSync(boot.at('/usr/bin/containerd'), 0o755);
