@@ -91,11 +91,12 @@ groups:
       description: Changes are rejected, and the other alerts may be wrong. Update this copy, for example with `git pull`.
 - name: control-plane
   rules:
-  # without the components that `status` reports as down
+  # without the components that `status` reports as down; the targets of a node also need its API server to authorize Prometheus
   - alert: MetricsMissing
     expr: |
       up{cluster!="", job=~"etcd|kube-apiserver|kube-controller-manager|kube-scheduler|kube-proxy|kubelet"} == 0
       unless on (cluster, job) label_replace(bootstrap_status_component_ok == 0, "job", "$1", "component", "(.*)")
+      unless on (cluster) bootstrap_status_component_ok{component="kube-apiserver"} == 0
       or absent(up{job="kube-apiserver"})
     for: 15m
     labels: {severity: warning}

@@ -203,8 +203,10 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
     // the API server of cp3 is not ready either, and `status` reports that the rig's load balancer still uses it
     await untilAlerts('ClusterProblem', 'EtcdQuorumAtRisk');
     // on a busy machine, single scrapes of other targets can fail
-    await until('only this member was down for a minute', async () => {
-      expect(await query('max_over_time(up[1m]) == 0', 'job', 'instance')).toEqual(['etcd 10-99-0-13']);
+    await until('only targets on its node were down for a minute', async () => {
+      const down = await query('max_over_time(up[1m]) == 0', 'job', 'instance');
+      expect(down).toContain('etcd 10-99-0-13');
+      expect(down.filter((target) => !target.endsWith('10-99-0-13'))).toEqual([]);
       return true;
     });
     await inHost(

@@ -58,7 +58,15 @@ const FAULTS: Readonly<Record<string, readonly [Readonly<Record<string, string>>
   StatusOutdated: [{ [status('timestamp_seconds')]: '0x12000' }, 90],
   ClusterProblem: [{ [problems('etcd-quorum', 'error')]: '1x12000' }, 20],
   ComponentDown: [down('kube-scheduler'), 20],
-  EtcdQuorumAtRisk: [{ ...down('etcd'), ...down('kube-apiserver'), [status('etcd_healthy_voters')]: '2x12000' }, 20],
+  EtcdQuorumAtRisk: [
+    {
+      ...down('etcd'),
+      ...down('kube-apiserver'),
+      [up('kube-scheduler')]: '0x12000',
+      [status('etcd_healthy_voters')]: '2x12000',
+    },
+    20,
+  ],
   CertificateExpires: [
     {
       [certificate('apiserver', false)]: `${10 * DAY}x12000`,
