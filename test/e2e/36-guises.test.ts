@@ -176,7 +176,8 @@ async function installFromRepository(): Promise<void> {
     keys.push(readFileSync(file, 'utf8'));
   }
   writeFileSync(join(CLUSTER, 'rpm.asc'), keys.join('\n'));
-  edit({ 'spec.packages': { repository: 'http://127.0.0.1:8000', key: 'rpm.asc' } });
+  const containerd = { dnfRepository: 'http://127.0.0.1:8000/docker.repo' };
+  edit({ 'spec.packages': { repository: 'http://127.0.0.1:8000', key: 'rpm.asc', containerd } });
 }
 
 /** Sets `spec.packages` to pkgs.k8s.io, which the hosts have a copy of. */
