@@ -86,7 +86,9 @@ async function startTimer(): Promise<void> {
 
 async function query(expression: string, ...labels: readonly string[]): Promise<readonly string[]> {
   const path = '/api/v1/namespaces/monitoring/pods/prometheus:9090/proxy/api/v1/query';
-  const { data } = JSON.parse(await kubectl('get', '--raw', `${path}?query=${encodeURIComponent(expression)}`));
+  // not through the rig's load balancer, which keeps using an API server that has lost its etcd member
+  const server = `--server=https://${NODE_ADDRESSES.cp1}:6443`;
+  const { data } = JSON.parse(await kubectl(server, 'get', '--raw', `${path}?query=${encodeURIComponent(expression)}`));
   const series: readonly { readonly metric: Readonly<Record<string, string>> }[] = data.result;
   return series.map(({ metric }) => labels.flatMap((label) => metric[label] ?? []).join(' ')).sort();
 }
