@@ -84,7 +84,7 @@ describe('spec.packages in user-data', () => {
   }
   const KUBELET = '#!/bin/sh\\necho Kubernetes v1.36.2\\n';
 
-  test("uses dnf, the newest key, and Docker's repository if there is no containerd", () => {
+  test("uses dnf, the newest key, and Docker's repository if containerd is missing", () => {
     const packages =
       '{repository: "https://127.0.0.1:1/k8s", containerd: {dnfRepository: "https://127.0.0.1:1/docker.repo"}}';
     const boot = machineFor(cluster(`packages: ${packages}`));

@@ -157,7 +157,7 @@ function certificateTable({ rows, keys, now, live, cluster }: Overview, color: T
   });
 }
 
-/** Words for the kinds of renewals that are not clear by themselves. */
+/** Labels for the renewal types whose internal names would confuse users. */
 const RENEWALS: Readonly<Record<string, string>> = { nothing: 'not in use', own: 'automatic' };
 
 const STATES: Readonly<Record<ListedState, string>> = {
