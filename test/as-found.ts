@@ -1,5 +1,9 @@
+import fc from 'fast-check';
 import { afterAll, beforeEach, expect } from 'vitest';
 import { isProvenBefore } from './left-out.ts';
+import { SEED } from './support/random.ts';
+
+fc.configureGlobal({ seed: SEED });
 
 // All files of a worker share its process (`isolate: false`): what one leaves behind fails another one, far away.
 const state = () => ({ cwd: process.cwd(), umask: process.umask(), env: { ...process.env } });

@@ -13,10 +13,13 @@ import { generateKey } from '../../src/pki/keys.ts';
 import { listPki } from '../../src/pki/list.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { SecretText } from '../../src/util/secret.ts';
+import { seededRandom } from '../support/random.ts';
 import { needTool } from '../support/tools.ts';
 import { testCluster, threeMasters } from './clusters.ts';
 import { sign } from './external-tools.ts';
 import { contents, ensure, modes, temporaryDirectory } from './tools.ts';
+
+const random = seededRandom();
 
 // @module-tag slow: 60 s
 const KILLS = 16;
@@ -43,7 +46,7 @@ function run(killAt: number, dir: string, ...certSANs: readonly string[]): numbe
 
 /** Evenly distributed steps with a random offset. */
 function someOf(steps: number, count: number): readonly number[] {
-  return Array.from({ length: count }, (_, i) => 1 + Math.floor(((i + Math.random()) * steps) / count));
+  return Array.from({ length: count }, (_, i) => 1 + Math.floor(((i + random()) * steps) / count));
 }
 
 /** Verifies that an interrupted run left no partial files or readable keys, and that the next run completes it. */

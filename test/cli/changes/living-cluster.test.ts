@@ -7,6 +7,7 @@ import { changeClass, fieldChange } from '../../../src/config/field-changes.ts';
 import { parsePath } from '../../../src/config/set-option.ts';
 import { SAMPLES } from '../../rollout/changes/samples.ts';
 import { changed } from '../../rollout/changes/state.ts';
+import { SEED } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
 import { at, isMap, type Json, type JsonMap, textAt } from '../../world/json.ts';
 import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
@@ -15,9 +16,7 @@ import { type Keepsakes, keepsakes } from './keepsakes.ts';
 // @module-tag slow: 30 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
 
-/** Chooses the fields that are tried: the same one gives the same fields. */
-const SEED = process.env['BOOTSTRAP_SEED'] ?? String(Date.now());
-/** How many; BOOTSTRAP_CHANGES=50 tries all that can be tried here. */
+/** How many fields are tried; BOOTSTRAP_CHANGES=50 tries all that can be tried here. */
 const COUNT = Number(process.env['BOOTSTRAP_CHANGES'] ?? 1);
 
 type Change = readonly [path: string, value: Json];
@@ -80,9 +79,9 @@ const DANGERS: readonly (readonly [
 const INITIAL_CLUSTER = 'spec.etcd.local.extraArgs.initial-cluster';
 const members = (file: Json) => textAt(file, ...INITIAL_CLUSTER.split('.'));
 
-/** Fields that can be tried in the world: not those of lists, nor how its machines are reached. */
+/** Fields that can be tried in the world: not those of lists, of connections, or that need the nodes' made-up addresses. */
 const CANDIDATES = Object.entries(SAMPLES.full)
-  .filter(([path]) => !/\[|^spec\.(ssh|serve|controlPlaneEndpoint)/.test(path))
+  .filter(([path]) => !/\[|^spec\.(ssh|serve|controlPlaneEndpoint|monitoring)/.test(path))
   .filter(([path]) =>
     ['nothing', 'restart'].includes(changeClass(fieldChange(parsePath(path))?.change ?? { restarts: [] })),
   );

@@ -2,6 +2,7 @@ import { appendFileSync, cpSync, existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { seededRandom } from '../../support/random.ts';
 import { eventually, type World } from '../../world/world.ts';
 import { running } from './running.ts';
 import {
@@ -9,7 +10,6 @@ import {
   done,
   HAS_TOOLS,
   ROUNDS,
-  random,
   setFlags,
   sharedWorld,
   starts,
@@ -114,9 +114,7 @@ describe.runIf(HAS_TOOLS)('apply, killed', () => {
     },
     async () => {
       const world = shared();
-      const seed = Number(process.env['BOOTSTRAP_SEED'] ?? Date.now() % 1e6);
-      console.log(`moments by BOOTSTRAP_SEED=${seed}`);
-      const next = random(seed);
+      const next = seededRandom();
       const writer = world.writer();
       const watch = watchMasters(world);
       for (let round = 0; round < ROUNDS; round++) {

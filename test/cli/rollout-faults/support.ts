@@ -68,17 +68,6 @@ export function startsSince(world: World, before: Readonly<Record<string, number
   );
 }
 
-/** Random numbers from 0 to 1 that come again with the same seed (mulberry32). */
-export function random(seed: number): () => number {
-  let state = seed;
-  return () => {
-    state = (state + 0x6d2b79f5) | 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-}
-
 /** Looks several times a second at which control-plane nodes lack their etcd or their apiserver. */
 export function watchMasters(world: World) {
   const moments = new Set<string>();

@@ -1,32 +1,25 @@
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { SEED, seededRandom } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
 import { run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
-const { STEPS = '1', SEED = String(Date.now() % 1e6) } = process.env;
+const { STEPS = '1' } = process.env;
 const SIZES = [1, 3, 5];
 const MINUTES_EACH = 2;
-
-/** The same numbers for the same seed (Park and Miller). */
-function numbersFrom(seed: number): (below: number) => number {
-  let state = (seed % 2147483646) + 1;
-  return (below) => {
-    state = (state * 48271) % 2147483647;
-    return state % below;
-  };
-}
 
 // @module-tag slow: 35 s
 const given = sharedWorld(5);
 
-/** `SEED=4711 STEPS=20 npm run vitest -- any-sequence` repeats one, and goes on longer. */
+/** `BOOTSTRAP_SEED=4711 STEPS=20 npm run vitest -- any-sequence` runs a different and longer sequence. */
 test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
-  `after any sequence of changes and failures, \`apply\` restores the control-plane nodes in the cluster file, and no write is lost (SEED=${SEED})`,
+  `after any sequence of changes and failures, \`apply\` restores the control-plane nodes in the cluster file, and no write is lost (BOOTSTRAP_SEED=${SEED})`,
   { timeout: TIMEOUT_MS + Number(STEPS) * MINUTES_EACH * 60_000 },
   async () => {
     const world = given();
-    const number = numbersFrom(Number(SEED));
+    const random = seededRandom();
+    const number = (below: number) => Math.floor(random() * below);
     const [any] = [<T>(all: readonly T[]): T => all[number(all.length)] as T];
     const shuffled = () => world.names.map((name) => ({ name, at: number(1e6) })).sort((a, b) => a.at - b.at);
     const wiped = async (name: string, ...paths: readonly string[]) => {

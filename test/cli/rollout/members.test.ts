@@ -3,10 +3,13 @@ import { renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
+import { seededRandom } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+
+const random = seededRandom();
 
 // @module-tag slow: 60 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -40,12 +43,11 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const { stdout } = run(given().dir, ['plan'], { status: 2 });
       expect(stdout).toContain('cp2 joins (it is not a member yet): 2 members, 2 needed, 2 up');
       const killed = begin(given().dir, ['apply', '--yes']);
-      // another moment each time: in the end all are tried
       const [moment = /$/] = [/added to etcd/, /files installed/, /is a voting etcd member now/].toSorted(
-        () => Math.random() - 0.5,
+        () => random() - 0.5,
       );
       await eventually(`it says ${moment}`, () => moment.test(killed.said()) || !killed.isRunning());
-      await delay(Math.random() * 2000);
+      await delay(random() * 2000);
       killed.child.kill('SIGKILL');
       await killed.ended;
       run(given().dir, ['apply', '--yes'], { status: 0 });

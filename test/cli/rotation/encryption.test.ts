@@ -4,12 +4,15 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
+import { seededRandom } from '../../support/random.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 import { parsed, run } from '../rollout/site.ts';
 import { running } from '../rollout-faults/running.ts';
 import { apply, done, HAS_TOOLS, sharedWorld, starts, startsSince } from '../rollout-faults/support.ts';
 import { now } from './support.ts';
+
+const random = seededRandom();
 
 // @module-tag slow: 420 s
 const TIMEOUT_MS = 600_000;
@@ -78,9 +81,9 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     const writer = world.writer();
     await eventually('it writes', () => writer.read().done > 5);
     const killed = running(world.dir, ...ROTATE);
-    const phase = ['trust', 'encrypt'][Math.floor(Math.random() * 2)] ?? '';
+    const phase = ['trust', 'encrypt'][Math.floor(random() * 2)] ?? '';
     await killed.says(new RegExp(`^${phase}: `, 'm'));
-    await delay(Math.random() * 3000);
+    await delay(random() * 3000);
     await killed.kill();
     expect(now(world)?.phase, killed.said()).toBe(phase);
     // at any moment everything else goes by the phase as well

@@ -4,10 +4,13 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
+import { seededRandom } from '../../support/random.ts';
 import { eventually } from '../../world/world.ts';
 import { running } from '../rollout-faults/running.ts';
 import { apply, done, HAS_TOOLS, sharedWorld, starts, startsSince } from '../rollout-faults/support.ts';
 import { filesWith, issuerKeyId, now, rotate, subjectKeyId } from './support.ts';
+
+const random = seededRandom();
 
 // @module-tag slow: 75 s
 const TIMEOUT_MS = 600_000;
@@ -31,11 +34,10 @@ describe.runIf(HAS_TOOLS)('rotating the CA of a running etcd', { timeout: TIMEOU
     const writer = world.writer();
     await eventually('it writes', () => writer.read().done > 5);
 
-    // another one each time: in the end all are tried
-    const [phase, moment] = PHASES[Math.floor(Math.random() * PHASES.length)] ?? PHASES[0];
+    const [phase, moment] = PHASES[Math.floor(random() * PHASES.length)] ?? PHASES[0];
     const run = rotate(world, COMMAND);
     await run.says(new RegExp(`^${phase}: [\\s\\S]*${moment.source}`, 'm'));
-    await delay(Math.random() * 300);
+    await delay(random() * 300);
     await run.kill();
     expect(now(world)?.phase, run.said()).toBe(phase);
     expect(await done(running(world.dir, 'certs', 'rotate-ca', '--status'))).toContain(`▸ ${phase}`);

@@ -6,7 +6,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { Bundle } from '../../../src/bundle/bundle.ts';
 import { bundle, file, MANIFESTS, manifest, program } from '../../machines/node-script/node-box.ts';
+import { seededRandom } from '../../support/random.ts';
 import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from './scratch.ts';
+
+const random = seededRandom();
 
 // @module-tag slow: 55 s
 const PROGRAMS = [
@@ -176,7 +179,7 @@ describe('a first boot that is interrupted', () => {
     for (let i = 1; i <= 10; i += 1) {
       const boot = machine();
       const { child, ended } = boot.start();
-      await delay((takes * (i - Math.random())) / 10);
+      await delay((takes * (i - random())) / 10);
       try {
         process.kill(-(child.pid ?? 0), 'SIGKILL');
       } catch {
