@@ -44,8 +44,9 @@ export interface ResetRequest {
   readonly targets: readonly ClusterNode[];
   /** The whole cluster is removed, so it needs no node. */
   readonly isAll?: boolean;
-  /** Reset them even if a cluster needs them. With `isAll`, skip those that are unreachable. */
+  /** Reset them even if a cluster needs them, or they belong to a different one. */
   readonly force: boolean;
+  readonly skipUnreachable?: boolean;
   readonly keepData: boolean;
   readonly dryRun: boolean;
   /** Shows what will be deleted. */
@@ -71,14 +72,14 @@ const ENDING = 60;
  * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
  */
 export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
-  const { space, cluster, rendered, targets, isAll = false, force, keepData, dryRun } = request;
+  const { space, cluster, rendered, targets, isAll = false, keepData, dryRun } = request;
   const names = new Set(targets.map(({ name }) => name));
   const former = targets.filter((target) => !allNodes(cluster).includes(target));
   const input = {
     space,
     cluster: { ...cluster, workers: [...cluster.workers, ...former] },
     rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeBundle(name, [], []))] },
-    needed: isAll && force ? new Set<string>() : names,
+    needed: request.skipUnreachable ? new Set<string>() : names,
     machines: new Set([...cluster.nodes.map((node) => node.name), ...names]),
   };
   return withConnections(run, input, async (connections) => {

@@ -16,12 +16,20 @@ interface ResetOptions extends CommonOptions {
   readonly confirm?: string;
   readonly address?: string;
   readonly force?: boolean;
+  readonly skipUnreachable?: boolean;
   readonly keepData?: boolean;
 }
 
 /** `reset`: removes everything that bootstrap installed on machines. */
 export async function reset(options: ResetOptions): Promise<number> {
-  const { all: isAll = false, address, force = false, keepData = false, dryRun = false } = options;
+  const {
+    all: isAll = false,
+    address,
+    force = false,
+    skipUnreachable = false,
+    keepData = false,
+    dryRun = false,
+  } = options;
   const selected = selectedNames(options);
   // a cluster with errors in its settings can be removed too
   const { io, space, cluster, rendered } = await openRendered(options, isAll ? 'keep' : 'install');
@@ -35,7 +43,7 @@ export async function reset(options: ResetOptions): Promise<number> {
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
   const result = await withRun(io, run, (begun) =>
     resetNodes(begun, {
-      ...{ space, cluster, rendered, targets, isAll, force, keepData, dryRun },
+      ...{ space, cluster, rendered, targets, isAll, force, skipUnreachable, keepData, dryRun },
       show: (found) => {
         if (!options.quiet) io.note(resetText(found, keepData, io));
       },
@@ -50,7 +58,7 @@ export async function reset(options: ResetOptions): Promise<number> {
   const nodes = reached.map((name) => foundData(name, found.get(name), !dryRun));
   const [only] = !isAll && nodes.length === 1 ? nodes : [];
   io.result(only ?? { nodes, unreached: [...unreachable.keys()], unmanaged: result.unmanaged }, () => {
-    if (!found.size) return `nothing to remove on ${listed(names)}`;
+    if (!found.size) return reached.length ? `nothing to remove on ${listed(reached)}` : 'nothing was changed';
     if (dryRun) return resetText(result, keepData, io);
     const line = (name: string, each = found.get(name)) =>
       each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
