@@ -187,6 +187,8 @@ function buildPackages(
     containerd: originOf('containerd', ''),
     containerdVersion: text('containerd', 'version'),
     drain: !at(packages, ['drain']) || asBoolean(at(packages, ['drain'])),
+    openFirewalld: asBoolean(at(packages, ['openFirewalld'])),
+    permissiveSelinux: asBoolean(at(packages, ['permissiveSelinux'])),
   };
 }
 

@@ -129,6 +129,10 @@ export interface PackageSettings {
   /** A version prefix; '' = any. */
   readonly containerdVersion: string;
   readonly drain: boolean;
+  /** Whether preparing a machine opens the cluster's ports in firewalld. */
+  readonly openFirewalld: boolean;
+  /** Whether preparing a machine switches SELinux to permissive mode. */
+  readonly permissiveSelinux: boolean;
 }
 
 /** Where a program is installed from. */

@@ -1,16 +1,17 @@
 import type { OfflineBundle } from '../bundle/offline.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { unsupportedContainerd } from '../kubernetes/containerd-releases.ts';
+import { FLEX_VOLUME } from '../kubernetes/facts.ts';
 import { registryOf } from '../kubernetes/manifest.ts';
 import { isVersion, releaseOf, skewOf } from '../kubernetes/version.ts';
 import type { NodeImages } from '../machines/agent.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { MachineReport } from '../machines/preflight.ts';
 import { KUBELET_KUBECONFIG } from '../render/layout.ts';
-import { cgroupDriver, refusesSwap } from '../render/machine-options.ts';
+import { cgroupDriver, FLEX_VOLUME_HINT, needsWritableUsr, refusesSwap } from '../render/machine-options.ts';
+import { inboundTraffic, kubeletPort } from '../render/node-ports.ts';
 import { below } from '../util/json.ts';
 import { grouped, listed } from '../util/text.ts';
-import { kubeletPort } from './preflight-questions.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause trouble later. */
 export interface Finding {
@@ -45,15 +46,19 @@ export const ROOM = 64 << 20;
 /** The problems of single machines, and of machines in combination; errors first. */
 export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly Finding[] {
   const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
+  const machines = looks.flatMap((look): Machine[] => {
+    const node = nodes.get(look.node);
+    return node ? [{ ...look, ...reading(look), cluster, node }] : [];
+  });
+  const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
   const found = [
-    ...looks.flatMap((look) => {
-      const node = nodes.get(look.node);
-      if (!node) return [];
+    ...machines.flatMap((machine) => {
+      const { node } = machine;
       const own: Finding[] = [];
       const say: Say = (severity, what, hint, fix) => void own.push({ node: node.name, severity, what, hint, fix });
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
-      const said = { ...look, ...reading(look), cluster, node, say, error, warn };
+      const said = { ...machine, opening, say, error, warn };
       for (const check of [ofPrograms, ofKernel, ofOthers, ofFirewalls, ofHardware]) check(said);
       return own;
     }),
@@ -97,9 +102,14 @@ export function findingLines(found: readonly Finding[]): readonly string[] {
 type Report = (what: string, hint: string, fix?: Finding['fix']) => void;
 type Say = (severity: Finding['severity'], ...finding: Parameters<Report>) => void;
 
-interface Said extends Omit<MachineReport, 'node'>, ReturnType<typeof reading> {
+interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reading> {
   readonly cluster: Cluster;
   readonly node: ClusterNode;
+}
+
+interface Said extends Machine {
+  /** Addresses of the machines whose firewall will be opened. */
+  readonly opening: ReadonlySet<string>;
   readonly say: Say;
   readonly error: Report;
   readonly warn: Report;
@@ -116,10 +126,16 @@ function reading({ lines }: MachineReport) {
 }
 
 /** Whether spec.packages will still install the kubelet or containerd, so that missing parts are not a problem. */
-function brings({ cluster: { packages }, node, value }: Said): boolean {
+function brings({ cluster: { packages }, node, value }: Machine): boolean {
   if (!packages) return false;
   return value('kubelet', 2) === '' || (node.kubelet.criSocket.includes('containerd') && value('runtime') === '');
 }
+
+/** Whether installing the packages will open the firewall of this machine. */
+const opensFirewalld = (machine: Machine): boolean =>
+  brings(machine) &&
+  machine.cluster.packages?.openFirewalld === true &&
+  machine.all('firewall').some(([name]) => name === 'firewalld');
 
 function ofPrograms(said: Said): void {
   const { cluster, node, value, say, error } = said;
@@ -254,15 +270,24 @@ function ofKernel(said: Said): void {
       'all its name servers have loopback addresses, which pods and CoreDNS cannot reach',
       'create a file with different name servers, and set spec.kubelet.config.resolvConf to its path',
     );
-  if (has('selinux'))
+  const isPermitted = cluster.packages?.permissiveSelinux;
+  if (has('selinux') && isPermitted && brings(said))
+    warn(
+      'SELinux will be switched to permissive mode permanently',
+      'to keep it, remove spec.packages.permissiveSelinux',
+    );
+  else if (has('selinux'))
     warn(
       'SELinux is enforcing, and may deny pods access to files of their node',
       'run `setenforce 0`, and set SELINUX=permissive in /etc/selinux/config',
+      isPermitted ? 'settings' : undefined,
     );
+  if (has('read-only-usr') && needsWritableUsr(cluster, node))
+    error(`/usr is read-only, so kube-controller-manager cannot mount ${FLEX_VOLUME.path}`, FLEX_VOLUME_HINT);
 }
 
 /** Problems with earlier installations, other processes and the network. */
-function ofOthers({ cluster, node, value, has, all, say, error, warn }: Said): void {
+function ofOthers({ cluster, node, value, has, all, say, error, warn, opening }: Said): void {
   // a kubelet that was just installed may already be running
   const isOwn = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
   const taken = all('taken').flatMap(([port = '']) => (isOwn(port) ? [] : [port]));
@@ -289,6 +314,7 @@ function ofOthers({ cluster, node, value, has, all, say, error, warn }: Said): v
   const silent = grouped(all('silent').map(([host = '', port = '']) => [host, port]));
   const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
   for (const [host, unsorted] of silent) {
+    if (opening.has(host)) continue;
     const ports = unsorted.toSorted((a, b) => Number(a) - Number(b));
     const isForLogs = ports.every((port) => kubelets.has(port));
     say(
@@ -300,7 +326,8 @@ function ofOthers({ cluster, node, value, has, all, say, error, warn }: Said): v
 }
 
 /** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
-function ofFirewalls({ cluster, all, warn }: Said): void {
+function ofFirewalls(said: Said): void {
+  const { cluster, node, all, warn } = said;
   const { podSubnets } = cluster.networking;
   const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
   const ports = 'allow the ports in docs/network.md';
@@ -317,12 +344,22 @@ function ofFirewalls({ cluster, all, warn }: Said): void {
     const blocked = subnets.filter((subnet) => !trusted.split(' ').includes(subnet));
     const sources = blocked.map((subnet) => `--add-source=${subnet}`).join(' ');
     const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
-    if (blocked.length)
+    const opens = cluster.packages?.openFirewalld;
+    if (opensFirewalld(said))
+      warn(
+        `firewalld will trust the pods, and open ${listed(
+          inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, '')),
+          20,
+        )}`,
+        'to write the rules yourself, remove spec.packages.openFirewalld',
+      );
+    else if (blocked.length)
       warn(
         'firewalld is active, and may block traffic between pods even if all ports are open',
         `run \`${trust}\`, and ${ports}; or run \`systemctl disable --now firewalld\``,
+        opens ? 'settings' : undefined,
       );
-    else warn('firewalld is active', `it trusts the pods; also ${ports}`);
+    else if (!opens) warn('firewalld is active', `it trusts the pods; also ${ports}`);
   }
 }
 

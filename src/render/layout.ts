@@ -66,6 +66,8 @@ export const PORTS = {
   haproxyHealth: 7446,
   etcdMetricsProxy: 2382,
   nodeMetricsProxy: 10349,
+  /** UDP; the default of the kernel and of flannel. */
+  vxlan: 8472,
 } as const;
 
 export const POD_COMPONENTS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;

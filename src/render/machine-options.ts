@@ -1,6 +1,9 @@
-import type { ClusterNode } from '../config/cluster.ts';
+import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import { FLEX_VOLUME, minorFacts } from '../kubernetes/facts.ts';
 import { below } from '../util/json.ts';
 import { argValue } from './flag-use.ts';
+import { inboundTraffic } from './node-ports.ts';
+import { advertiseAddress } from './view/common.ts';
 
 /** Whether the node's kubelet does not start if swap is enabled. */
 export function refusesSwap({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
@@ -9,11 +12,19 @@ export function refusesSwap({ kubelet: { config, extraArgs } }: ClusterNode): bo
 }
 
 /** Arguments of `prepare_machine` (templates/node/machine.sh). */
-export function prepareArguments(node: ClusterNode, disablesSwap: boolean): readonly string[] {
+export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSwap: boolean): readonly string[] {
+  const { packages, networking } = cluster;
+  const firewalld = () => [
+    `address=${advertiseAddress(node)}`,
+    ...inboundTraffic(cluster, node),
+    ...networking.podSubnets.map((subnet) => `source=${subnet}`),
+  ];
   return [
     ...(disablesSwap ? ['swap'] : []),
     ...(cgroupDriver(node) === 'cgroupfs' ? ['cgroupfs'] : []),
     ...(node.kubelet.criSocket.includes('containerd') ? [] : ['other-runtime']),
+    ...(packages?.permissiveSelinux ? ['permissive'] : []),
+    ...(packages?.openFirewalld ? firewalld() : []),
   ];
 }
 
@@ -21,3 +32,11 @@ export function prepareArguments(node: ClusterNode, disablesSwap: boolean): read
 export function cgroupDriver({ kubelet: { config, extraArgs } }: ClusterNode): string {
   return String(argValue(extraArgs, 'cgroup-driver') ?? below(config, 'cgroupDriver') ?? 'systemd');
 }
+
+/** Whether the kubelet must create a directory in /usr for kube-controller-manager. */
+export function needsWritableUsr({ version }: Cluster, node: ClusterNode): boolean {
+  const directory = argValue(node.controllerManager.extraArgs, FLEX_VOLUME.flag) ?? FLEX_VOLUME.path;
+  return node.role === 'control-plane' && minorFacts(version.minor).flexVolumeDir && directory === FLEX_VOLUME.path;
+}
+
+export const FLEX_VOLUME_HINT = `set spec.controllerManager.extraArgs.${FLEX_VOLUME.flag} to /var/lib/kubelet/volumeplugins`;

@@ -148,7 +148,8 @@ export async function loadUnchecked(
 function bundledPackages({ bundle }: Pick<Cluster, 'bundle'>): PackageSettings | undefined {
   if (!bundle || !existsSync(bundle.file) || !openOfflineBundle(bundle.file).platforms.size) return undefined;
   const from = (name: string) => ({ kind: 'bundle', name }) as const;
-  return { kubelet: from('kubelet'), containerd: from('containerd'), containerdVersion: '', drain: true };
+  const defaults = { containerdVersion: '', drain: true, openFirewalld: false, permissiveSelinux: false };
+  return { kubelet: from('kubelet'), containerd: from('containerd'), ...defaults };
 }
 
 function loadOptions(

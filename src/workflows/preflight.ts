@@ -82,9 +82,9 @@ export function preflight(
           const fixes = new Set(fixable.filter((each) => each.node === node.name).map(({ fix }) => fix));
           if (fixes.has('runtime')) {
             await packages.prepare('containerd', '', CONTAINERD);
-            await packages.install('containerd', prepareArguments(node, false));
+            await packages.install('containerd', prepareArguments(cluster, node, false));
           }
-          if (fixes.size) await packages.prepareMachine(prepareArguments(node, fixes.has('swap')));
+          if (fixes.size) await packages.prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
         }),
       ),
     );

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# What pods need of a machine: kernel modules, IPv4 forwarding, a suitable containerd configuration, no swap.
+# What pods need of a machine: kernel modules, IPv4 forwarding, a suitable containerd configuration, no swap, open ports.
 # preflight.sh, packages.sh and the user-data are sent with this text in place of the line that reads it; user-data without
 # comments and indentation, so no string may depend on them.
 
@@ -54,15 +54,40 @@ disable_swap() {
     sed -i.before-kubernetes -E '/^[^#]+[[:space:]]swap[[:space:]]/s/^/# /' "$root/etc/fstab"
 }
 
+# Changes the running firewall and its configuration. A reload would drop the user's runtime rules.
+allow() { "$tool" -q "$@" && "$tool" -q --permanent "$@"; }
+
+# Opens each port= and protocol= in the zone of the interface with address=, or in the default zone. Trusts each source=.
+open_firewalld() {
+  find_program firewall-cmd && "$tool" -q --state || return 0
+  zone='' ports=''
+  for each; do
+    case $each in
+      address=*) zone=$("$tool" --get-zone-of-interface="$(ip -o addr show to "${each#*=}" | cut -d ' ' -f 2)" 2>/dev/null) || zone= ;;
+      port=* | protocol=*) ports="$ports --add-$each" ;;
+      source=*) allow --zone=trusted "--add-$each" || { echo "firewalld cannot trust ${each#*=}: is it in a different zone?" >&2; return 1; } ;;
+    esac
+  done
+  # shellcheck disable=SC2086 # words
+  allow --zone="$zone" $ports || { echo 'firewalld cannot open the ports' >&2; return 1; }
+}
+
+permissive_selinux() {
+  ! grep -qs 1 "$root/sys/fs/selinux/enforce" || echo 0 >"$root/sys/fs/selinux/enforce" || return 1
+  [ ! -f "$root/etc/selinux/config" ] || sed -i 's/^SELINUX=enforcing/SELINUX=permissive/' "$root/etc/selinux/config"
+}
+
 # Makes a machine ready for pods, now and after each boot; without effect on one that is. `swap` disables swap, `cgroupfs` is
 # the kubelet's cgroup driver if it is not systemd, and with `other-runtime` containerd is not the kubelet's. 1 if something
 # failed; the reasons are on stderr.
-prepare_machine() { # [swap] [cgroupfs] [other-runtime]
+prepare_machine() { # [swap] [cgroupfs] [other-runtime] [permissive] [address=ADDRESS port=PORT/tcp…]
   case " $* " in *' cgroupfs '*) wanted=false ;; *) wanted=true ;; esac
   prepared=0
   umask 022
   load_modules || prepared=1
   case " $* " in *' other-runtime '*) ;; *) configure_containerd "$wanted" || prepared=1 ;; esac
   case " $* " in *' swap '*) disable_swap || prepared=1 ;; esac
+  case " $* " in *' permissive '*) permissive_selinux || prepared=1 ;; esac
+  case " $* " in *' port='*) open_firewalld "$@" || prepared=1 ;; esac
   return $prepared
 }

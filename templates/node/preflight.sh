@@ -72,6 +72,11 @@ of_kernel() {
   [ "$(line "$root/sys/fs/selinux/enforce")" != 1 ] || say selinux
 }
 
+# The kubelet must create this directory for kube-controller-manager (FLEX_VOLUME in src/kubernetes/facts.ts).
+flex_volumes() {
+  [ -d "$root/usr/libexec/kubernetes/kubelet-plugins/volume/exec" ] || [ ! -d "$root/usr" ] || [ -w "$root/usr" ] || say read-only-usr
+}
+
 # Whether br_netfilter can be loaded; if not, for which kernel it is missing, and whether dnf is there to install it.
 bridge_filter() {
   release=
@@ -235,6 +240,7 @@ look() { # SOCKET NAME PORTS PEERS DATA
   [ -z "$name" ] || ! has getent || ! has timeout || timeout 10 getent ahosts "$name" >/dev/null || say unknown-name "$name" &
   of_hardware
   of_kernel
+  flex_volumes
   name_servers
   others "$3"
   wait

@@ -152,7 +152,12 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
       controlPlaneEndpoint: '10.0.0.10',
       loadBalancer: { type: 'kube-vip' },
       networking: { plugin: 'flannel' },
-      packages: { ...PACKAGES, containerd: { dnfRepository: expect.stringContaining('docker-ce.repo') } },
+      packages: {
+        ...PACKAGES,
+        containerd: { dnfRepository: expect.stringContaining('docker-ce.repo') },
+        openFirewalld: true,
+        permissiveSelinux: true,
+      },
       ssh: { user: 'ubuntu', identityFile: '~/.ssh/prod' },
     });
     expect(written.slice(2)).toEqual([

@@ -163,6 +163,12 @@ describe('user-data for AWS', () => {
   });
 });
 
+test('Ignition causes a warning while kube-controller-manager needs a writable /usr', () => {
+  const ignition = ['--format', 'ignition', '--set'];
+  expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.34.3')).toContain('flex-volume-plugin-dir');
+  expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.36.6')).toBe('');
+});
+
 describe('the metadata service', () => {
   test('is blocked for pods where the user-data has the keys of a control-plane node', () => {
     const dir = cluster();

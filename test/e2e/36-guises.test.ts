@@ -1,12 +1,13 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { minorFacts } from '../../src/kubernetes/facts.ts';
 import { bootstrap } from './bootstrap.ts';
 import { addRigSettings, edit, must } from './cluster.ts';
 import { figure } from './figures.ts';
 import { kubectl } from './kube.ts';
 import { needNetworkImages } from './network-images.ts';
-import { CLUSTER } from './places.ts';
+import { CLUSTER, VERSION } from './places.ts';
 import { inHost, rig } from './rig.ts';
 import { until } from './until.ts';
 
@@ -52,7 +53,13 @@ const MACHINES: readonly Machine[] = [
       await rig('start', ...HOSTS);
     },
   },
-  { title: 'Flatcar, Fedora CoreOS: /usr is read-only', guises: ['readonly-usr'] },
+  {
+    title: 'Flatcar, Fedora CoreOS: /usr is read-only',
+    guises: ['readonly-usr'],
+    ...(minorFacts(Number(VERSION.split('.')[1])).flexVolumeDir && {
+      needs: { errors: [/flex-volume-plugin-dir/], fix: moveFlexVolumes },
+    }),
+  },
   {
     title: 'Rocky Linux 10 without kernel-modules-extra',
     guises: ['no-modules'],
@@ -64,9 +71,15 @@ const MACHINES: readonly Machine[] = [
     needs: { errors: [/cgroup_enable=memory/], fix: () => newDisks([]) },
   },
   {
-    title: 'Red Hat family: dnf, no kubelet and no containerd',
-    guises: ['dnf'],
-    needs: { errors: [/kubelet.*spec\.packages/s], fix: installFromRepository },
+    title: 'Red Hat family: dnf, firewalld, no kubelet and no containerd',
+    guises: ['firewalld', 'dnf'],
+    needs: { errors: [/kubelet.*spec\.packages/s, /firewalld is active/], fix: installFromRepository },
+    afterwards: async () => {
+      await rig('kill', ...HOSTS);
+      await rig('start', ...HOSTS);
+      for (const host of HOSTS) await until('firewalld runs', () => inHost(host, 'firewall-cmd --state'));
+      expect(await inHost('cp2', 'firewall-cmd --list-ports')).toBe('10250/tcp 8472/udp\n');
+    },
   },
   {
     title: 'root with tcsh, a user with fish, German messages',
@@ -167,6 +180,10 @@ async function serviceResponds(host: string): Promise<true | undefined> {
   return (await inHost(host, script)).includes('Welcome to nginx') || undefined;
 }
 
+async function moveFlexVolumes(): Promise<void> {
+  edit({ 'spec.controllerManager.extraArgs.flex-volume-plugin-dir': '/var/lib/kubelet/volumeplugins' });
+}
+
 /** Sets `spec.packages` to the repositories on the hosts, each of which is signed with a different key. */
 async function installFromRepository(): Promise<void> {
   const keys: string[] = [];
@@ -177,7 +194,7 @@ async function installFromRepository(): Promise<void> {
   }
   writeFileSync(join(CLUSTER, 'rpm.asc'), keys.join('\n'));
   const containerd = { dnfRepository: 'http://127.0.0.1:8000/docker.repo' };
-  edit({ 'spec.packages': { repository: 'http://127.0.0.1:8000', key: 'rpm.asc', containerd } });
+  edit({ 'spec.packages': { repository: 'http://127.0.0.1:8000', key: 'rpm.asc', containerd, openFirewalld: true } });
 }
 
 /** Sets `spec.packages` to pkgs.k8s.io, which the hosts have a copy of. */

@@ -87,13 +87,20 @@ describe('Debian 13 with its own kernel, and the profile hardened', { timeout: 6
     expect(await inVm('lsmod')).not.toContain('br_netfilter');
   });
 
+  test('has no swap after `preflight --fix`', async () => {
+    const create = 'fallocate -l 64M /swap && chmod 600 /swap && mkswap /swap';
+    await inVm(`${create} && echo '/swap none swap sw 0 0' >>/etc/fstab && systemctl daemon-reload && swapon -a`);
+    expect((await bootstrap('preflight')).stdout).toContain('swap is enabled');
+    must(await bootstrap('preflight', '--fix', '--yes'));
+    expect(await inVm('swapon --show')).toBe('');
+  });
+
   test('becomes a cluster after the commands that `preflight` prints', async () => {
     const { stdout } = await bootstrap('preflight');
     const commands = [...stdout.replace(/\s+/g, ' ').matchAll(/`(firewall-cmd [^`]+)`/g)].map(([, command]) => command);
     expect(commands.join(), stdout).toContain('--add-source=10.245.0.0/16');
     // the only other client is the administrator
     await inVm(['firewall-cmd --permanent --add-port=6443/tcp', ...commands].join(' && '));
-    must(await bootstrap('preflight', '--fix', '--yes'));
     figure(SCENARIO, 'first `apply`', must(await bootstrap('apply', '--yes')).seconds, 's');
   });
 
@@ -110,6 +117,7 @@ describe('Debian 13 with its own kernel, and the profile hardened', { timeout: 6
     const before = await bootId();
     figure(SCENARIO, '`nodes reboot`', must(await bootstrap('nodes', 'reboot', 'vm', '--yes')).seconds, 's');
     expect(await bootId()).not.toBe(before);
+    expect(await inVm('swapon --show')).toBe('');
     await awaitService();
     await until('`status` reports no problems', async () => (await bootstrap('status')).status === 0 || undefined, 600);
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');

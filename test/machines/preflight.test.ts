@@ -15,6 +15,8 @@ import { clusterOf, specOf } from '../render/fixtures.ts';
 import { fakeContainerd } from './containerd.ts';
 import { makeBox, PACKAGE } from './node-script/node-box.ts';
 
+type Spec = NonNullable<Parameters<typeof specOf>[1]>;
+
 const SCRIPT = new URL('../../templates/node/preflight.sh', import.meta.url).pathname;
 /** The newest minor version that the recorded containerd supports. */
 const cluster = clusterOf(specOf(3, { kubernetesVersion: 'v1.35.6' }));
@@ -256,6 +258,41 @@ test('advises firewalld to trust the pods, until it does', () => {
   expect(firewallHints({ ...active, 'usr/bin/firewall-cmd': says('192.0.2.0/24 10.32.0.0/16') })).toEqual([
     expect.stringContaining('it trusts the pods'),
   ]);
+});
+
+test('announces what spec.packages changes on a Red Hat machine, and accepts the ports that it will open', () => {
+  const redHat = (peer: string) =>
+    new Map([
+      ['selinux', [[]]],
+      ['firewall', [['firewalld', '']]],
+      ['silent', [[peer, '2380']]],
+    ]);
+  const [first = '', second = '', third = ''] = cluster.nodes.map(({ addresses }) => addresses[0]);
+  const looks = { cp1: redHat(second), cp2: redHat(third), cp3: new Map([['silent', [[first, '2380']]]]) };
+  const withPackages = (packages: Spec) =>
+    findings(looks, clusterOf(specOf(3, { networking: { plugin: 'flannel' }, packages })));
+  const found = withPackages({ openFirewalld: true, permissiveSelinux: true });
+  expect(found).toContain('warning cp1: SELinux will be switched to permissive mode permanently');
+  expect(found).toContain(
+    'warning cp1: firewalld will trust the pods, and open 6443/tcp, 2379/tcp, 2380/tcp, 10250/tcp and 8472/udp',
+  );
+  // firewalld is not what blocks cp3
+  expect(found.filter((each) => each.includes('cannot connect'))).toEqual([expect.stringContaining(third)]);
+  expect(withPackages({}).filter((each) => each.includes('cannot connect'))).toHaveLength(3);
+  expect(withPackages({}).join()).not.toContain('will ');
+});
+
+test('rejects a read-only /usr while kube-controller-manager needs a directory there', () => {
+  const errors = (spec: Spec) =>
+    findings({ cp1: new Map([...lookAt(READY), ['read-only-usr', [[]]]]) }, clusterOf(specOf(3, spec))).filter((each) =>
+      each.includes('/usr'),
+    );
+  const older = { kubernetesVersion: 'v1.35.6' };
+  expect(errors(older)).toEqual([expect.stringContaining('error cp1: /usr is read-only')]);
+  expect(errors({ ...older, controllerManager: { extraArgs: { 'flex-volume-plugin-dir': '/var/lib/flex' } } })).toEqual(
+    [],
+  );
+  expect(errors({ kubernetesVersion: 'v1.36.6' })).toEqual([]);
 });
 
 test('advises `ufw disable`, and accepts a ufw that was turned off in other ways', () => {

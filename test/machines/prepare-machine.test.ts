@@ -1,5 +1,5 @@
-import { rmSync } from 'node:fs';
-import { afterEach, beforeEach, expect, test } from 'vitest';
+import { existsSync, rmSync } from 'node:fs';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { machinePackages } from '../../src/machines/packages.ts';
 import { fakeContainerd } from './containerd.ts';
 import { makeBox, PACKAGE } from './node-script/node-box.ts';
@@ -82,4 +82,49 @@ test('swap stays off after a reboot, also where Raspberry Pi OS creates it at ea
   expect(box.read('/etc/fstab.before-kubernetes')).not.toContain('#');
   expect(box.read('/etc/modules-load.d/kubernetes.conf')).toBe('ip_vs\noverlay\nbr_netfilter\nnf_conntrack\n');
   expect(box.read('/etc/sysctl.d/99-kubernetes.conf')).toBe('net.ipv4.ip_forward = 1\n');
+});
+
+test('SELinux becomes permissive only on request, also for the next boot, and a disabled one stays disabled', async () => {
+  box.write('/sys/fs/selinux/enforce', '1');
+  box.write('/etc/selinux/config', '# SELINUX=enforcing\nSELINUX=enforcing\nSELINUXTYPE=targeted\n');
+  await prepare();
+  expect(box.read('/sys/fs/selinux/enforce')).toBe('1');
+  await prepare('permissive');
+  expect(box.read('/sys/fs/selinux/enforce')).toBe('0\n');
+  expect(box.read('/etc/selinux/config')).toBe('# SELINUX=enforcing\nSELINUX=permissive\nSELINUXTYPE=targeted\n');
+  box.write('/etc/selinux/config', 'SELINUX=disabled\n');
+  await prepare('permissive');
+  expect(box.read('/etc/selinux/config')).toBe('SELINUX=disabled\n');
+});
+
+describe('firewalld', () => {
+  const ARGUMENTS = ['address=127.0.0.1', 'port=6443/tcp', 'protocol=vrrp', 'source=10.244.0.0/16'];
+  /** Records the changes, and responds to other calls according to these lines of a shell `case`. */
+  const firewalld = (cases: string) =>
+    box.write(
+      '/usr/bin/firewall-cmd',
+      `#!/bin/sh\ncase "$*" in ${cases}\n*--add*) echo "$*" >>${box.at('/rules')} ;; esac\n`,
+      0o755,
+    );
+
+  test("opens the ports in the zone of the node's address and trusts the pods, now and permanently", async () => {
+    firewalld('--get-zone*) echo internal ;;');
+    await prepare(...ARGUMENTS);
+    expect(box.read('/rules')).toBe(`-q --zone=trusted --add-source=10.244.0.0/16
+-q --permanent --zone=trusted --add-source=10.244.0.0/16
+-q --zone=internal --add-port=6443/tcp --add-protocol=vrrp
+-q --permanent --zone=internal --add-port=6443/tcp --add-protocol=vrrp
+`);
+  });
+
+  test('is not changed if it is stopped', async () => {
+    firewalld('*--state) exit 252 ;;');
+    await prepare(...ARGUMENTS);
+    expect(existsSync(box.at('/rules'))).toBe(false);
+  });
+
+  test('causes an error if the pod subnet is in a different zone', async () => {
+    firewalld('*--add-source*) exit 18 ;;');
+    await expect(prepare(...ARGUMENTS)).rejects.toThrow('firewalld cannot trust 10.244.0.0/16');
+  });
 });

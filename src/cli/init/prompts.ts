@@ -58,7 +58,12 @@ export async function askForOptions(
       given.schedulable ?? (isSingle || (await ask.confirm('Run ordinary pods on control-plane nodes?', !hasWorkers))),
     ...(isSingle ? {} : await askForEndpoint(ask, given)),
     ...(await askForSsh(ask, given, machines)),
-    installPackages: given.installPackages ?? (await ask.confirm('Install containerd and the kubelet?', true)),
+    installPackages:
+      given.installPackages ??
+      (await ask.confirm(
+        'Install containerd and the kubelet? On Red Hat, this opens firewalld and makes SELinux permissive.',
+        true,
+      )),
     kubernetesVersion:
       given.kubernetesVersion ??
       (await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, FORMATS['kubernetes-version'])),

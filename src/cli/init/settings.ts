@@ -51,6 +51,8 @@ export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clus
   const packages = [
     { path: 'spec.packages.repository', value: COMMUNITY_PACKAGES },
     { path: 'spec.packages.containerd.dnfRepository', value: DOCKER_PACKAGES },
+    { path: 'spec.packages.openFirewalld', value: true },
+    { path: 'spec.packages.permissiveSelinux', value: true },
   ].map((each) => ({ ...each, source: '--install-packages' }));
   return [
     ...sshSettings(nodes, options),

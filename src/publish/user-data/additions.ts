@@ -1,6 +1,7 @@
 import { type Cluster, type ClusterNode, holdsAddress } from '../../config/cluster.ts';
 import { type Generation, generationsText } from '../../pki/generation.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
+import { FLEX_VOLUME_HINT, needsWritableUsr } from '../../render/machine-options.ts';
 import { type Fault, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
@@ -116,6 +117,14 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
       : !bundle && isLocal
         ? [noPackages('packages from files on this machine', 'use a URL as their source')]
         : []),
+    ...(format === 'ignition' && cluster.nodes.some((node) => needsWritableUsr(cluster, node))
+      ? [
+          warning(
+            'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS',
+            FLEX_VOLUME_HINT,
+          ),
+        ]
+      : []),
     ...(virtualIp && holdsAddress(cluster) && !loadBalancer.bgp
       ? [
           warning(

@@ -123,7 +123,7 @@ function machineOf(cluster: Cluster, node: ClusterNode, bundle: Bundle, isGroup 
     digest: bundleDigest(bundle),
     hostname: isTold || isGroup ? undefined : (node.hostname ?? node.name),
     etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
-    prepare: prepareArguments(node, refusesSwap(node)).join(' '),
+    prepare: prepareArguments(cluster, node, refusesSwap(node)).join(' '),
     offline: cluster.bundle?.url
       ? { bundle: cluster.bundle.url, sums: sha256(openOfflineBundle(cluster.bundle.file).read(FIRST)) }
       : undefined,

@@ -99,7 +99,7 @@ async function plan(found: Findings, isDue: (change: PackageChange) => boolean):
     },
     newMachines: changes.filter(lacksKubeletOrRuntime).map(({ node }) => node),
     prepare: async ({ run }) => {
-      await preparePackages(run, settings, changes, connections);
+      await preparePackages(run, cluster, settings, changes, connections);
       // the plan could not know which version the repositories of these machines have
       const unknown = machinesOf(connections, changes).filter(({ node }) => runtimes.get(node.name) === '');
       const versions = await mapConcurrent(unknown, async ({ node }) => {
@@ -146,6 +146,7 @@ function changeText({ programs, drains, isCordoned }: PackageChange): string {
  */
 async function preparePackages(
   run: Run,
+  cluster: Cluster,
   packages: PackageSettings,
   changes: readonly PackageChange[],
   connections: Connections,
@@ -180,7 +181,7 @@ async function preparePackages(
     mapConcurrent(bare, async ({ node, change }) => {
       for (const { program } of change.programs) {
         run.waiting(`installing ${program} on ${node.name}`);
-        await node.packages?.install(program, prepareArguments(node.node, refusesSwap(node.node)));
+        await node.packages?.install(program, prepareArguments(cluster, node.node, refusesSwap(node.node)));
       }
       run.note(`has ${change.programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),

@@ -318,6 +318,7 @@ export const ALONE: readonly string[] = [
   'spec.bundle.file',
   'spec.bundle.url',
   ...['repository', 'key', 'kubelet.source', 'kubelet.sha256', 'drain'].map((name) => `spec.packages.${name}`),
+  ...['openFirewalld', 'permissiveSelinux'].map((name) => `spec.packages.${name}`),
   ...['name', 'dnfRepository', 'version', 'source', 'sha256'].map((name) => `spec.packages.containerd.${name}`),
 ];
 
