@@ -29,6 +29,8 @@ const PORTS = {
 /** All hosts share one disk, which really is slow if the machine is busy. */
 const CAUSED = 'alertname!="EtcdDiskSlow"';
 
+const firedAlerts = (labels: string) => `count_over_time(ALERTS{alertstate="firing",${labels}}[1h])`;
+
 const inDocs = (name: string) => readFileSync(join(DOCS, name), 'utf8');
 
 /** Runs Prometheus in a pod, with the files of docs/monitoring. All alerts wait for 30 s instead of minutes or days. */
@@ -211,6 +213,7 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
       expect(down.filter((target) => !target.endsWith('10-99-0-13'))).toEqual([]);
       return true;
     });
+    expect(await query(firedAlerts('alertname="ComponentDown"'), 'node', 'component')).toEqual([]);
     await inHost(
       'cp3',
       'systemctl stop other-server.socket; systemctl stop other-server.service; systemctl restart kubelet',
@@ -219,7 +222,10 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
   });
 
   test('no other alert has fired at any time', async () => {
-    const fired = await query(`count_over_time(ALERTS{alertstate="firing",${CAUSED}}[1h])`, 'alertname');
+    // after etcd has returned, the components of cp3 can need more than the 30 s that replace the alert's 15 minutes
+    const recovering = firedAlerts('alertname="ComponentDown",node="cp3"');
+    figure(SCENARIO, 'components that were reported while they recovered', (await query(recovering)).length);
+    const fired = await query(`${firedAlerts(CAUSED)} unless ${recovering}`, 'alertname');
     expect(fired).toEqual([
       'BackupOverdue',
       'CertificateExpires',
@@ -227,7 +233,7 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
       'EtcdQuorumAtRisk',
       'FilesChanged',
     ]);
-    const slow = await query('count_over_time(ALERTS{alertstate="firing",alertname="EtcdDiskSlow"}[1h])');
+    const slow = await query(firedAlerts('alertname="EtcdDiskSlow"'));
     figure(SCENARIO, 'etcd members whose disk was reported as slow', slow.length);
   });
 
