@@ -26,11 +26,26 @@ const between = sources.flatMap(({ file, imports }) =>
 
 test('imports go down the list of folders in docs/architecture.md, never up', () => {
   const rows = readFileSync(join(ROOT, 'docs/architecture.md'), 'utf8').matchAll(/^\| (`src\/.*?`) \|/gm);
-  const order = [...rows].flatMap(([, names = '']) => [...names.matchAll(/src\/(\w+)/g)].map(([, name]) => name));
+  const order = [...rows].flatMap(([, names = '']) => [...names.matchAll(/src\/([\w-]+)/g)].map(([, name]) => name));
   expect(order.length).toBeGreaterThan(10);
   // made at build time, known to all
   const ranked = between.filter(({ file, path }) => order.includes(folderOf(file)) && folderOf(path) !== 'generated');
   expect(ranked.filter(({ file, path }) => order.indexOf(folderOf(path)) <= order.indexOf(folderOf(file)))).toEqual([]);
+});
+
+test('no module imports itself through others at run time', () => {
+  const importsOf = (file: string) =>
+    [...readFileSync(join(ROOT, file), 'utf8').matchAll(/^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)'/gm)].map(
+      ([, path = '']) => join(dirname(file), path),
+    );
+  const done = new Set<string>();
+  const cyclesFrom = (file: string, path: readonly string[]): readonly string[] => {
+    if (path.includes(file)) return [[...path.slice(path.indexOf(file)), file].join(' → ')];
+    if (done.has(file)) return [];
+    done.add(file);
+    return importsOf(file).flatMap((next) => cyclesFrom(next, [...path, file]));
+  };
+  expect(sources.flatMap(({ file }) => cyclesFrom(file, []))).toEqual([]);
 });
 
 test('a folder is reached through the modules that other folders use; only its own tests look further in', () => {

@@ -17,7 +17,7 @@ const outdir = join(root, 'dist');
 
 /** Modules that are built as separate files, without code of the main bundle. */
 const APART: Readonly<Record<string, { readonly imported: RegExp; readonly source: string }>> = {
-  main: { imported: /^\.\/main\.ts$/, source: './src/cli/main.ts' },
+  main: { imported: /^\.\.\/main\.ts$/, source: './src/cli/main.ts' },
   forge: { imported: /\/forge-library\.ts$/, source: './src/pki/forge-library.ts' },
   age: { imported: /\/age-library\.ts$/, source: './src/pki/age/age-library.ts' },
   flags: { imported: /^\.\/data\.ts$/, source: './src/kubernetes/data.ts' },
@@ -73,7 +73,11 @@ export const options: BuildOptions = {
 };
 
 await rm(outdir, { recursive: true, force: true });
-await build({ ...options, entryPoints: [join(root, 'src/cli/bootstrap.ts')], outfile: join(outdir, 'bootstrap.cjs') });
+await build({
+  ...options,
+  entryPoints: [join(root, 'src/cli/entry/bootstrap.ts')],
+  outfile: join(outdir, 'bootstrap.cjs'),
+});
 const metafiles: Metafile[] = [];
 for (const [name, { source }] of Object.entries(APART)) {
   const hasDefault = source === 'handlebars';

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { cacheName, loadScript } from '../cli/load-program.ts';
+import { cacheName, loadScript } from '../cli/entry/load-program.ts';
 
 type Main = (argv: readonly string[]) => Promise<void>;
 

@@ -65,7 +65,7 @@ export const nodeLicence = (root: string): string =>
 async function writeCompiled(root: string, node: string, out: string): Promise<void> {
   const script = `${out}.cjs`;
   const contents = `import { writeFileSync } from 'node:fs';
-    import { loadScript } from './src/cli/load-program.ts';
+    import { loadScript } from './src/cli/entry/load-program.ts';
     const loaded = loadScript(process.argv[2], '');
     loaded.exports();
     writeFileSync(process.argv[3], loaded.script.createCachedData());`;
@@ -79,7 +79,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   const main = join(cache, 'main.cjs');
   await build({
     ...options,
-    entryPoints: [join(root, 'src/cli/executable.ts')],
+    entryPoints: [join(root, 'src/cli/entry/executable.ts')],
     outfile: main,
     banner: { js: 'const packageDist=process.execPath+"/dist";' },
     define: { __dirname: 'packageDist' },

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { gunzipSync, gzipSync } from 'node:zlib';
-import { packFiles } from '../bundle/tar.ts';
 import { sha256 } from '../util/sha256.ts';
+import { packFiles } from '../util/tar.ts';
 
 const OCI = 'application/vnd.oci.image';
 

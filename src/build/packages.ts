@@ -1,6 +1,6 @@
 import { dirname } from 'node:path';
 import { gzipSync } from 'node:zlib';
-import { packEntries, type TarEntry } from '../bundle/tar.ts';
+import { packEntries, type TarEntry } from '../util/tar.ts';
 
 /** Path without a leading slash → content, or the target of a symbolic link. Programs are in `usr/bin`. */
 export type Installed = Readonly<Record<string, Buffer | string | { readonly link: string }>>;

@@ -13,14 +13,14 @@ export function certsCommand(root: CliCommand): void {
     .option('--live', 'also check the files on the nodes and the certificates that running processes use')
     .throughApi()
     .option('--prometheus <file>', "write metrics for node_exporter's textfile collector; - for stdout")
-    .runs(async () => (await import('./certs/list.ts')).certsList)
+    .runs(async () => (await import('./commands/certs/list.ts')).certsList)
     .examples('bootstrap certs list --live', 'bootstrap certs list --prometheus /var/lib/node_exporter/bootstrap.prom');
   certs
     .forCluster('check', 'check for expiring certificates; exits with 2 if one expires soon')
     .forNodes()
     .option('--expires-within <time>', 'what counts as soon (default: 30d, or a third of the lifetime if shorter)')
     .option('--live', 'also check the certificates on the nodes')
-    .runs(async () => (await import('./certs/check.ts')).certsCheck)
+    .runs(async () => (await import('./commands/certs/check.ts')).certsCheck)
     .examples('bootstrap certs check', 'bootstrap certs check --expires-within 90d --live');
   certs
     .forCluster('schedule', 'print a systemd timer or a cron line that renews certificates')
@@ -29,7 +29,7 @@ export function certsCommand(root: CliCommand): void {
     .option('--on-calendar <when>', 'when to run, in the format of systemd.time (default: daily)')
     .option('--expires-within <time>', 'renew certificates that expire sooner than this (default: 30d)')
     .option('--prometheus <file>', "also write metrics to this file, for node_exporter's textfile collector")
-    .runs(async () => (await import('./certs/schedule.ts')).certsSchedule)
+    .runs(async () => (await import('./commands/certs/schedule.ts')).certsSchedule)
     .examples('bootstrap certs schedule', 'bootstrap certs schedule --cron');
   certs
     .forCluster('renew', 'renew certificates; restarts nothing with Kubernetes 1.36 or later')
@@ -40,7 +40,7 @@ export function certsCommand(root: CliCommand): void {
     .option('--apply', 'then install them on the nodes, like `bootstrap apply`')
     .option('--dry-run', 'show what would be renewed, write nothing')
     .rollsOutToAll()
-    .runs(async () => (await import('./certs/renew.ts')).certsRenew)
+    .runs(async () => (await import('./commands/certs/renew.ts')).certsRenew)
     .examples('bootstrap certs renew --apply', 'bootstrap certs renew apiserver etcd/server --node cp1');
   rotation(
     certs
@@ -51,7 +51,7 @@ export function certsCommand(root: CliCommand): void {
     .option('--from-nodes', 'restore a rotation in an older copy of the cluster directory, if the newest one is lost')
     .option('--new-ca <name=file>', 'new certificate of an external CA (repeatable)', collect)
     .option('--lost-key', 'create the new CA although the key of the old one is not in the cluster directory')
-    .runs(async () => (await import('./rotation/commands.ts')).rotateCa)
+    .runs(async () => (await import('./commands/certs/rotate.ts')).rotateCa)
     .examples('bootstrap certs rotate-ca all --apply', 'bootstrap certs rotate-ca all --rollback --apply');
   rotation(
     certs.forCluster(
@@ -61,7 +61,7 @@ export function certsCommand(root: CliCommand): void {
     '0s',
   )
     .option('--tokens-last <time>', 'how long tokens of the old key must remain valid', '24h')
-    .runs(async () => (await import('./rotation/commands.ts')).rotateServiceAccountKey)
+    .runs(async () => (await import('./commands/certs/rotate.ts')).rotateServiceAccountKey)
     .examples('bootstrap certs rotate-sa-key --apply', 'bootstrap certs rotate-sa-key --status');
   certs
     .forCluster('csr', 'write certificate signing requests for external CAs')
@@ -70,13 +70,13 @@ export function certsCommand(root: CliCommand): void {
     .option('--out <dir>', 'directory for the requests (default: csr/ in the cluster directory)')
     .option('--expires-within <time>', 'also for certificates that expire sooner than this')
     .option('--new-keys', 'create new keys, even if there are open requests')
-    .runs(async () => (await import('./certs/csr.ts')).certsCsr)
+    .runs(async () => (await import('./commands/certs/csr.ts')).certsCsr)
     .examples('bootstrap certs csr', 'bootstrap certs csr apiserver --node cp1 --out requests');
   certs
     .forCluster('import', 'import certificates that an external CA has signed, or the key of a CA')
     .argument('<file...>', 'PEM files, or directories with PEM files')
     .option('--dry-run', 'check the files, write nothing')
-    .runs(async () => (await import('./certs/export.ts')).certsImport)
+    .runs(async () => (await import('./commands/certs/import.ts')).certsImport)
     .examples('bootstrap certs import csr/', 'bootstrap certs import signed.pem');
   certs
     .forCluster('export', 'copy a CA and its key, to store them elsewhere')
@@ -84,7 +84,7 @@ export function certsCommand(root: CliCommand): void {
     .requiredOption('--out <dir>', 'directory for the copy; created with mode 0700')
     .option('--remove-key', 'then delete the key from the cluster directory')
     .confirmed()
-    .runs(async () => (await import('./certs/export.ts')).certsExport)
+    .runs(async () => (await import('./commands/certs/export.ts')).certsExport)
     .examples('bootstrap certs export etcd front-proxy --out /media/safe --remove-key');
 }
 
@@ -106,29 +106,29 @@ export function etcdCommand(root: CliCommand): void {
   const etcd = root.group('etcd', 'manage etcd: members, alarms, free space, snapshots');
   etcd
     .forCluster('members', 'list the members with leader, lag, database size and alarms')
-    .runs(async () => (await import('./etcd/members.ts')).etcdMembers)
+    .runs(async () => (await import('./commands/etcd/members.ts')).etcdMembers)
     .examples('bootstrap etcd members', 'bootstrap etcd members -o json');
   etcd
     .forCluster('alarms', 'list the alarms and their causes')
     .option('--disarm', 'clear alarms whose cause is fixed')
-    .runs(async () => (await import('./etcd/members.ts')).etcdAlarms)
+    .runs(async () => (await import('./commands/etcd/alarms.ts')).etcdAlarms)
     .examples('bootstrap etcd alarms', 'bootstrap etcd alarms --disarm');
   etcd
     .forCluster('defrag', 'release free space in the database, one member at a time, the leader last')
     .forNodes()
-    .runs(async () => (await import('./etcd/members.ts')).etcdDefrag)
+    .runs(async () => (await import('./commands/etcd/defrag.ts')).etcdDefrag)
     .examples('bootstrap etcd defrag', 'bootstrap etcd defrag --node cp2');
   etcd
     .forCluster('snapshot', 'save an etcd snapshot to this machine, and verify that it can be restored')
     .option('--out <file>', 'file to write; - for stdout (default: snapshots/NAME-TIME.db in the cluster directory)')
-    .runs(async () => (await import('./etcd/members.ts')).etcdSnapshot)
+    .runs(async () => (await import('./commands/etcd/snapshot.ts')).etcdSnapshot)
     .examples('bootstrap etcd snapshot', 'bootstrap etcd snapshot --out - | restic backup --stdin');
   etcd
     .forCluster('restore', 'restore a snapshot on all control-plane nodes; it is verified before etcd stops')
     .argument('<file>', 'the snapshot')
     .option('--accept-unknown', 'restore the snapshot even if its cluster is unknown')
     .confirmed()
-    .runs(async () => (await import('./etcd/restore.ts')).etcdRestore)
+    .runs(async () => (await import('./commands/etcd/restore.ts')).etcdRestore)
     .examples('bootstrap etcd restore snapshots/prod-2026-12-21T145618Z.db');
 }
 
@@ -137,7 +137,7 @@ export function encryptionCommand(root: CliCommand): void {
   const encryption = root.group('encryption', 'encrypt Secrets in etcd, replace the key, or decrypt them');
   encryption
     .forCluster('status', 'count stored objects by key; exits with 2 if some do not match the cluster file')
-    .runs(async () => (await import('./encryption/status.ts')).encryptionStatus)
+    .runs(async () => (await import('./commands/encryption/status.ts')).encryptionStatus)
     .examples('bootstrap encryption status', 'bootstrap encryption status -o json');
   encryption
     .forCluster('rotate', 'apply spec.encryption with a new key and rewrite all stored objects; run it again to resume')
@@ -145,7 +145,7 @@ export function encryptionCommand(root: CliCommand): void {
     .option('--pause-before <phase>', 'stop before this phase: trust, encrypt or distrust')
     .option('--rollback', 'return to the previous encryption; possible until the old key is removed from the nodes')
     .rollsOut()
-    .runs(async () => (await import('./rotation/commands.ts')).rotateEncryption)
+    .runs(async () => (await import('./commands/certs/rotate.ts')).rotateEncryption)
     .examples('bootstrap encryption rotate --apply', 'bootstrap encryption rotate --rollback --apply');
 }
 
@@ -161,23 +161,23 @@ export function pkiCommand(root: CliCommand): void {
   pki
     .forCluster('encrypt', 'encrypt all current and future keys; run it again to resume')
     .option(...RECIPIENT)
-    .runs(async () => (await import('./pki/encryption.ts')).encrypt)
+    .runs(async () => (await import('./commands/pki/encryption.ts')).encrypt)
     .examples('bootstrap pki encrypt', 'BOOTSTRAP_AGE_IDENTITY=~/age.txt bootstrap pki encrypt --recipient age1…');
   pki
     .forCluster('rekey', 'encrypt the keys again, for the recipients in pki/recipients.txt or with a new passphrase')
     .option(...RECIPIENT)
-    .runs(async () => (await import('./pki/encryption.ts')).rekey)
+    .runs(async () => (await import('./commands/pki/encryption.ts')).rekey)
     .examples('bootstrap pki rekey', 'bootstrap pki rekey --recipient age1…');
   pki
     .forCluster('decrypt', 'decrypt all keys and store them unencrypted')
-    .runs(async () => (await import('./pki/encryption.ts')).decrypt)
+    .runs(async () => (await import('./commands/pki/encryption.ts')).decrypt)
     .examples('bootstrap pki decrypt');
   pki
     .command('credential')
     .description('print credentials for kubectl; admin.conf runs this command')
     .addArgument(new Argument('<identity>', 'whose credentials').choices(['admin', 'super-admin']))
     .option('-d, --dir <dir>', 'cluster directory', '.')
-    .runs(async () => (await import('./pki/credential.ts')).credential)
+    .runs(async () => (await import('./commands/pki/credential.ts')).credential)
     .examples('kubectl --kubeconfig admin.conf get nodes');
 }
 
@@ -191,14 +191,14 @@ export function nodesCommand(root: CliCommand): void {
   const nodes = root.group('nodes', 'list, add, remove, replace, drain and reboot control-plane nodes and workers');
   nodes
     .forCluster('list', 'compare the nodes in the cluster file, the API and etcd')
-    .runs(async () => (await import('./nodes/list.ts')).list)
+    .runs(async () => (await import('./commands/nodes/list.ts')).list)
     .examples('bootstrap nodes list', 'bootstrap nodes list -o json');
   nodes
     .forCluster('add', 'add nodes to the cluster file and to the cluster')
     .argument('<name=address...>', 'cp4=10.0.0.14, cp4=ubuntu@10.0.0.14, for dual stack cp4=10.0.0.14,fd00::14')
     .changesFile()
     .choice('--role <role>', 'role of the new nodes', ['control-plane', 'worker'], 'control-plane')
-    .runs(async () => (await import('./nodes/change.ts')).add)
+    .runs(async () => (await import('./commands/nodes/change.ts')).add)
     .examples('bootstrap nodes add cp4=10.0.0.14 cp5=10.0.0.15', 'bootstrap nodes add w1=10.0.0.21 --role worker');
   nodes
     .forCluster('remove', 'drain nodes, and remove them from the cluster file and the cluster')
@@ -207,26 +207,26 @@ export function nodesCommand(root: CliCommand): void {
     .option('--reset', 'also remove everything that bootstrap installed on the machines')
     .option(...FORCE)
     .option('--address <address>', 'address of the machine, to resume after the cluster file was changed')
-    .runs(async () => (await import('./nodes/change.ts')).remove)
+    .runs(async () => (await import('./commands/nodes/change.ts')).remove)
     .examples('bootstrap nodes remove w1 w2', 'bootstrap nodes remove cp4 cp5 --reset');
   nodes
     .forCluster('replace', 'set up a node again on a new machine or an empty disk')
     .argument('<name>', 'its name in the cluster file')
     .changesFile()
     .option('--address <address>', 'address of the new machine, if it has changed')
-    .runs(async () => (await import('./nodes/change.ts')).replace)
+    .runs(async () => (await import('./commands/nodes/change.ts')).replace)
     .examples('bootstrap nodes replace cp2', 'bootstrap nodes replace cp2 --address 10.0.0.22');
   nodes
     .forCluster('drain', 'evict the pods of nodes, so that you can shut down their machines')
     .argument('<name...>', NODE_NAMES)
     .option(...FORCE)
     .option('--timeout <time>', 'how long each node may take (default: 5m)')
-    .runs(async () => (await import('./nodes/maintain.ts')).drain)
+    .runs(async () => (await import('./commands/nodes/maintain.ts')).drain)
     .examples('bootstrap nodes drain w1 w2', 'bootstrap nodes drain cp1 --timeout 30m');
   nodes
     .forCluster('uncordon', 'let new pods run on nodes again')
     .argument('<name...>', NODE_NAMES)
-    .runs(async () => (await import('./nodes/maintain.ts')).uncordon)
+    .runs(async () => (await import('./commands/nodes/maintain.ts')).uncordon)
     .examples('bootstrap nodes uncordon w1 w2');
   nodes
     .forCluster('reboot', 'restart machines one at a time: drain, reboot, wait until the node is healthy, uncordon')
@@ -235,7 +235,7 @@ export function nodesCommand(root: CliCommand): void {
     .option('--timeout <time>', 'how long each node may take to drain, and to become healthy again (default: 15m)')
     .option('--gate <program>', 'program to run with the name of each node first; if it fails, stop')
     .confirmed()
-    .runs(async () => (await import('./nodes/maintain.ts')).reboot)
+    .runs(async () => (await import('./commands/nodes/maintain.ts')).reboot)
     .examples('bootstrap nodes reboot w1', 'bootstrap nodes reboot cp1 cp2 cp3 --yes');
 }
 
@@ -248,13 +248,13 @@ export function podsCommand(root: CliCommand): void {
   pods
     .forCluster('list', 'list the static pods on each node, and differences from the cluster file')
     .forNodes(NODE)
-    .runs(async () => (await import('./pods/list.ts')).list)
+    .runs(async () => (await import('./commands/pods/list.ts')).list)
     .examples('bootstrap pods list', 'bootstrap pods list --node cp1 -o json');
   pods
     .forCluster('show', 'show the manifest, containers and mirror pod of a pod')
     .argument('<name>', NAME)
     .forNodes(NODE)
-    .runs(async () => (await import('./pods/list.ts')).showPod)
+    .runs(async () => (await import('./commands/pods/list.ts')).showPod)
     .examples('bootstrap pods show static-web', 'bootstrap pods show default/static-web --node cp1');
   pods
     .forCluster('logs', 'print the logs of its containers, read from the nodes')
@@ -264,7 +264,7 @@ export function podsCommand(root: CliCommand): void {
     .option('--tail <lines>', 'number of lines for each container')
     .option('--previous', 'logs of the previous run, before the last restart')
     .option('--follow', 'keep printing new lines')
-    .runs(async () => (await import('./pods/logs.ts')).logs)
+    .runs(async () => (await import('./commands/pods/logs.ts')).logs)
     .examples('bootstrap pods logs static-web', 'bootstrap pods logs static-web --node cp1 --previous --tail 50');
   pods
     .forCluster('add', 'add a pod to the cluster file and run it on the nodes')
@@ -273,28 +273,28 @@ export function podsCommand(root: CliCommand): void {
     .changesFile()
     .option('--name <name>', 'different name for the pod')
     .choice('--via <how>', 'install a file, or let kubelets load it from `bootstrap serve`', ['file', 'http'], 'file')
-    .runs(async () => (await import('./pods/change.ts')).add)
+    .runs(async () => (await import('./commands/pods/change.ts')).add)
     .examples('bootstrap pods add static-web.yaml --node cp2', 'kustomize build proxy | bootstrap pods add -');
   pods
     .forCluster('remove', 'remove a pod from the cluster file and the nodes')
     .argument('<name>', NAME_OR_SOURCE)
     .forNodes('only from this node (repeatable)')
     .changesFile()
-    .runs(async () => (await import('./pods/change.ts')).remove)
+    .runs(async () => (await import('./commands/pods/change.ts')).remove)
     .examples('bootstrap pods remove static-web', 'bootstrap pods remove static-web --node cp2');
   pods
     .forCluster('stop', 'stop a pod, but keep it in the cluster file')
     .argument('<name>', NAME_OR_SOURCE)
     .forNodes(NODE)
     .changesFile()
-    .runs(async () => (await import('./pods/change.ts')).stop)
+    .runs(async () => (await import('./commands/pods/change.ts')).stop)
     .examples('bootstrap pods stop static-web', 'bootstrap pods stop static-web --node cp2 --yes');
   pods
     .forCluster('start', 'start a stopped pod')
     .argument('<name>', NAME_OR_SOURCE)
     .forNodes(NODE)
     .changesFile()
-    .runs(async () => (await import('./pods/change.ts')).start)
+    .runs(async () => (await import('./commands/pods/change.ts')).start)
     .examples('bootstrap pods start static-web', 'bootstrap pods start static-web --node cp2');
 }
 
@@ -327,7 +327,7 @@ export function userDataCommand(root: CliCommand): void {
     )
     .option('--iso', 'with --provider nocloud: also create an ISO image with the label cidata')
     .option('--out <dir>', 'directory for the files; - for stdout (default: user-data in the cluster directory)')
-    .runs(async () => (await import('./user-data/user-data.ts')).userData)
+    .runs(async () => (await import('./commands/user-data.ts')).userData)
     .examples(
       'bootstrap user-data --provider aws',
       'bootstrap user-data --format ignition --node cp1 --out - > cp1.ign',

@@ -7,10 +7,10 @@ import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { count, listed, oneLine } from '../util/text.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { table } from './format.ts';
+import { ownProgram } from './entry/started-as.ts';
 import { type Data, type Io, processIo } from './io.ts';
+import { table } from './output/format.ts';
 import { withRun } from './run.ts';
-import { ownProgram } from './started-as.ts';
 
 /** Clusters that are processed in parallel. Each is a process that needs about 100 MiB. */
 const AT_ONCE = 8;

@@ -6,8 +6,8 @@ import { createColors } from 'picocolors';
 import type { Json } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { advisedAs, clusterFlagsOf, printable, withClusterFlags } from './format.ts';
-import { startedAs } from './started-as.ts';
+import { startedAs } from './entry/started-as.ts';
+import { advisedAs, clusterFlagsOf, printable, withClusterFlags } from './output/format.ts';
 
 const COLORS = ['bold', 'dim', 'red', 'green', 'yellow', 'cyan'] as const;
 

@@ -4,8 +4,8 @@ import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { unforeseen } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { Interrupted, reportError, reportErrorData } from './format.ts';
 import { endOnClosedStreams, type Io, processIo } from './io.ts';
+import { Interrupted, reportError, reportErrorData } from './output/format.ts';
 import { program } from './program.ts';
 
 /**

@@ -1,8 +1,8 @@
 import { allNodes } from '../config/cluster.ts';
 import { awaitLogins } from '../machines/first-login.ts';
-import { chosenNodes } from '../workflows/nodes.ts';
+import { chosenNodes } from '../operation/nodes.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { parseTime } from './format.ts';
+import { parseTime } from './output/format.ts';
 import { withRun } from './run.ts';
 import type { OpenedCluster } from './workspace.ts';
 

@@ -1,17 +1,17 @@
 import { setMaxListeners } from 'node:events';
 import { join } from 'node:path';
 import { closeAllNow } from '../machines/open-transport.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import { type Run, startRun } from '../operation/run.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
 import { checkTimeoutFactor, withSlowHint } from '../util/timeouts.ts';
-import { renderClusterDirectory } from '../workflows/cluster-directory.ts';
-import type { Workspace } from '../workflows/load-cluster.ts';
-import { type Run, startRun } from '../workflows/run.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { Interrupted, reportFaults } from './format.ts';
 import { atMostEvery, type Io, onSignal, outlivingStreams } from './io.ts';
+import { Interrupted, reportFaults } from './output/format.ts';
 import { openCluster, packageVersion, VERSION_FILE } from './workspace.ts';
 
 /** Opens a cluster, and renders the files that its nodes should have without writing anything. */

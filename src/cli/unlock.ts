@@ -1,13 +1,13 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
+import { keepOutOfGit } from '../operation/gitignore.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
 import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
-import { keepOutOfGit } from '../workflows/gitignore.ts';
-import type { Workspace } from '../workflows/load-cluster.ts';
-import { Interrupted, reportFaults } from './format.ts';
 import type { Io } from './io.ts';
+import { Interrupted, reportFaults } from './output/format.ts';
 
 /**
  * Decrypts the keys of a cluster if they are encrypted.

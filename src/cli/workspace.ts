@@ -2,13 +2,13 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { commonDir } from '../config/contents.ts';
+import { checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
-import { checkProfileNames, loadChecked, type Workspace } from '../workflows/load-cluster.ts';
-import { forRenewal, loadForCertificates } from '../workflows/load-for-certificates.ts';
+import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
-import { shownPath } from './format.ts';
 import { type Io, onSignal, processIo } from './io.ts';
+import { shownPath } from './output/format.ts';
 import { unlock } from './unlock.ts';
 
 /** Files of the package that the program needs. */

@@ -1,9 +1,9 @@
+import type { ApiClient, CallOptions } from '../clients/api-client.ts';
+import { openHttp } from '../clients/https-client.ts';
+import { failureIn, type ProbeProblem, seenIn } from '../clients/probe-error.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import { errorText } from '../util/errors.ts';
-import type { ApiClient, CallOptions } from './api-client.ts';
-import { openHttp } from './https-client.ts';
 import type { ManagedNode } from './managed-node.ts';
-import { failureIn, type ProbeProblem, seenIn } from './probe-error.ts';
 
 export interface Health {
   readonly ok: boolean;

@@ -1,5 +1,5 @@
-import type { Bundle } from '../bundle/bundle.ts';
 import type { PlanFacts } from '../machines/node-facts.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { sha256 } from '../util/sha256.ts';
 

@@ -1,5 +1,4 @@
-import { BootstrapError } from '../util/errors.ts';
-import type { CallOptions } from './api-client.ts';
+import type { CallOptions } from '../clients/api-client.ts';
 import {
   type EndpointStatus,
   type EtcdAlarm,
@@ -8,10 +7,11 @@ import {
   etcdAlarms,
   etcdMembers,
   etcdRead,
-} from './etcd-client.ts';
-import type { HttpClient } from './https-client.ts';
+} from '../clients/etcd-client.ts';
+import type { HttpClient } from '../clients/https-client.ts';
+import { ProbeError, seenIn } from '../clients/probe-error.ts';
+import { BootstrapError } from '../util/errors.ts';
 import type { EtcdLook, NodeClient } from './node-client.ts';
-import { ProbeError, seenIn } from './probe-error.ts';
 
 /** The observed state of the etcd member of one node. */
 export interface MemberReport {

@@ -1,14 +1,14 @@
+import { type ApiClient, type ApiOptions, openApi } from '../clients/api-client.ts';
+import type { RetryOptions } from '../clients/api-retry.ts';
+import { servedLeaf } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { formatHostPort, type HostPort } from '../kubernetes/addresses.ts';
 import type { AuthorityName, KeyPair, Pki } from '../pki/pki.ts';
 import { advertiseAddress, apiPlace, bindAddress, securePort } from '../render/view/common.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { secondsText } from '../util/text.ts';
-import { type ApiClient, type ApiOptions, openApi } from './api-client.ts';
-import type { RetryOptions } from './api-retry.ts';
 import { type Health, readyz } from './component-health.ts';
 import { isFor, namesOf } from './endpoints/report.ts';
-import { servedLeaf } from './https-client.ts';
 
 /** An address at which an API server can be reached directly from this machine. */
 interface ApiAddress extends HostPort {

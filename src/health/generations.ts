@@ -1,3 +1,5 @@
+import { type ApiClient, apiFailure, isMissing, isSuccess } from '../clients/api-client.ts';
+import { type ObjectApi, requestWithRetry, retryFor } from '../clients/api-retry.ts';
 import type { NodeAgent } from '../machines/agent.ts';
 import { REVISIONS } from '../machines/revisions.ts';
 import { type ProviderLists, readProviders } from '../pki/encryption.ts';
@@ -18,8 +20,6 @@ import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../render/layout.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { textAt } from '../util/json.ts';
-import { type ApiClient, apiFailure, isMissing, isSuccess } from './api-client.ts';
-import { type ObjectApi, requestWithRetry, retryFor } from './api-retry.ts';
 import { readReachable } from './managed-node.ts';
 
 /** The file with the generations on a node (templates/node/node.sh). */

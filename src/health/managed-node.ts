@@ -1,4 +1,3 @@
-import type { Bundle } from '../bundle/bundle.ts';
 import type { ClusterNode } from '../config/cluster.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
@@ -6,6 +5,7 @@ import type { MachinePackages } from '../machines/packages.ts';
 import type { MachineReport, PreflightQuestions } from '../machines/preflight.ts';
 import type { ProbeResult, ProbeTarget } from '../machines/probe.ts';
 import type { Transport } from '../machines/transport.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';

@@ -1,17 +1,17 @@
+import { type ApiClient, openApi } from '../clients/api-client.ts';
+import { openEtcd } from '../clients/etcd-client.ts';
+import { type HttpClient, servedCertificate } from '../clients/https-client.ts';
+import { ProbeError } from '../clients/probe-error.ts';
 import { parseEtcdUrl } from '../kubernetes/addresses.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import type { Pki } from '../pki/pki.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { below } from '../util/json.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import { type ApiClient, openApi } from './api-client.ts';
 import type { ServedCertificate, Server } from './certificates/served.ts';
 import { componentHealth, type Health, listens, notOk, readyz } from './component-health.ts';
-import { openEtcd } from './etcd-client.ts';
 import { etcdReport, type MemberReport, unreachableMember } from './etcd-report.ts';
 import { credentials, superAdmin } from './find-api.ts';
-import { type HttpClient, servedCertificate } from './https-client.ts';
-import { ProbeError } from './probe-error.ts';
 import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from './process.ts';
 
 /**

@@ -1,8 +1,9 @@
-import type { Bundle } from '../bundle/bundle.ts';
+import type { ApiClient } from '../clients/api-client.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { REVISIONS } from '../machines/revisions.ts';
 import type { RuntimePods } from '../machines/runtime-pods.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import { type Certificate, certificatesIn } from '../pki/certificate.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { MANIFESTS, POD_COMPONENTS, PORTS, type PodComponent } from '../render/layout.ts';
@@ -10,18 +11,17 @@ import { BootstrapError } from '../util/errors.ts';
 import { below, textAt } from '../util/json.ts';
 import { oneLine } from '../util/text.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import type { ApiClient } from './api-client.ts';
 import { KUBELET_OWN } from './certificates/inventory.ts';
 import { type ServedCertificate, servedToClients } from './certificates/served.ts';
 import type { Health } from './component-health.ts';
 import { type Drift, driftOf, straysOf } from './drift.ts';
 import { factsRequest, type ManagedNode } from './managed-node.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
-import { type MirrorPod, mirrorPods } from './mirror-pod.ts';
 import { COMPONENTS_WITH_HEALTH, type NodeClient } from './node-client.ts';
-import { hasOwnLog, podStartErrors } from './pod-trouble.ts';
-import { judgePod } from './pod-verdict.ts';
-import { desiredPods, kubeletHealthPort } from './wanted.ts';
+import { desiredPods, kubeletHealthPort } from './pods/desired.ts';
+import { type MirrorPod, mirrorPods } from './pods/mirror-pod.ts';
+import { hasOwnLog, podStartErrors } from './pods/problems.ts';
+import { judgePod } from './pods/verdict.ts';
 
 /** All components of a control-plane node, in the order in which they are shown. */
 export type NodeComponent = 'kubelet' | PodComponent;

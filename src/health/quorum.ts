@@ -1,6 +1,6 @@
+import type { EtcdMember } from '../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
 import { reportsTimeout } from '../util/timeouts.ts';
-import type { EtcdMember } from './etcd-client.ts';
 import type { MemberReport } from './etcd-report.ts';
 
 /** An etcd member according to the cluster and to its own status. */

@@ -1,7 +1,7 @@
+import type { CallOptions } from '../clients/api-client.ts';
+import { contentOf, keysBelow, keysHolding } from '../clients/etcd-client.ts';
+import type { HttpClient } from '../clients/https-client.ts';
 import { IDENTITY, keyNameOf, type Provider } from '../pki/encryption.ts';
-import type { CallOptions } from './api-client.ts';
-import { contentOf, keysBelow, keysHolding } from './etcd-client.ts';
-import type { HttpClient } from './https-client.ts';
 
 const BEGINNING = /^k8s:enc:([^:]{1,20}):v\d:([^:]{1,200}):/;
 

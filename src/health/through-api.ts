@@ -1,7 +1,9 @@
-import type { Bundle, BundleFile } from '../bundle/bundle.ts';
+import { type ApiClient, type CallOptions, conditionOf } from '../clients/api-client.ts';
+import { servedCertificate } from '../clients/https-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { isStoredAs } from '../kubernetes/as-stored.ts';
 import { nameOf, readManifest } from '../kubernetes/manifest.ts';
+import type { Bundle, BundleFile } from '../node-files/node-files.ts';
 import { uniqueCertificates } from '../pki/certificate.ts';
 import { factsOf, hostIn } from '../pki/facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../render/layout.ts';
@@ -19,13 +21,11 @@ import {
   withEntries,
 } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
-import { type ApiClient, type CallOptions, conditionOf } from './api-client.ts';
 import { type Health, notOk } from './component-health.ts';
-import { servedCertificate } from './https-client.ts';
 import { nameOnNode, podNameIn } from './manifest.ts';
-import { mirrorPodOf } from './mirror-pod.ts';
+import { withoutPodNetwork } from './network/probe.ts';
 import { NOTHING_SEEN, type NodeState } from './node-state.ts';
-import { withoutPodNetwork } from './pod-network.ts';
+import { mirrorPodOf } from './pods/mirror-pod.ts';
 
 /** The state of a cluster's nodes according to the API, for users without SSH access. */
 export interface ApiView {

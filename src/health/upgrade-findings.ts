@@ -1,8 +1,8 @@
+import type { ApiClient } from '../clients/api-client.ts';
+import { seenIn } from '../clients/probe-error.ts';
 import { undecodableVersions } from '../kubernetes/api-versions.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
 import { below, isMap, type JsonMap, listAt, textAt } from '../util/json.ts';
-import type { ApiClient } from './api-client.ts';
-import { seenIn } from './probe-error.ts';
 
 const SECONDS = 30;
 const REQUESTED = /^apiserver_requested_deprecated_apis\{/;

@@ -185,3 +185,8 @@ export function localAddress(address: string): string {
   if (!isWildcard(address)) return address;
   return address.includes(':') ? '::1' : '127.0.0.1';
 }
+
+/** Compares addresses by value: `fd00::1` equals `fd00:0::1`. */
+export function sameAddress(a: string | undefined, b: string | undefined): boolean {
+  return a !== undefined && b !== undefined && canonicalHost(a) === canonicalHost(b);
+}

@@ -1,4 +1,4 @@
-import { readIndexLine } from '../bundle/revision-index.ts';
+import { readIndexLine } from '../node-files/revision-index.ts';
 import { recordsIn } from './node-script.ts';
 
 /** The state of a node, read in one call without changing anything. */

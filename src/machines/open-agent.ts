@@ -1,12 +1,12 @@
 import { randomBytes } from 'node:crypto';
-import type { Bundle } from '../bundle/bundle.ts';
-import { revisionIndex, SCRIPT_FILE } from '../bundle/revision-index.ts';
-import { packFiles, unpackFiles } from '../bundle/tar.ts';
+import type { Bundle } from '../node-files/node-files.ts';
+import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
 import { type Generation, generationsText } from '../pki/generation.ts';
 import { askedTogether } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 import { logged } from '../util/log.ts';
+import { packFiles, unpackFiles } from '../util/tar.ts';
 import type {
   ActivateOptions,
   ContainerLog,

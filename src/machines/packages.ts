@@ -1,6 +1,6 @@
 import { createReadStream } from 'node:fs';
-import type { BundledFile } from '../bundle/offline.ts';
 import type { PackageOrigin } from '../config/cluster.ts';
+import type { BundledFile } from '../offline/bundle.ts';
 import { PART, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
 import type { Transport } from './transport.ts';

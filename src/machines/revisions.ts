@@ -1,5 +1,5 @@
-import { type Bundle, type BundleFile, type FileEffect, makeBundle } from '../bundle/bundle.ts';
-import { type IndexEntry, readDirectoryLine, readIndexLine } from '../bundle/revision-index.ts';
+import { type Bundle, type BundleFile, type FileEffect, makeBundle } from '../node-files/node-files.ts';
+import { type IndexEntry, readDirectoryLine, readIndexLine } from '../node-files/revision-index.ts';
 import { podOfFile } from '../render/static-pods/static-pod.ts';
 import type { NodeAgent } from './agent.ts';
 

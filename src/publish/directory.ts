@@ -9,7 +9,7 @@ import {
   rmdirSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import type { Bundle } from '../bundle/bundle.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import {
   type AtomicFile,
   isTemporaryName,

@@ -1,18 +1,18 @@
-import type { Bundle } from '../bundle/bundle.ts';
 import { CIS_CHECKS, type CisCheck } from '../kubernetes/cis-checks.ts';
 import { type Flag, flagsIn, lastFlag, valuesByName, wordsOf } from '../kubernetes/command-line.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { parseGoBool } from '../kubernetes/go-values.ts';
 import { containerOf, readManifest } from '../kubernetes/manifest.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import { certificatesIn, shareAuthority } from '../pki/certificate.ts';
 import { below, isMap, type Json, listAt, textAt } from '../util/json.ts';
 import { listed } from '../util/text.ts';
 import { mountsOf, onHost } from './check/mounts.ts';
+import { manifestPath } from './draft-node.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, KUBELET_UNIT, POD_COMPONENTS, type PodComponent } from './layout.ts';
 import { kubeletServes } from './listeners.ts';
 import { settingPath } from './place.ts';
-import { manifestPath } from './plan-node.ts';
-import { readSystemdWord } from './systemd-unit.ts';
+import { readSystemdWord } from './systemd-word.ts';
 
 /**
  * `fail`: an automated check of the benchmark fails. `warn`: a manual check whose recommendation is not followed. `review`: must

@@ -1,6 +1,7 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER, NODE_STATE } from './layout.ts';
-import { emitUnit, systemdWord } from './systemd-unit.ts';
+import { emitUnit } from './systemd-unit.ts';
+import { systemdWord } from './systemd-word.ts';
 import { etcdClientURL } from './view/common.ts';
 
 /** The systemd units that take etcd snapshots on a control-plane node, with their paths; empty if disabled. */

@@ -1,7 +1,7 @@
-import type { Bundle } from '../bundle/bundle.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { parseEtcdUrl } from '../kubernetes/addresses.ts';
 import { containerOf } from '../kubernetes/manifest.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import { below } from '../util/json.ts';
 import type { PlannedPod } from './context.ts';
 import { ETCD_USER_FILE } from './layout.ts';

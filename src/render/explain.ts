@@ -5,10 +5,10 @@ import type { Located } from '../util/errors.ts';
 import { below, type Json, mapOf } from '../util/json.ts';
 import { didYouMean } from '../util/text.ts';
 import type { RenderContext } from './context.ts';
+import { draftNode, type NodeDraft, planCluster } from './draft-node.ts';
 import type { FlagUse } from './flag-use.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
 import { patchOfField } from './place.ts';
-import { draftNode, type NodeDraft, planCluster } from './plan-node.ts';
 import { locateSources } from './view/common.ts';
 import { flagSources } from './view/control-plane.ts';
 

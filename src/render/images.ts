@@ -6,7 +6,7 @@ import type { Addon } from './cluster/addons.ts';
 import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
 import type { RenderContext } from './context.ts';
-import { planCluster } from './plan-node.ts';
+import { planCluster } from './draft-node.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
 

@@ -1,9 +1,9 @@
-import type { Bundle, BundleFile } from '../bundle/bundle.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
+import type { Bundle, BundleFile } from '../node-files/node-files.ts';
 import { isList, type Json, type JsonMap, sameJson } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
+import { manifestPath } from './draft-node.ts';
 import { changeContainer } from './overlay.ts';
-import { manifestPath } from './plan-node.ts';
 import { restampPod, unstampedPod } from './stamp.ts';
 
 /**

@@ -1,14 +1,21 @@
 import { dirname, resolve } from 'node:path/posix';
-import { type Bundle, type BundleDirectory, type BundleFile, type FileEffect, makeBundle } from '../bundle/bundle.ts';
 import { valuesByName } from '../kubernetes/command-line.ts';
 import type { Component } from '../kubernetes/component.ts';
 import { minorFacts } from '../kubernetes/facts.ts';
 import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/file-flags.ts';
+import {
+  type Bundle,
+  type BundleDirectory,
+  type BundleFile,
+  type FileEffect,
+  makeBundle,
+} from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Mount, mountsOf, onHost } from './check/mounts.ts';
 import type { PlannedPod } from './context.ts';
+import { manifestPath, type NodeDraft } from './draft-node.ts';
 import { etcdOwner } from './etcd-user.ts';
 import type { FlagUse } from './flag-use.ts';
 import {
@@ -25,7 +32,6 @@ import {
 } from './layout.ts';
 import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './named-files.ts';
 import { ROOT } from './node-files.ts';
-import { manifestPath, type NodeDraft } from './plan-node.ts';
 import { inputsDigest, isStartFile, stampPod } from './stamp.ts';
 import { stampStaticPods } from './static-pods/plan-static-pods.ts';
 import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';

@@ -1,4 +1,4 @@
-import type { BundleFile } from '../bundle/bundle.ts';
+import type { BundleFile } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type JsonMap, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';

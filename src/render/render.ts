@@ -1,14 +1,14 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Bundle } from '../bundle/bundle.ts';
 import type { Cluster } from '../config/cluster.ts';
+import type { Bundle } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { BootstrapError, type Fault, uniqueFaults } from '../util/errors.ts';
 import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
+import { planCluster } from './draft-node.ts';
 import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
 import { type KnownInputs, nodeOutput } from './node-bundle.ts';
-import { planCluster } from './plan-node.ts';
 import { hasApi } from './view/common.ts';
 
 export interface Rendered {

@@ -1,6 +1,6 @@
-import { type ApiClient, conditionOf, isMissing, isSuccess, messageOf, reasonOf } from '../health/api-client.ts';
-import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../health/api-retry.ts';
-import { podsOn, watchObjects } from '../health/api-watch.ts';
+import { type ApiClient, conditionOf, isMissing, isSuccess, messageOf, reasonOf } from '../clients/api-client.ts';
+import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
+import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import { type Bundle, type BundleFile, makeBundle } from '../bundle/bundle.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/managed-node.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
 import { revisionBundle } from '../machines/revisions.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../node-files/node-files.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
 import { ENDPOINTS_FILE, ETCD_PART, ETCD_PKI, HAPROXY_DIR, PKI, PKI_PARTS, POD_SERVER_CA } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';

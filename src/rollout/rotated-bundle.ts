@@ -1,11 +1,11 @@
-import { type Bundle, type BundleFile, makeBundle } from '../bundle/bundle.ts';
 import { ETCD_MANIFEST } from '../health/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/manifest.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../node-files/node-files.ts';
 import type { Subject } from '../pki/rotation/journal.ts';
+import { manifestPath } from '../render/draft-node.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, PKI, type PodComponent } from '../render/layout.ts';
 import { changeContainer } from '../render/overlay.ts';
-import { manifestPath } from '../render/plan-node.ts';
 import { restampPod } from '../render/stamp.ts';
 import { isWithin } from '../render/view/common.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';

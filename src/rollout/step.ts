@@ -1,9 +1,9 @@
 import type { ManagedNode } from '../health/managed-node.ts';
 import { runtimeOf } from '../health/node-state.ts';
-import { hasOwnLog } from '../health/pod-trouble.ts';
-import { judgePod } from '../health/pod-verdict.ts';
+import { desiredPods, manifestsOf } from '../health/pods/desired.ts';
+import { hasOwnLog } from '../health/pods/problems.ts';
+import { judgePod } from '../health/pods/verdict.ts';
 import { shutdownDelay } from '../health/process.ts';
-import { desiredPods, manifestsOf } from '../health/wanted.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -11,7 +11,7 @@ import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, retryable, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
 import { observedDigest } from './plan/plan-document.ts';
-import type { NodePlan } from './plan.ts';
+import type { NodePlan } from './plan/types.ts';
 import type { StepOutcome } from './take-steps.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */

@@ -3,9 +3,9 @@ import type { UnifiedDiff } from '../config/unified-diff.ts';
 import { revisionTrustPaths } from '../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
-import { CLOCK_LIMIT, isUnprovisioned, ROOM } from '../health/preflight.ts';
+import { manifestsOf } from '../health/pods/desired.ts';
+import { CLOCK_LIMIT, isUnprovisioned, ROOM } from '../health/preflight/checks.ts';
 import { fileTexts } from '../health/process.ts';
-import { manifestsOf } from '../health/wanted.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
 import { RUNNING_PATHS, runningBy } from './changes/running.ts';
@@ -13,7 +13,7 @@ import type { Observer } from './control-plane/observer.ts';
 import { expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { pathsToRead, planNode } from './plan/make-plan.ts';
 import type { NodeSituation, Situation } from './plan/order.ts';
-import type { NodePlan } from './plan.ts';
+import type { NodePlan } from './plan/types.ts';
 
 /** The observed state of the reachable control-plane nodes and of the cluster. */
 export type Survey = Awaited<ReturnType<typeof survey>>;

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
+import { isMissing, isSuccess, reasonOf } from '../clients/api-client.ts';
+import { type ObjectApi, patchObject, readObject, requestWithRetry, retryFor } from '../clients/api-retry.ts';
 import type { Cluster } from '../config/cluster.ts';
-import { isMissing, isSuccess, reasonOf } from '../health/api-client.ts';
-import { type ObjectApi, patchObject, readObject, requestWithRetry, retryFor } from '../health/api-retry.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
 import { readCertificates } from '../pki/certificate.ts';
 import { apiEndpoint } from '../render/view/common.ts';

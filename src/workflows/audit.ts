@@ -1,8 +1,12 @@
-import { type Bundle, type BundleFile, makeBundle } from '../bundle/bundle.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../node-files/node-files.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import { anyApi, type Connections, withConnections } from '../operation/connections.ts';
+import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
+import type { Run } from '../operation/run.ts';
 import { type Audited, auditBundle, isKubeletUnit, type ProxyConfig } from '../render/audit.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
@@ -10,10 +14,6 @@ import { withNames } from '../render/etcd-user.ts';
 import { hasApi } from '../render/view/common.ts';
 import { type Json, textAt } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
-import type { RenderedDirectory } from './cluster-directory.ts';
-import { anyApi, type Connections, withConnections } from './connections.ts';
-import type { CheckedCluster, Workspace } from './load-cluster.ts';
-import type { Run } from './run.ts';
 
 /** The result of a check, and the nodes that it applies to. */
 export interface AuditFinding extends Audited {

@@ -5,14 +5,14 @@ import type { GivenSources } from '../config/contents.ts';
 import type { ClusterFileText } from '../config/edit-lists.ts';
 import { readTextFile } from '../config/read-file.ts';
 import { asList, asText, at } from '../config/tree.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { type ClusterOptions, load, loadChecked, type Workspace, withHint } from '../operation/load-cluster.ts';
+import { chosenNodes } from '../operation/nodes.ts';
+import type { Run } from '../operation/run.ts';
 import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type Applied, type ApplyClusterRequest, apply } from './apply/apply.ts';
-import { renderClusterDirectory } from './cluster-directory.ts';
-import { type ClusterOptions, load, loadChecked, type Workspace, withHint } from './load-cluster.ts';
-import { chosenNodes } from './nodes.ts';
-import type { Run } from './run.ts';
 import { COPIES, type Entry, entriesOf } from './static-pods/entries.ts';
 
 /** The exact content of the cluster file. */

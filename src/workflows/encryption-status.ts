@@ -1,9 +1,11 @@
+import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/formats.ts';
-import type { HttpClient } from '../health/https-client.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/stored-encryption.ts';
 import type { SnapshotFile } from '../machines/agent.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import type { Connections } from '../operation/connections.ts';
 import {
   IDENTITY,
   type Provider,
@@ -20,8 +22,6 @@ import { ownEncryption } from '../rollout/changes/etcd.ts';
 import type { ClusterChange } from '../rollout/changes/refusal.ts';
 import { runningWith } from '../rollout/changes/running.ts';
 import { BootstrapError } from '../util/errors.ts';
-import type { RenderedDirectory } from './cluster-directory.ts';
-import type { Connections } from './connections.ts';
 
 export type Stored = Awaited<ReturnType<typeof storedIn>>[number];
 

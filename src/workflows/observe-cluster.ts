@@ -1,3 +1,4 @@
+import { ProbeError } from '../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import { readyz } from '../health/component-health.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
@@ -7,12 +8,17 @@ import {
   readGenerationRecords,
   revisionsWithRemovedTrust,
 } from '../health/generations.ts';
+import { observePodNetwork, type PodNetwork } from '../health/network/problems.ts';
 import { isReached, type NodeState, readNodes } from '../health/node-state.ts';
-import { observePodNetwork, type PodNetwork } from '../health/pod-network-problems.ts';
-import { ProbeError } from '../health/probe-error.ts';
 import { type ClusterObservation, type EtcdObservation, observeEtcd, observeNode } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
+import type { RenderedCluster, RenderedDirectory } from '../operation/cluster-directory.ts';
+import { type Connections, readyApi, refreshAll, withConnections } from '../operation/connections.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import { machinesFor } from '../operation/nodes.ts';
+import { withReader } from '../operation/reader.ts';
+import type { Run } from '../operation/run.ts';
 import { sameEndpoint } from '../pki/endpoints.ts';
 import { current } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
@@ -22,12 +28,6 @@ import { apiEndpoint } from '../render/view/common.ts';
 import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './apply/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './apply/kubelet-certificates.ts';
-import type { RenderedCluster, RenderedDirectory } from './cluster-directory.ts';
-import { type Connections, readyApi, refreshAll, withConnections } from './connections.ts';
-import type { Workspace } from './load-cluster.ts';
-import { machinesFor } from './nodes.ts';
-import { withReader } from './reader.ts';
-import type { Run } from './run.ts';
 
 interface ObserveClusterInput extends RenderedCluster {
   readonly chosen: ReadonlySet<string>;

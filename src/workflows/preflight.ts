@@ -1,20 +1,20 @@
-import { openOfflineBundle } from '../bundle/offline.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
-import { type Finding, preflightFindings, unavailableImages } from '../health/preflight.ts';
-import { questionsFor } from '../health/preflight-questions.ts';
+import { type Finding, preflightFindings, unavailableImages } from '../health/preflight/checks.ts';
+import { questionsFor } from '../health/preflight/probes.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { machinePackages } from '../machines/packages.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
+import { openOfflineBundle } from '../offline/bundle.ts';
+import { withTransports } from '../operation/connections.ts';
+import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
+import { nodeNamed } from '../operation/nodes.ts';
+import type { Run } from '../operation/run.ts';
 import { imagesByNode } from '../render/images.ts';
 import { prepareArguments } from '../render/machine-options.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import { withTransports } from './connections.ts';
-import type { CheckedCluster, Workspace } from './load-cluster.ts';
-import { nodeNamed } from './nodes.ts';
-import type { Run } from './run.ts';
 
 export interface PreflightRequest {
   readonly space: Pick<Workspace, 'packageDir'>;

@@ -4,6 +4,10 @@ import { ETCD_MANIFEST, factsRequest } from '../health/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../health/quorum.ts';
 import { begunRestore, hasRestored, type NodeFacts, type RestoreFacts } from '../machines/node-facts.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { type Connections, refreshAll, withConnections } from '../operation/connections.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
 import { openPkiStore } from '../pki/store.ts';
 import { desiredMembers, isAt } from '../rollout/control-plane/members.ts';
@@ -13,13 +17,9 @@ import { isoSeconds, listed } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { type Applied, type ApplyClusterRequest, apply, recovery } from './apply/apply.ts';
-import { renderClusterDirectory } from './cluster-directory.ts';
-import { type Connections, refreshAll, withConnections } from './connections.ts';
 import { unreadable } from './encryption-status.ts';
 import { type RestorePoint, readSnapshotFile, restore, unfinished } from './etcd/restore.ts';
 import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn } from './etcd/snapshot.ts';
-import type { Workspace } from './load-cluster.ts';
-import type { Run } from './run.ts';
 
 /** The state of the etcd data, read from the machines without the API. */
 export type EtcdDataState =

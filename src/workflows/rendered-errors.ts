@@ -1,15 +1,15 @@
 import { join } from 'node:path';
-import type { Bundle } from '../bundle/bundle.ts';
 import { clusterFileError } from '../config/load.ts';
+import type { Bundle } from '../node-files/node-files.ts';
+import { inventoryOf } from '../operation/cluster-directory.ts';
+import { type ClusterOptions, loadUnchecked, refuseOutside, type Workspace } from '../operation/load-cluster.ts';
 import { availablePki, listPki } from '../pki/list.ts';
 import type { Pki } from '../pki/pki.ts';
 import { openPkiStore, readStored } from '../pki/store.ts';
 import { renderCluster } from '../render/render.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../render/stamp.ts';
 import { BootstrapError, type Fault } from '../util/errors.ts';
-import { inventoryOf } from './cluster-directory.ts';
-import { type ClusterOptions, loadUnchecked, refuseOutside, type Workspace } from './load-cluster.ts';
-import type { CertifiableCluster } from './load-for-certificates.ts';
+import type { CertifiableCluster } from './certs/load.ts';
 
 interface Judgement {
   /** Undefined if `render` succeeds. */

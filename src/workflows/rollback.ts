@@ -9,18 +9,18 @@ import { factsRequest, type ManagedNode, type WorkerNode } from '../health/manag
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
 import { revisionBundle } from '../machines/revisions.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import { type Connections, rejectStaleCopy, withConnections } from '../operation/connections.ts';
+import { machinesFor } from '../operation/nodes.ts';
+import type { Run } from '../operation/run.ts';
 import { storedUnencrypted } from '../pki/encryption.ts';
 import type { Expired } from '../rollout/plan/expired.ts';
-import { planChanges } from '../rollout/plan/make-plan.ts';
-import type { Plan } from '../rollout/plan.ts';
+import { planChanges } from '../rollout/plan/has-changes.ts';
+import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import { type Applied, type ApplyRequest, ROLL_BACK, runTasks } from './apply/apply.ts';
 import { planRollout, type RolloutPlan } from './apply/plan.ts';
-import type { RenderedDirectory } from './cluster-directory.ts';
-import { type Connections, rejectStaleCopy, withConnections } from './connections.ts';
-import { machinesFor } from './nodes.ts';
-import type { Run } from './run.ts';
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'> {
   readonly rendered: RenderedDirectory;

@@ -2,14 +2,14 @@ import type { Cluster } from '../config/cluster.ts';
 import { withSpec } from '../config/edit-lists.ts';
 import { at } from '../config/tree.ts';
 import { KNOWN_MINORS, newestPatch, parseVersion } from '../kubernetes/version.ts';
+import type { ClusterOptions } from '../operation/load-cluster.ts';
+import type { Run } from '../operation/run.ts';
 import type { EmulationEnd } from '../rollout/changes/versions.ts';
-import type { Plan } from '../rollout/plan.ts';
+import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
 import { type Applied, type ApplyClusterRequest, apply } from './apply/apply.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
-import type { ClusterOptions } from './load-cluster.ts';
-import type { Run } from './run.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
 export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>) {

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { readSystemdWord } from '../../src/render/systemd-unit.ts';
+import { readSystemdWord } from '../../src/render/systemd-word.ts';
 import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 

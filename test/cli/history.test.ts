@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 import { historyText } from '../../src/cli/commands/history.ts';
-import type { ApiClient } from '../../src/health/api-client.ts';
-import { withConnections } from '../../src/workflows/connections.ts';
-import { historyIn, recorded, withRevisions } from '../../src/workflows/history.ts';
-import { startRun } from '../../src/workflows/run.ts';
+import type { ApiClient } from '../../src/clients/api-client.ts';
+import { withConnections } from '../../src/operation/connections.ts';
+import { historyIn, recorded, withRevisions } from '../../src/operation/history.ts';
+import { startRun } from '../../src/operation/run.ts';
 import { emptyDir } from '../support/cli.ts';
 
 /** A cluster whose API only has the ConfigMap with the history. */

@@ -4,14 +4,14 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import type { Bundle } from '../../src/bundle/bundle.ts';
-import { planText } from '../../src/cli/plan-text.ts';
+import { planText } from '../../src/cli/output/plan-text.ts';
+import type { Bundle } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { renderCluster } from '../../src/render/render.ts';
-import type { Plan } from '../../src/rollout/plan.ts';
+import type { Plan } from '../../src/rollout/plan/types.ts';
 import { temporaryDirectory } from '../pki/tools.ts';
 import { clusterOf, contextFor, render, specOf } from '../render/fixtures.ts';
 import {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { metricsText } from '../../src/cli/status-metrics.ts';
+import { metricsText } from '../../src/cli/output/status-metrics.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import {

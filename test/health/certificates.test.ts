@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { prometheusText } from '../../src/cli/certs/list.ts';
+import { prometheusText } from '../../src/cli/commands/certs/list.ts';
 import type { CertificateRow } from '../../src/health/certificates/inventory.ts';
 import { type LiveInput, liveView } from '../../src/health/certificates/live.ts';
 import { onChange } from '../../src/health/certificates/uses.ts';

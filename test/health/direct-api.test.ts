@@ -1,7 +1,7 @@
 import type { RequestListener } from 'node:http';
 import { describe, expect, it } from 'vitest';
+import { type RetryOptions, retryFor } from '../../src/clients/api-retry.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
-import { type RetryOptions, retryFor } from '../../src/health/api-retry.ts';
 import { apiAddresses, findApi, refuseUnknownEndpoint, type SeenApi } from '../../src/health/find-api.ts';
 import type { Pki } from '../../src/pki/pki.ts';
 import { clusterOf, fakePki, specOf } from '../render/fixtures.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { hasOwnLog, lastKubeletError, podStartErrors } from '../../src/health/pod-trouble.ts';
-import { judgePod } from '../../src/health/pod-verdict.ts';
+import { hasOwnLog, lastKubeletError, podStartErrors } from '../../src/health/pods/problems.ts';
+import { judgePod } from '../../src/health/pods/verdict.ts';
 import type { ContainerEnd, RuntimePod, RuntimePods } from '../../src/machines/runtime-pods.ts';
 
 const ETCD = { name: 'etcd-cp1', digest: 'new', containers: ['etcd'] };

@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import type { EndpointStatus, EtcdMember } from '../../src/health/etcd-client.ts';
+import type { EndpointStatus, EtcdMember } from '../../src/clients/etcd-client.ts';
 import { type MemberReport, unreachableMember } from '../../src/health/etcd-report.ts';
 import { etcdView, reasonsNotToStop } from '../../src/health/quorum.ts';
 

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { expect, test } from 'vitest';
-import { readSnapshot } from '../../src/health/etcd-client.ts';
-import type { HttpClient } from '../../src/health/https-client.ts';
+import { readSnapshot } from '../../src/clients/etcd-client.ts';
+import type { HttpClient } from '../../src/clients/https-client.ts';
 
 const store = Buffer.from('what etcd keeps, in several pieces of any length');
 const digest = createHash('sha256').update(store).digest();

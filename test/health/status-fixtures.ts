@@ -1,11 +1,11 @@
-import { type Bundle, bundleDigest, makeBundle } from '../../src/bundle/bundle.ts';
 import type { ServedCertificate, Server } from '../../src/health/certificates/served.ts';
 import type { Health } from '../../src/health/component-health.ts';
-import type { MirrorPod } from '../../src/health/mirror-pod.ts';
 import { type CertificateSeen, type NodeState, unreachableNode } from '../../src/health/node-state.ts';
+import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import type { EtcdMemberView, EtcdView } from '../../src/health/quorum.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
+import { type Bundle, bundleDigest, makeBundle } from '../../src/node-files/node-files.ts';
 import type { Certificate } from '../../src/pki/certificate.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
 

@@ -2,7 +2,7 @@ import { randomBytes, X509Certificate } from 'node:crypto';
 import { expect, test } from 'vitest';
 import { manifestPod } from '../../src/health/manifest.ts';
 import { certificatesSeen } from '../../src/health/node-state.ts';
-import { lastMessage } from '../../src/health/pod-trouble.ts';
+import { lastMessage } from '../../src/health/pods/problems.ts';
 import { readManifest } from '../../src/kubernetes/manifest.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { issueAuthority } from '../../src/pki/x509.ts';

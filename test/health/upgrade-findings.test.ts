@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { ApiClient } from '../../src/health/api-client.ts';
+import type { ApiClient } from '../../src/clients/api-client.ts';
 import { deadWebhooks, removedIn, unreadableObjects } from '../../src/health/upgrade-findings.ts';
 
 test('lists each API version that is used and removed in the next minor version once', () => {

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
-import { metricsText } from '../../src/cli/status-metrics.ts';
+import { metricsText } from '../../src/cli/output/status-metrics.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { listAt, textAt } from '../../src/util/json.ts';
 import { BUNDLES, NOW, wellCluster } from '../health/status-fixtures.ts';

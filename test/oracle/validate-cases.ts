@@ -2,8 +2,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { workspace } from '../../src/cli/workspace.ts';
+import { loadChecked } from '../../src/operation/load-cluster.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
-import { loadChecked } from '../../src/workflows/load-cluster.ts';
 import { type Case, clusterFile } from './cluster-file.mjs';
 
 export const recordedCases = (): readonly Case[] =>

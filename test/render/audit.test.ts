@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import type { Bundle } from '../../src/bundle/bundle.ts';
 import { CIS_CHECKS } from '../../src/kubernetes/cis-checks.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import type { Bundle } from '../../src/node-files/node-files.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import type { Authority } from '../../src/pki/pki.ts';
 import { issueAuthority } from '../../src/pki/x509.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { bundleDigest } from '../../src/bundle/bundle.ts';
+import { bundleDigest } from '../../src/node-files/node-files.ts';
 import type { NodeLeaf, Pki } from '../../src/pki/pki.ts';
 import { clusterKubeconfigs, renderCluster } from '../../src/render/render.ts';
 import { SecretPem } from '../../src/util/secret.ts';

@@ -1,8 +1,8 @@
 import { parse } from 'yaml';
-import type { Bundle, BundleFile } from '../../src/bundle/bundle.ts';
 import { allNodes, type Cluster } from '../../src/config/cluster.ts';
 import { loadCluster } from '../../src/config/load.ts';
 import { loadCatalogue } from '../../src/kubernetes/catalogue.ts';
+import type { Bundle, BundleFile } from '../../src/node-files/node-files.ts';
 import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../../src/pki/pki.ts';
 import type { RenderContext } from '../../src/render/context.ts';
 import type { PodComponent, ServedNode } from '../../src/render/layout.ts';

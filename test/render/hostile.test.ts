@@ -2,12 +2,12 @@ import { execFileSync } from 'node:child_process';
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseDocument } from 'yaml';
-import type { Bundle } from '../../src/bundle/bundle.ts';
 import type { Cluster, ClusterNode, ComponentSettings, ExtraArg } from '../../src/config/cluster.ts';
+import type { Bundle } from '../../src/node-files/node-files.ts';
 import type { RenderContext } from '../../src/render/context.ts';
+import { draftNode } from '../../src/render/draft-node.ts';
 import { nodeOutput } from '../../src/render/node-bundle.ts';
-import { draftNode } from '../../src/render/plan-node.ts';
-import { readSystemdWord } from '../../src/render/systemd-unit.ts';
+import { readSystemdWord } from '../../src/render/systemd-word.ts';
 import { needTool } from '../support/tools.ts';
 import { clusterOf, contextFor, fakePki, specOf } from './fixtures.ts';
 

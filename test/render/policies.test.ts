@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import type { Bundle } from '../../src/bundle/bundle.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import type { Bundle } from '../../src/node-files/node-files.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';

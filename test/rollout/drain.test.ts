@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from 'vitest';
-import { type ApiClient, openApi } from '../../src/health/api-client.ts';
+import { type ApiClient, openApi } from '../../src/clients/api-client.ts';
 import { type DrainOptions, drainNode, removeNodeObject } from '../../src/rollout/drain.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { testAuthority } from '../health/probe-pki.ts';

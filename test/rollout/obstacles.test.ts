@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { makeBundle } from '../../src/bundle/bundle.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import type { MachinePackages } from '../../src/machines/packages.ts';
+import { makeBundle } from '../../src/node-files/node-files.ts';
 import { findBlockers } from '../../src/rollout/survey.ts';
 import { bareNode } from './plan/plan-fixtures.ts';
 

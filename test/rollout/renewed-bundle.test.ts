@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
-import type { Bundle, BundleFile } from '../../src/bundle/bundle.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
+import type { Bundle, BundleFile } from '../../src/node-files/node-files.ts';
 import { hasSameFiles, renewedBundle, withCertificates } from '../../src/rollout/renewed-bundle.ts';
 import {
   apply,

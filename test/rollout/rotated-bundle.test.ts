@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { Bundle } from '../../src/bundle/bundle.ts';
+import type { Bundle } from '../../src/node-files/node-files.ts';
 import type { Pki } from '../../src/pki/pki.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { hasSameFiles, isOfPki } from '../../src/rollout/renewed-bundle.ts';

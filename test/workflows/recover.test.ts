@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { makeBundle } from '../../src/bundle/bundle.ts';
 import { ETCD_MANIFEST } from '../../src/health/managed-node.ts';
 import type { EtcdMemberView } from '../../src/health/quorum.ts';
+import { makeBundle } from '../../src/node-files/node-files.ts';
 import { damageOf } from '../../src/workflows/recover.ts';
 import { member } from '../health/status-fixtures.ts';
 import { fakeCluster } from '../rollout/control-plane/control-plane-fixtures.ts';

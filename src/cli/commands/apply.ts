@@ -1,16 +1,16 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import { allPlans, planChanges } from '../../rollout/plan/make-plan.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
-import type { Plan } from '../../rollout/plan.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, apply as applyNow } from '../../workflows/apply/apply.ts';
-import { chosenNodes } from '../../workflows/nodes.ts';
 import { applyWithEmulation } from '../../workflows/upgrade.ts';
-import { reportFaults, wrap } from '../format.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
-import { noteRendered } from '../render-text.ts';
+import { appliedData, appliedText } from '../output/apply-text.ts';
+import { reportFaults, wrap } from '../output/format.ts';
+import { noteRendered } from '../output/render-text.ts';
 import { objectsAlone } from '../rollout/apply-objects.ts';
-import { appliedData, appliedText } from '../rollout/apply-text.ts';
 import {
   type ApplyOptions,
   exitStatusWithSkipped,

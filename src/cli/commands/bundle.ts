@@ -1,10 +1,10 @@
 import { statSync } from 'node:fs';
+import { loadChecked } from '../../operation/load-cluster.ts';
 import { bytesInWords, count } from '../../util/text.ts';
-import { createBundle } from '../../workflows/create-bundle.ts';
-import { loadChecked } from '../../workflows/load-cluster.ts';
+import { createBundle } from '../../workflows/offline/create-bundle.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { reportFaults } from '../format.ts';
 import { processIo } from '../io.ts';
+import { reportFaults } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { workspace } from '../workspace.ts';
 

@@ -2,13 +2,13 @@ import type { Cluster } from '../../config/cluster.ts';
 import { editorSchemaText } from '../../config/editor-schema.ts';
 import { masked } from '../../config/masked.ts';
 import { toJson } from '../../config/tree.ts';
+import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
 import { notChecked } from '../../render/render.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
-import { load, loadChecked, withAddonWarnings } from '../../workflows/load-cluster.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { faultData, placeData, reportFaults } from '../format.ts';
 import { processIo } from '../io.ts';
+import { faultData, placeData, reportFaults } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
 
 /** `config validate`: finds all errors that can be found without keys or nodes. */

@@ -5,6 +5,8 @@ import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema.t
 import { parsePath } from '../../config/set-option.ts';
 import { at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
+import { load, renderContext, type Workspace } from '../../operation/load-cluster.ts';
+import { nodeNamed } from '../../operation/nodes.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import {
   explainFlag,
@@ -16,11 +18,9 @@ import { KUBELET_CONFIG } from '../../render/layout.ts';
 import { BootstrapError, describeOrigin, type Located, type Origin } from '../../util/errors.ts';
 import type { Json, JsonMap } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
-import { load, renderContext, type Workspace } from '../../workflows/load-cluster.ts';
-import { nodeNamed } from '../../workflows/nodes.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { wrap } from '../format.ts';
 import { processIo } from '../io.ts';
+import { wrap } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
 
 interface Explanation {

@@ -1,7 +1,7 @@
-import { exportToKubeadm, lostWithKubeadm } from '../../workflows/export-kubeadm.ts';
-import { chosenNodes } from '../../workflows/nodes.ts';
-import { reportFaults, wrap } from '../format.ts';
-import { appliedData } from '../rollout/apply-text.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { exportToKubeadm, lostWithKubeadm } from '../../workflows/kubeadm/export-kubeadm.ts';
+import { appliedData } from '../output/apply-text.ts';
+import { reportFaults, wrap } from '../output/format.ts';
 import { type RolloutOptions, rolloutRequest, withRollout } from '../rollout/rollout-request.ts';
 import { keyProgress, openCluster } from '../workspace.ts';
 

@@ -1,10 +1,10 @@
+import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { type HistoryEntry, readHistory, readHistoryThroughApi } from '../../operation/history.ts';
 import { count, listed } from '../../util/text.ts';
-import { renderClusterDirectory } from '../../workflows/cluster-directory.ts';
-import { type HistoryEntry, readHistory, readHistoryThroughApi } from '../../workflows/history.ts';
 import type { ReaderOptions } from '../command-parts.ts';
-import { table } from '../format.ts';
 import { pick } from '../io.ts';
-import { revisionsText } from '../rollout/apply-text.ts';
+import { revisionsText } from '../output/apply-text.ts';
+import { table } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 

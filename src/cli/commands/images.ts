@@ -1,14 +1,14 @@
 import { existsSync } from 'node:fs';
-import { openOfflineBundle } from '../../bundle/offline.ts';
 import { withSpec } from '../../config/edit-lists.ts';
 import { fullImageName } from '../../kubernetes/manifest.ts';
+import { openOfflineBundle } from '../../offline/bundle.ts';
+import { loadChecked } from '../../operation/load-cluster.ts';
 import { usedImages } from '../../render/images.ts';
 import { count } from '../../util/text.ts';
-import { loadChecked } from '../../workflows/load-cluster.ts';
-import { copyImages, planMirror } from '../../workflows/mirror-images.ts';
+import { copyImages, planMirror } from '../../workflows/offline/mirror-images.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { reportFaults } from '../format.ts';
 import { processIo } from '../io.ts';
+import { reportFaults } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { workspace } from '../workspace.ts';

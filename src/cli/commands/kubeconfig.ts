@@ -3,6 +3,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { certificatesIn, readCertificate, shareAuthority } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
 import type { Authority } from '../../pki/pki.ts';
@@ -13,10 +15,8 @@ import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { isoTime } from '../../util/text.ts';
-import type { RenderedDirectory } from '../../workflows/cluster-directory.ts';
-import { keepOutOfGit } from '../../workflows/gitignore.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { parseTime, reportFaults } from '../format.ts';
+import { parseTime, reportFaults } from '../output/format.ts';
 import { openRendered } from '../run.ts';
 
 interface KubeconfigOptions extends CommonOptions {

@@ -1,12 +1,12 @@
-import { type Finding, together } from '../../health/preflight.ts';
+import { type Finding, together } from '../../health/preflight/checks.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
-import { chosenNodes } from '../../workflows/nodes.ts';
 import { preflight as lookAhead } from '../../workflows/preflight.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { reportFaults, severityLines, wrap } from '../format.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
+import { reportFaults, severityLines, wrap } from '../output/format.ts';
 import { confirm, consentFor, requireConfirmation } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';

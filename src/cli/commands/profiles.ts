@@ -1,11 +1,11 @@
 import { type ProfileFolder, profileNames, readProfile } from '../../config/profiles.ts';
 import { toJson } from '../../config/tree.ts';
+import { checkProfileNames } from '../../operation/load-cluster.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { checkProfileNames } from '../../workflows/load-cluster.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { faultData, reportFaults, table } from '../format.ts';
 import { processIo } from '../io.ts';
+import { faultData, reportFaults, table } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
 
 /** `profiles list`: lists name, description and file. A profile with errors does not hide the others. */

@@ -1,10 +1,10 @@
 import { resolve } from 'node:path';
 import { listed } from '../../util/text.ts';
 import { type EtcdDataState, recover as recoverNow } from '../../workflows/recover.ts';
-import { restoreSummary } from '../etcd/restore.ts';
 import { type ApplyOptions, confirm, consentFor } from '../rollout/rollout-request.ts';
 import { openCluster } from '../workspace.ts';
 import { applyOpened } from './apply.ts';
+import { restoreSummary } from './etcd/restore.ts';
 
 /** `recover`: repairs a cluster that has lost its etcd quorum or data, without using its API. */
 export async function recover(options: ApplyOptions & { readonly from?: string }): Promise<number> {

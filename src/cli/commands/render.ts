@@ -1,9 +1,9 @@
-import { renderClusterDirectory } from '../../workflows/cluster-directory.ts';
-import { chosenNodes } from '../../workflows/nodes.ts';
+import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
 import { judgeErrors } from '../../workflows/rendered-errors.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { parseTime, reportFaults } from '../format.ts';
-import { noteRendered, renderedData, renderedDiff, renderedLines } from '../render-text.ts';
+import { parseTime, reportFaults } from '../output/format.ts';
+import { noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
 
 /** `render`: regenerates all files that depend on cluster.yaml and pki/, and certificates that no longer match them. */

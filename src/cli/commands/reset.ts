@@ -3,10 +3,10 @@ import { allNodes } from '../../config/cluster.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, grouped, listed } from '../../util/text.ts';
-import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } from '../../workflows/reset.ts';
+import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } from '../../workflows/nodes/reset.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { Interrupted, wrap } from '../format.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
+import { Interrupted, wrap } from '../output/format.ts';
 import { confirm, consentFor, exitStatusWithSkipped, requireConfirmation } from '../rollout/rollout-request.ts';
 import { openRendered, withRun } from '../run.ts';
 

@@ -1,11 +1,11 @@
-import { planChanges } from '../../rollout/plan/make-plan.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
-import { chosenNodes } from '../../workflows/nodes.ts';
 import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback.ts';
-import { reportFaults } from '../format.ts';
-import { planText } from '../plan-text.ts';
-import { appliedData } from '../rollout/apply-text.ts';
+import { appliedData } from '../output/apply-text.ts';
+import { reportFaults } from '../output/format.ts';
+import { planText } from '../output/plan-text.ts';
 import {
   exitStatusWithSkipped,
   machinesText,

@@ -1,16 +1,16 @@
 import { endpointData } from '../../health/endpoints/report.ts';
 import type { NodeStatus, Status } from '../../health/status/status.ts';
 import { statusOf } from '../../health/status/status-of.ts';
+import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
-import { renderClusterDirectory } from '../../workflows/cluster-directory.ts';
-import { chosenNodes } from '../../workflows/nodes.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/observe-cluster.ts';
 import type { ReaderOptions } from '../command-parts.ts';
-import { reportFaults } from '../format.ts';
 import { type Data, pick } from '../io.ts';
+import { reportFaults } from '../output/format.ts';
+import { metricsText } from '../output/status-metrics.ts';
+import { statusText } from '../output/status-text.ts';
 import { withRun } from '../run.ts';
-import { metricsText } from '../status-metrics.ts';
-import { statusText } from '../status-text.ts';
 import { openCluster } from '../workspace.ts';
 
 const RUN = { command: 'bootstrap status' };

@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto';
-import type { ObjectApi } from '../../health/api-retry.ts';
+import type { ObjectApi } from '../../clients/api-retry.ts';
+import { withApi } from '../../operation/connections.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
-import { withApi } from '../../workflows/connections.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { parseTime, table } from '../format.ts';
+import { parseTime, table } from '../output/format.ts';
 import { openRendered, withRun } from '../run.ts';
 import type { OpenedCluster } from '../workspace.ts';
 

@@ -1,11 +1,11 @@
 import { releaseOf } from '../../kubernetes/version.ts';
+import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import { WITHOUT_PACKAGES } from '../../workflows/apply/apply.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
-import { renderClusterDirectory } from '../../workflows/cluster-directory.ts';
-import { listNodes } from '../../workflows/list-nodes.ts';
-import type { Workspace } from '../../workflows/load-cluster.ts';
+import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import {
   applyFinish,
   applyWithEmulation,
@@ -15,7 +15,7 @@ import {
   versionsAhead,
   wayTo,
 } from '../../workflows/upgrade.ts';
-import { table } from '../format.ts';
+import { table } from '../output/format.ts';
 import { type ChangeOptions, changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';

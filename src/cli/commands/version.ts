@@ -4,8 +4,8 @@ import lt from 'semver/functions/lt.js';
 import valid from 'semver/functions/valid.js';
 import { DEFAULT_VERSION, KNOWN_MINORS } from '../../kubernetes/version.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { list } from '../format.ts';
 import { processIo } from '../io.ts';
+import { list } from '../output/format.ts';
 import { packageVersion, VERSION_FILE } from '../workspace.ts';
 
 /** Versions of kubeadm's configuration that `init --from-kubeadm` reads. */

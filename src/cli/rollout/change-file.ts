@@ -1,4 +1,6 @@
 import { loadUnifiedDiff } from '../../config/unified-diff.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { nodeOptions } from '../../operation/nodes.ts';
 import {
   applyChange,
   type Change,
@@ -6,12 +8,10 @@ import {
   type CheckedChange,
   checkChange,
 } from '../../workflows/change-cluster-file.ts';
-import type { Workspace } from '../../workflows/load-cluster.ts';
-import { nodeOptions } from '../../workflows/nodes.ts';
 import { applyOpened } from '../commands/apply.ts';
 import { planOpened } from '../commands/plan.ts';
-import { paintedDiff, reportFaults } from '../format.ts';
 import { type Io, processIo } from '../io.ts';
+import { paintedDiff, reportFaults } from '../output/format.ts';
 import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
 import { type ApplyOptions, requireConfirmation, rolloutTimes } from './rollout-request.ts';

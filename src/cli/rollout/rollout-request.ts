@@ -1,19 +1,19 @@
 import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { neededNodes } from '../../operation/nodes.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import type { ApplyRequest } from '../../workflows/apply/apply.ts';
 import type { Task } from '../../workflows/apply/plan.ts';
-import type { Workspace } from '../../workflows/load-cluster.ts';
-import { neededNodes } from '../../workflows/nodes.ts';
-import type { RolloutTimes, Run } from '../../workflows/run.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { Interrupted, parseTime, printable, reportError } from '../format.ts';
 import type { Io } from '../io.ts';
-import { planText } from '../plan-text.ts';
+import { Interrupted, parseTime, printable, reportError } from '../output/format.ts';
+import { planText } from '../output/plan-text.ts';
 import { withRun } from '../run.ts';
 import type { OpenedCluster } from '../workspace.ts';
 

@@ -1,4 +1,4 @@
-import { canonicalHost, formatHostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
+import { formatHostPort, parseEndpoint, sameAddress } from '../../kubernetes/addresses.ts';
 import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../kubernetes/version.ts';
 import { errorAt, type Located } from '../../util/errors.ts';
 import { asNumber, asText, at, fromJson, isNull, type Tree, toJson } from '../tree.ts';
@@ -222,9 +222,4 @@ function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly Pla
       comment: 'kubeadm signs service account tokens with the same type of key',
     },
   ];
-}
-
-/** Compares addresses by value: `fd00::1` equals `fd00:0::1`. */
-export function sameAddress(a: string | undefined, b: string | undefined): boolean {
-  return a !== undefined && b !== undefined && canonicalHost(a) === canonicalHost(b);
 }

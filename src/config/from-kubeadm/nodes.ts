@@ -1,8 +1,8 @@
-import { familyOf, isAddress, unusableAddress } from '../../kubernetes/addresses.ts';
+import { familyOf, isAddress, sameAddress, unusableAddress } from '../../kubernetes/addresses.ts';
 import { errorAt, type Located } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { asList, asText, at, fromJson, type Tree, toJson } from '../tree.ts';
-import { type PlacedValue, sameAddress } from './documents.ts';
+import type { PlacedValue } from './documents.ts';
 import type { KubeadmDocument } from './read-documents.ts';
 import { type Conversion, type FieldValues, sortFields, textTree, withoutValue } from './sort-fields.ts';
 

@@ -1,12 +1,12 @@
 import { dirname } from 'node:path/posix';
-import type { BundleFile } from '../../bundle/bundle.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { BundleFile } from '../../node-files/node-files.ts';
 import type { Inventory } from '../../pki/inventory.ts';
 import type { ListedCertificate, ListedPki } from '../../pki/list.ts';
 import type { Authority, KeyPair, NodeLeaf, Pki } from '../../pki/pki.ts';
 import type { RenderContext } from '../../render/context.ts';
+import { type NodeDraft, planCluster } from '../../render/draft-node.ts';
 import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
-import { type NodeDraft, planCluster } from '../../render/plan-node.ts';
 import { renderCluster } from '../../render/render.ts';
 import { below } from '../../util/json.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';

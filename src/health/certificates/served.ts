@@ -1,6 +1,6 @@
-import type { Bundle } from '../../bundle/bundle.ts';
 import { flagsIn, lastFlag, wordsOf } from '../../kubernetes/command-line.ts';
 import { containerOf, readManifest } from '../../kubernetes/manifest.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
 import type { Certificate } from '../../pki/certificate.ts';
 import type { NodeClient } from '../node-client.ts';
 import type { NodeComponent } from '../node-state.ts';

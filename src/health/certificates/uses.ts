@@ -2,9 +2,9 @@ import { dirname, resolve } from 'node:path/posix';
 import type { Component } from '../../kubernetes/component.ts';
 import { fileFlag, pathsInFlag, reloadSeconds } from '../../kubernetes/file-flags.ts';
 import { mountsOf, onHost } from '../../render/check/mounts.ts';
+import type { NodeDraft } from '../../render/draft-node.ts';
 import type { FlagUse } from '../../render/flag-use.ts';
 import type { ProcessKubeconfig } from '../../render/kubeconfig.ts';
-import type { NodeDraft } from '../../render/plan-node.ts';
 import { type Json, listAt, textAt } from '../../util/json.ts';
 import type { PlacedFile } from './inventory.ts';
 

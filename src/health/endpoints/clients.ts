@@ -1,11 +1,11 @@
+import { type ApiClient, type CallOptions, conditionOf } from '../../clients/api-client.ts';
+import { askKubelet, CUT_OFF } from '../../clients/kubelet-client.ts';
 import { type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type JsonMap, textAt } from '../../util/json.ts';
-import { type ApiClient, type CallOptions, conditionOf } from '../api-client.ts';
-import { askKubelet, CUT_OFF } from '../kubelet-client.ts';
 import { rolloutOf } from '../workload-rollout.ts';
 
 export type ObservedClients = Awaited<ReturnType<typeof findApiClients>>;

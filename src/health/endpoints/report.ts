@@ -1,3 +1,4 @@
+import { CUT_OFF } from '../../clients/kubelet-client.ts';
 import {
   canonicalAddress,
   canonicalHost,
@@ -18,7 +19,6 @@ import { factsIn, hostIn } from '../../pki/facts.ts';
 import { API_SERVER_CERTIFICATE, ENDPOINTS_FILE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { CUT_OFF } from '../kubelet-client.ts';
 import { KUBE_PROXY, NOTED_ENDPOINT, type ObservedClients } from './clients.ts';
 
 export type EndpointReport = ReturnType<typeof endpointReport>;

@@ -3,10 +3,10 @@ import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layou
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { Health } from '../component-health.ts';
 import { digestIn } from '../manifest.ts';
-import type { MirrorPod } from '../mirror-pod.ts';
 import type { NodeState } from '../node-state.ts';
-import { lastMessage } from '../pod-trouble.ts';
-import { judgePod } from '../pod-verdict.ts';
+import type { MirrorPod } from '../pods/mirror-pod.ts';
+import { lastMessage } from '../pods/problems.ts';
+import { judgePod } from '../pods/verdict.ts';
 import { etcdVerdict } from './etcd.ts';
 import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';

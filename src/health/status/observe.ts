@@ -5,9 +5,9 @@ import type { EndpointReport } from '../endpoints/report.ts';
 import { etcdReports } from '../etcd-report.ts';
 import { revisionTrustPaths, type StaleDirectory } from '../generations.ts';
 import type { ManagedNode } from '../managed-node.ts';
+import type { PodNetwork } from '../network/problems.ts';
 import type { NodeClient } from '../node-client.ts';
 import { type NodeParts, type NodeState, readNode } from '../node-state.ts';
-import type { PodNetwork } from '../pod-network-problems.ts';
 import { type EtcdView, etcdView } from '../quorum.ts';
 import type { UnfinishedRotation } from './status.ts';
 

@@ -1,5 +1,5 @@
-import { type Bundle, bundleDigest } from '../../bundle/bundle.ts';
 import { releaseOf, skewOf } from '../../kubernetes/version.ts';
+import { type Bundle, bundleDigest } from '../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
 import { isRecorded } from '../drift.ts';

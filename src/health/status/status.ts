@@ -4,8 +4,8 @@ import { withSlowHint } from '../../util/timeouts.ts';
 import type { Server } from '../certificates/served.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
+import type { NodeNetwork } from '../network/probe.ts';
 import type { NodeComponent } from '../node-state.ts';
-import type { NodeNetwork } from '../pod-network.ts';
 import type { EtcdMemberView } from '../quorum.ts';
 import type { Verdict } from './components.ts';
 

@@ -2,6 +2,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../encryption.ts';
 import type { AuthorityName } from '../pki.ts';
+import type { PkiStore } from '../store.ts';
 
 /** What a rotation replaces: CAs, the key that signs service account tokens, or the encryption of resources in etcd. */
 export type Subject = AuthorityName | 'service-account' | 'encryption';
@@ -210,4 +211,12 @@ export function lastDeployed({ records }: Journal): number {
 /** Whether this phase removes trust: in the old one, or in the new one during a rollback. */
 export function removesTrust({ direction }: Journal, phase: Phase): boolean {
   return phase === 'distrust' || (direction === 'back' && phase === 'prepare');
+}
+
+/** During a rotation, the files of a CA are not in their usual places. */
+export function refuseDuringRotation(store: PkiStore, what: 'exported' | 'imported'): void {
+  if (!store.read(JOURNAL)) return;
+  throw new BootstrapError('refused', `a rotation is in progress: CA keys cannot be ${what} until it is complete`, {
+    hint: '`bootstrap certs rotate-ca --status` shows its progress',
+  });
 }

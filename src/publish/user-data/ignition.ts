@@ -1,6 +1,6 @@
 import { basename } from 'node:path/posix';
-import type { BundleDirectory, BundleFile } from '../../bundle/bundle.ts';
-import { inPlacingOrder } from '../../bundle/revision-index.ts';
+import type { BundleDirectory, BundleFile } from '../../node-files/node-files.ts';
+import { inPlacingOrder } from '../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../render/layout.ts';
 import type { Json } from '../../util/json.ts';
 import { squeezed } from './encode.ts';

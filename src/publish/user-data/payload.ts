@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { dirname } from 'node:path/posix';
-import type { Bundle, BundleDirectory, BundleFile } from '../../bundle/bundle.ts';
-import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../bundle/revision-index.ts';
-import { packEntries, type TarEntry } from '../../bundle/tar.ts';
+import type { Bundle, BundleDirectory, BundleFile } from '../../node-files/node-files.ts';
+import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../node-files/revision-index.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { packEntries, type TarEntry } from '../../util/tar.ts';
 import { squeezed } from './encode.ts';
 import { BY, type Machine, type Secrets, withoutSecrets } from './seal.ts';
 

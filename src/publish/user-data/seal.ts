@@ -1,5 +1,5 @@
 import { createCipheriv, createHash, hkdfSync, pbkdf2Sync } from 'node:crypto';
-import { type Bundle, makeBundle } from '../../bundle/bundle.ts';
+import { type Bundle, makeBundle } from '../../node-files/node-files.ts';
 import { BootstrapError, type Fault } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import type { PackageInstaller } from './additions.ts';

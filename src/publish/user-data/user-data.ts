@@ -1,6 +1,6 @@
-import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../bundle/bundle.ts';
-import { FIRST, openOfflineBundle } from '../../bundle/offline.ts';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../node-files/node-files.ts';
+import { FIRST, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';
 import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';

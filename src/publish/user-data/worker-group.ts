@@ -1,6 +1,6 @@
 import { parse } from 'yaml';
-import { type Bundle, type BundleFile, makeBundle } from '../../bundle/bundle.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../../node-files/node-files.ts';
 import {
   KUBELET_CLIENT_CERTIFICATE,
   KUBELET_CLIENT_KEY,

@@ -1,4 +1,3 @@
-import { isFilePath } from '../../bundle/revision-index.ts';
 import type { NodeFile } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
@@ -7,6 +6,7 @@ import { etcdFlaws } from '../../kubernetes/etcd-releases.ts';
 import { isQualifiedName } from '../../kubernetes/names.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
+import { isFilePath } from '../../node-files/revision-index.ts';
 import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { MANIFESTS, NODE_STATE, STOPPED_PODS } from '../layout.ts';

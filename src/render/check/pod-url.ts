@@ -3,9 +3,9 @@ import { errorFrom } from '../../kubernetes/problem.ts';
 import { errorAt, type Fault, type Located } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
+import type { PlannedKubelet } from '../draft-node.ts';
 import { POD_SERVER_CA } from '../layout.ts';
 import { patchOfField } from '../place.ts';
-import type { PlannedKubelet } from '../plan-node.ts';
 import { templateOf, templatePlace } from '../template/template.ts';
 import { podUrl } from '../view/kubelet.ts';
 

@@ -1,5 +1,5 @@
 import { flowValue, quotedScalar, type YamlValue } from '../../util/yaml-emit.ts';
-import { systemdWord } from '../systemd-unit.ts';
+import { systemdWord } from '../systemd-word.ts';
 import type { TemplateKind } from './template.ts';
 
 /** Helpers that insert a value; compile.ts checks their positions. */

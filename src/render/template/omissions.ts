@@ -3,7 +3,7 @@ import { BootstrapError, type Fault, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { workloads } from '../cluster/cluster-objects.ts';
 import type { RenderContext } from '../context.ts';
-import { draftNode } from '../plan-node.ts';
+import { draftNode } from '../draft-node.ts';
 import { hasApi } from '../view/common.ts';
 import { builtinTemplates } from './builtin.ts';
 import { type Template, templateOf, templatePlace } from './template.ts';

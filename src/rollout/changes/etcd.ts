@@ -6,9 +6,8 @@ import { isOlder, minorsBetween, minorText, type Release } from '../../kubernete
 import { IDENTITY, type ProviderLists } from '../../pki/encryption.ts';
 import { onHost } from '../../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG, MANIFESTS } from '../../render/layout.ts';
-import type { NodePlan } from '../plan.ts';
+import type { NodePlan } from '../plan/types.ts';
 import { type AskingRule, isTaken, type ProcessChange, type Refusal, type Rule } from './refusal.ts';
-import type { Running } from './running.ts';
 import {
   behaviourOf,
   type MinorStep,
@@ -17,7 +16,8 @@ import {
   releasesOf,
   releaseText,
   sameSteps,
-} from './versions.ts';
+} from './releases.ts';
+import type { Running } from './running.ts';
 
 const FIELD = 'spec.etcd.local.imageTag';
 

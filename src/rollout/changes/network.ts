@@ -1,6 +1,6 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { readObject, retryFor } from '../../clients/api-retry.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import type { ApiClient } from '../../health/api-client.ts';
-import { readObject, retryFor } from '../../health/api-retry.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
 import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';

@@ -1,6 +1,6 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { RefusedField } from '../../config/field-changes.ts';
-import type { ApiClient } from '../../health/api-client.ts';
 import type { Provider, ProviderLists } from '../../pki/encryption.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
 import type { Running } from './running.ts';

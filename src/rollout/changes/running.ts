@@ -1,9 +1,9 @@
-import type { Bundle } from '../../bundle/bundle.ts';
 import { REACHABLE_PATHS, reachableBy } from '../../health/endpoints/report.ts';
 import { fileTexts, manifestFor, processOf } from '../../health/process.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
 import { readProviders } from '../../pki/encryption.ts';
 import { KUBE_VIP_KUBECONFIG, KUBE_VIP_MANIFEST } from '../../render/kube-vip.ts';
 import {

@@ -1,8 +1,9 @@
-import { seenIn } from '../../health/probe-error.ts';
+import { seenIn } from '../../clients/probe-error.ts';
 import { deadWebhooks, removedApis, unreadableObjects } from '../../health/upgrade-findings.ts';
 import { listed } from '../../util/text.ts';
 import type { AskingRule, ClusterChange, Rule } from './refusal.ts';
-import { minorSteps, targetMinor } from './versions.ts';
+import { minorSteps } from './releases.ts';
+import { targetMinor } from './versions.ts';
 
 /** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
 export const alarms: Rule = (change) => {

@@ -1,20 +1,28 @@
-import { lastFlag } from '../../kubernetes/command-line.ts';
 import {
-  emulatedMinor,
   KNOWN_MINORS,
   minorsBetween,
   minorText,
   newestPatch,
   type Release,
   releaseOf,
-  releaseOfImage,
   skewOf,
 } from '../../kubernetes/version.ts';
 import type { PodComponent } from '../../render/layout.ts';
-import { grouped, listed } from '../../util/text.ts';
+import { listed } from '../../util/text.ts';
 import { etcdVersions } from './etcd.ts';
 import type { ProcessChange, Refusal, Rule } from './refusal.ts';
-import type { Running } from './running.ts';
+import {
+  API_SERVER,
+  behaviourOf,
+  type MinorStep,
+  minorSteps,
+  nodesNotAbove,
+  releaseIn,
+  releaseOn,
+  releasesOf,
+  releaseText,
+  sameSteps,
+} from './releases.ts';
 
 /** Versions that must not follow each other, or must not run at the same time. */
 export const versions: Rule<ProcessChange> = (change) => {
@@ -54,7 +62,6 @@ function unnamed(change: ProcessChange, component: PodComponent): readonly strin
 }
 
 const FIELD = 'spec.kubernetesVersion';
-const API_SERVER = 'kube-apiserver';
 
 /** Upgrades must not skip a minor version. Downgrades are limited to those that Kubernetes supports. */
 const kubernetesSteps: Rule<ProcessChange> = (change) => {
@@ -124,13 +131,6 @@ function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): b
   return !unseen.length && there.every((each) => behaviourOf(each) <= minor);
 }
 
-/** The minor version whose APIs and storage format a kube-apiserver uses. Infinite if unknown. */
-export function behaviourOf(running: Pick<Running, 'processes'>): number {
-  const flags = running.processes.get(API_SERVER)?.flags ?? [];
-  const emulated = emulatedMinor(lastFlag(flags, 'emulated-version')?.value);
-  return Number(emulated ?? releaseIn(running, API_SERVER)?.minor ?? Number.POSITIVE_INFINITY);
-}
-
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
 function relapse({ controlPlane, running }: ProcessChange): readonly Refusal[] {
   const nodes = controlPlane.filter(({ now, wanted, isReturn }) => {
@@ -143,22 +143,6 @@ function relapse({ controlPlane, running }: ProcessChange): readonly Refusal[] {
   if (!nodes.length) return [];
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;
   return [{ field: 'spec.upgrade', what }];
-}
-
-/** The version of a component on each control-plane node, now or after the change. */
-export function releasesOf(
-  change: ProcessChange,
-  component: PodComponent,
-  when: 'now' | 'then' = 'now',
-): ReadonlyMap<string, Release> {
-  const wanted = new Map(when === 'then' ? change.controlPlane.map((node) => [node.node, node.wanted] as const) : []);
-  return new Map(
-    [...change.running.keys()].flatMap((node) => {
-      const then = wanted.get(node);
-      const release = then ? releaseIn(then, component) : releaseOn(change, node, component);
-      return release ? [[node, release] as const] : [];
-    }),
-  );
 }
 
 /** The oldest and the newest version. */
@@ -225,30 +209,6 @@ function beside({ controlPlane }: ProcessChange): readonly Refusal[] {
   );
 }
 
-/** A component on one control-plane node that changes its minor version. */
-export type MinorStep = ReturnType<typeof minorSteps>[number];
-
-/** The version that a control-plane node runs; undefined if neither the image tag nor the etcd member reports it. */
-function releaseOn(change: ProcessChange, node: string, component: PodComponent): Release | undefined {
-  const running = change.running.get(node);
-  const release = running && releaseIn(running, component);
-  if (release || component !== 'etcd') return release;
-  return releaseOf(change.etcd.versions?.get(node) ?? '');
-}
-
-export const releaseIn = ({ processes }: Pick<Running, 'processes'>, component: PodComponent): Release | undefined =>
-  releaseOfImage(processes.get(component)?.image ?? '');
-
-/** Control-plane nodes on which this component changes its minor version, as far as image tags show it. */
-export function minorSteps(change: ProcessChange, component: PodComponent) {
-  return change.controlPlane.flatMap(({ node, wanted, isReturn }) => {
-    const [from, to] = [releaseOn(change, node, component), releaseIn(wanted, component)];
-    // negative for a downgrade
-    const minors = from && to ? minorsBetween(from, to) : 0;
-    return from && to && minors ? [{ node, isReturn, from, to, minors }] : [];
-  });
-}
-
 /** The newest minor version to which kube-apiservers upgrade, or that they start to use without emulation; undefined if there is none. */
 export function targetMinor({ controlPlane }: ProcessChange): number | undefined {
   const up = controlPlane.flatMap(({ now, wanted }) => {
@@ -282,21 +242,3 @@ export function findEmulationEnd({ controlPlane, running }: ProcessChange) {
     untried: old.map(({ node }) => node),
   };
 }
-
-/** Control-plane nodes that run this component in this minor version or an older one. */
-export function nodesNotAbove(change: ProcessChange, component: PodComponent, release: Release): readonly string[] {
-  const running = [...releasesOf(change, component)];
-  return running.flatMap(([node, found]) => (minorsBetween(found, release) >= 0 ? [node] : []));
-}
-
-/** Groups nodes with the same version change. */
-export function sameSteps(steps: readonly MinorStep[]) {
-  const groups = grouped(steps.map((step) => [`${releaseText(step.from)} ${releaseText(step.to)}`, step]));
-  return [...groups.values()].flatMap((same) => {
-    const [step] = same;
-    return step ? [{ nodes: listed(same.map(({ node }) => node)), step }] : [];
-  });
-}
-
-/** E.g. `1.36.2`. */
-export const releaseText = ({ major, minor, patch }: Release): string => `${major}.${minor}.${patch}`;

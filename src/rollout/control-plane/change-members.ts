@@ -1,4 +1,4 @@
-import { addLearner, promoteMember, removeMember, updateMember } from '../../health/etcd-client.ts';
+import { addLearner, promoteMember, removeMember, updateMember } from '../../clients/etcd-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,12 +1,12 @@
-import { bundleDigest } from '../../bundle/bundle.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
 import { etcdSetting, type Process } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
+import { bundleDigest } from '../../node-files/node-files.ts';
 import { joining, keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { runningWith } from '../changes/running.ts';
-import type { MemberChange } from '../plan.ts';
+import type { MemberChange } from '../plan/types.ts';
 import type { Survey } from '../survey.ts';
 import type { RolloutRequest } from './plan.ts';
 

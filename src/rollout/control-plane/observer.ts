@@ -1,14 +1,12 @@
 import { posix } from 'node:path';
-import { foundFile, makeBundle, manifestEffect } from '../../bundle/bundle.ts';
-import type { ApiClient } from '../../health/api-client.ts';
-import { podsOn, watchObjects } from '../../health/api-watch.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { podsOn, watchObjects } from '../../clients/api-watch.ts';
+import { moveLeader } from '../../clients/etcd-client.ts';
+import type { HttpClient } from '../../clients/https-client.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
 import { type Health, kubeletProblem } from '../../health/component-health.ts';
-import { moveLeader } from '../../health/etcd-client.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
-import type { HttpClient } from '../../health/https-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
-import { type MirrorPod, mirrorPods } from '../../health/mirror-pod.ts';
 import {
   type ComponentWithHealth,
   type EtcdLook,
@@ -18,8 +16,10 @@ import {
   type NodeClient,
 } from '../../health/node-client.ts';
 import { runtimeOf } from '../../health/node-state.ts';
-import { podStartErrors } from '../../health/pod-trouble.ts';
-import { judgePod } from '../../health/pod-verdict.ts';
+import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
+import { type MirrorPod, mirrorPods } from '../../health/pods/mirror-pod.ts';
+import { podStartErrors } from '../../health/pods/problems.ts';
+import { judgePod } from '../../health/pods/verdict.ts';
 import { fileTexts, type ManifestText } from '../../health/process.ts';
 import {
   type EtcdView,
@@ -29,9 +29,9 @@ import {
   reasonsNotToRemove,
   reasonsNotToStop,
 } from '../../health/quorum.ts';
-import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/wanted.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { PodRun } from '../../machines/agent.ts';
+import { foundFile, makeBundle, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';

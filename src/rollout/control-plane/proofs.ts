@@ -1,6 +1,6 @@
-import type { MirrorPod } from '../../health/mirror-pod.ts';
-import { judgePod, type PodVerdict } from '../../health/pod-verdict.ts';
-import type { DesiredPod } from '../../health/wanted.ts';
+import type { DesiredPod } from '../../health/pods/desired.ts';
+import type { MirrorPod } from '../../health/pods/mirror-pod.ts';
+import { judgePod, type PodVerdict } from '../../health/pods/verdict.ts';
 import { count } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 

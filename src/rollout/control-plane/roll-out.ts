@@ -1,19 +1,20 @@
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
-import { manifestsOf } from '../../health/wanted.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { revisionBundle } from '../../machines/revisions.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
+import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
-import { releaseIn } from '../changes/versions.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
-import { nodeChanges, STOPS_BEFORE } from '../plan/make-plan.ts';
+import { nodeChanges } from '../plan/has-changes.ts';
+import { STOPS_BEFORE } from '../plan/make-plan.ts';
 import { modeOf } from '../plan/order.ts';
 import { observedDigest } from '../plan/plan-document.ts';
-import type { FileChange, Mode, NodePlan, Plan } from '../plan.ts';
+import type { FileChange, Mode, NodePlan, Plan } from '../plan/types.ts';
 import {
   commitStep,
   isHealthyAfterRollback,

@@ -1,6 +1,6 @@
-import { type ApiClient, conditionOf } from '../../health/api-client.ts';
-import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
-import { watchObjects } from '../../health/api-watch.ts';
+import { type ApiClient, conditionOf } from '../../clients/api-client.ts';
+import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { hasSchedulableNode } from '../../health/schedulable.ts';
 import { rolloutOf } from '../../health/workload-rollout.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
@@ -11,10 +11,11 @@ import { BootstrapError } from '../../util/errors.ts';
 import { below, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { ObjectChange } from '../plan.ts';
-import { applyOne, byRank, type KeptField } from './apply-objects.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import { byRank } from './apply-objects.ts';
 import { differingFields, diffObject, type OnHidden, readLive } from './diff-objects.ts';
 import { discovery, placed, placedSoon } from './discovery.ts';
+import { applyOne, type KeptField } from './server-side-apply.ts';
 
 /** Records which objects were created from files in `addons/`, one per line, so that they can be deleted with the files. */
 const INVENTORY: ClusterObject = {

@@ -1,31 +1,13 @@
-import { type ApiAnswer, isMissing, isSuccess, messageOf, reasonOf } from '../../health/api-client.ts';
-import {
-  deleteObject,
-  type ObjectApi,
-  type RetryOptions,
-  readObject,
-  requestWithRetry,
-  retryFor,
-} from '../../health/api-retry.ts';
+import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
-import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
+import { type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, type Fault, warning } from '../../util/errors.ts';
-import {
-  isList,
-  isMap,
-  type Json,
-  type JsonMap,
-  listAt,
-  parseJson,
-  sameJson,
-  textAt,
-  withEntries,
-} from '../../util/json.ts';
+import { type Fault, warning } from '../../util/errors.ts';
 import { grouped } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { differingFields } from './diff-objects.ts';
 import { markNodes } from './mark-nodes.ts';
+import { applyOne, type KeptField } from './server-side-apply.ts';
 
 interface ObjectOutcome {
   /** E.g. `ConfigMap kube-system/kubeadm-config`, `Node cp1`. */
@@ -98,143 +80,4 @@ export function keptWarning({ object, field, manager }: KeptField): Fault {
 export function byRank<T>(objects: readonly T[], rank: (object: T) => number): readonly (readonly T[])[] {
   const groups = grouped(objects.map((object) => [rank(object), object]));
   return [...groups].sort(([a], [b]) => a - b).map(([, group]) => group);
-}
-
-/** A field that another manager has set to a different value, and that is therefore not changed. */
-export interface KeptField {
-  /** E.g. `ConfigMap kube-system/coredns`. */
-  readonly object: string;
-  /** As in the kube-apiserver's response: `.data.Corefile`. */
-  readonly field: string;
-  /** The field manager, e.g. `kubectl-edit`. */
-  readonly manager: string;
-}
-
-/**
- * Fields with the API endpoint. In a cluster created by kubeadm, kubeadm owns them but never updates them. If bootstrap did not
- * take them over, joining machines would be sent to an old endpoint.
- */
-const INHERITED: ReadonlyMap<string, string> = new Map([
-  ['ConfigMap kube-public/cluster-info', '.data.kubeconfig'],
-  ['ConfigMap kube-system/kube-proxy', '.data.kubeconfig.conf'],
-  ['ConfigMap kube-system/kubeadm-config', '.data.ClusterConfiguration'],
-]);
-
-/** Whether `applyOne` overwrites this field. */
-export const isLeftByKubeadm = ({ object, field, manager }: KeptField): boolean =>
-  manager === 'kubeadm' && field === INHERITED.get(object);
-
-/** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
-const MOST_ROUNDS = 5;
-
-/**
- * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields with the API
- * endpoint are overwritten.
- * @returns the current object, or the result of the dry run
- * @throws BootstrapError `failed` with the kube-apiserver's error
- */
-export async function applyOne(
-  api: ObjectApi,
-  object: ClusterObject,
-  dryRun: boolean,
-  retry: RetryOptions,
-): Promise<{ readonly object: JsonMap; readonly kept: readonly KeptField[] }> {
-  const name = objectName(object);
-  const isInherited = (conflict: Omit<KeptField, 'object'>) => isLeftByKubeadm({ object: name, ...conflict });
-  const kept: KeptField[] = [];
-  let body = object.data;
-  let force = false;
-  for (let round = 1; ; round++) {
-    const query = { fieldManager: 'bootstrap', ...(dryRun && { dryRun: 'All' }), ...(force && { force: true }) };
-    const answer = await requestWithRetry(
-      api,
-      'PATCH',
-      objectPath(object),
-      { body, query, contentType: 'application/apply-patch+yaml' },
-      retry,
-      // a namespace that is still being created, or a concurrent change
-      (given) => isMissing(given) || (given.status === 409 && !conflictsIn(given).length),
-    );
-    if (isSuccess(answer) && isMap(answer.body)) return { object: answer.body, kept };
-    const conflicts = answer.status === 409 ? conflictsIn(answer) : [];
-    const others = conflicts.filter((conflict) => !isInherited(conflict));
-    const before = body;
-    for (const { field } of others) body = withoutField(body, field) ?? body;
-    force = conflicts.length > 0 && !others.length;
-    if ((body === before && !force) || round === MOST_ROUNDS) throw refused(name, object, answer);
-    kept.push(...others.map((conflict) => ({ object: name, ...conflict })));
-  }
-}
-
-/** Reads the conflicts of a server-side apply from `details.causes` of a 409 response. */
-function conflictsIn({ body }: ApiAnswer): readonly Omit<KeptField, 'object'>[] {
-  const causes = listAt(body, 'details', 'causes').filter(
-    (cause) => textAt(cause, 'reason') === 'FieldManagerConflict',
-  );
-  return causes.map((cause) => {
-    const manager = /conflict with "((?:[^"\\]|\\.)*)"/.exec(textAt(cause, 'message'))?.[1] ?? 'unknown';
-    return { field: textAt(cause, 'field'), manager };
-  });
-}
-
-function refused(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
-  const said = kind === 'Secret' ? '' : messageOf(answer);
-  const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(said);
-  const hint = 'this field is immutable: delete the object and run `bootstrap apply` again';
-  const message = `the apiserver does not accept ${name} (${reasonOf(answer)})${said && `: ${said}`}`;
-  return new BootstrapError('failed', message, isImmutable ? { hint } : {});
-}
-
-/**
- * The object without a field that the kube-apiserver reports as a conflict, e.g. `.data.Corefile` or
- * `.spec.template.spec.containers[name="coredns"].image` (structured-merge-diff, fieldpath.Path.String). Dots in keys are not
- * escaped there, so the keys of the object are needed to parse the path.
- * @returns undefined if the object has no such field
- */
-export function withoutField(object: JsonMap, field: string): JsonMap | undefined {
-  const left = without(object, field);
-  return left !== undefined && left !== GONE && isMap(left) ? left : undefined;
-}
-
-const GONE = Symbol('the value itself is what the path names');
-
-function without(value: Json, path: string): Json | typeof GONE | undefined {
-  if (path === '') return GONE;
-  if (isMap(value) && path.startsWith('.')) return withoutKey(value, path.slice(1));
-  if (isList(value) && path.startsWith('[')) return withoutItem(value, path);
-  return undefined;
-}
-
-function withoutKey(map: JsonMap, path: string): JsonMap | undefined {
-  // the longest key first: `config.conf` before `config`
-  const keys = Object.keys(map).filter((key) => path === key || /^[.[]/.test(path.slice(key.length)));
-  for (const key of keys.sort((a, b) => b.length - a.length)) {
-    if (!path.startsWith(key)) continue;
-    const left = without(map[key] as Json, path.slice(key.length));
-    if (left !== undefined) return withEntries(map, { [key]: left === GONE ? undefined : left });
-  }
-  return undefined;
-}
-
-function withoutItem(list: readonly Json[], path: string): Json | undefined {
-  const selector = /^\[((?:"(?:[^"\\]|\\.)*"|[^\]"])*)\]/.exec(path);
-  if (!selector) return undefined;
-  const index = list.findIndex((item, i) => matches(item, i, selector[1] ?? ''));
-  if (index < 0) return undefined;
-  const left = without(list[index] as Json, path.slice(selector[0].length));
-  if (left === undefined) return undefined;
-  return list.flatMap((item, i) => (i !== index ? [item] : left === GONE ? [] : [left]));
-}
-
-/** Selectors are `name="coredns"` or `containerPort=53,protocol="TCP"` for maps, `="a"` for items of a set, and `0` for an index. */
-function matches(item: Json, index: number, selector: string): boolean {
-  if (/^\d+$/.test(selector)) return index === Number(selector);
-  const pairs = [...selector.matchAll(/([^=,"]*)=("(?:[^"\\]|\\.)*"|[^,"]*)/g)];
-  return (
-    pairs.length > 0 &&
-    pairs.every(([, key = '', text = '']) => {
-      const wanted = parseJson(text);
-      return key === '' ? sameJson(item, wanted) : isMap(item) && sameJson(item[key], wanted);
-    })
-  );
 }

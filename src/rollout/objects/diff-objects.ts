@@ -1,5 +1,4 @@
-import { childPath } from '../../config/tree.ts';
-import { isMissing, isSuccess } from '../../health/api-client.ts';
+import { isMissing, isSuccess } from '../../clients/api-client.ts';
 import {
   type ObjectApi,
   type RetryOptions,
@@ -7,7 +6,8 @@ import {
   rejection,
   requestWithRetry,
   retryFor,
-} from '../../health/api-retry.ts';
+} from '../../clients/api-retry.ts';
+import { childPath } from '../../config/tree.ts';
 import {
   type ClusterObject,
   type ClusterObjects,
@@ -17,10 +17,10 @@ import {
 } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isList, isMap, type Json, type JsonMap, sameJson, withEntries } from '../../util/json.ts';
-import type { ObjectChange } from '../plan.ts';
-import { applyOne, type KeptField } from './apply-objects.ts';
+import type { ObjectChange } from '../plan/types.ts';
 import { fieldsToChange } from './fields-to-change.ts';
 import { missingMarks } from './mark-nodes.ts';
+import { applyOne, type KeptField } from './server-side-apply.ts';
 
 /**
  * For read-only access: only GET requests are sent, and the result of the apply is calculated locally. Called with every object

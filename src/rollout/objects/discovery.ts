@@ -1,5 +1,5 @@
-import { isSuccess } from '../../health/api-client.ts';
-import { type ObjectApi, rejection, requestWithRetry, retryFor } from '../../health/api-retry.ts';
+import { isSuccess } from '../../clients/api-client.ts';
+import { type ObjectApi, rejection, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import type { ApiResource, ClusterObject } from '../../render/cluster/object.ts';
 import { pause } from '../../util/concurrency.ts';

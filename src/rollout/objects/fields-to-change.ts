@@ -2,7 +2,7 @@ import { childPath, type Segment } from '../../config/tree.ts';
 import { isStoredAs } from '../../kubernetes/as-stored.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { below, isList, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
-import { isLeftByKubeadm } from './apply-objects.ts';
+import { isLeftByKubeadm } from './server-side-apply.ts';
 
 /** The owners of a field and of all fields below it, from `metadata.managedFields` (kubernetes.io, "Field management"). */
 interface Owners {

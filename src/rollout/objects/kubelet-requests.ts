@@ -1,5 +1,5 @@
-import { type ApiClient, type CallOptions, isMissing, isSuccess } from '../../health/api-client.ts';
-import { rejection } from '../../health/api-retry.ts';
+import { type ApiClient, type CallOptions, isMissing, isSuccess } from '../../clients/api-client.ts';
+import { rejection } from '../../clients/api-retry.ts';
 import { canonicalAddress } from '../../kubernetes/addresses.ts';
 import { decodedAt, nameOf } from '../../kubernetes/manifest.ts';
 import { compareNames, isNamed } from '../../pki/fit.ts';

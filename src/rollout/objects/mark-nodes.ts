@@ -1,6 +1,6 @@
-import { isSuccess } from '../../health/api-client.ts';
-import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../health/api-retry.ts';
-import { watchObjects } from '../../health/api-watch.ts';
+import { isSuccess } from '../../clients/api-client.ts';
+import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { CONTROL_PLANE_LABEL, type NodeMarks, nodePath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,12 +1,12 @@
-import type { Bundle, BundleFile } from '../../bundle/bundle.ts';
 import { certificateName } from '../../health/certificates/inventory.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
+import type { Bundle, BundleFile } from '../../node-files/node-files.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
 import { lifeState } from '../../pki/life.ts';
 import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import type { NodePlan } from '../plan.ts';
+import type { NodePlan } from './types.ts';
 
 /**
  * Expired certificates on a node, by the node's own clock. Only certificates of the cluster's own CAs count, and only if the CA

@@ -1,9 +1,9 @@
-import type { Bundle, BundleFile, FileEffect } from '../../bundle/bundle.ts';
-import type { IndexEntry } from '../../bundle/revision-index.ts';
 import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/command-line.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
+import type { Bundle, BundleFile, FileEffect } from '../../node-files/node-files.ts';
+import type { IndexEntry } from '../../node-files/revision-index.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -11,7 +11,7 @@ import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from 
 import { holdsKey } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
-import type { FileChange, FileState } from '../plan.ts';
+import type { FileChange, FileState } from './types.ts';
 
 export interface FileChangesInput {
   readonly bundle: Bundle;

@@ -1,17 +1,17 @@
-import { type Bundle, type BundleFile, bundleDigest } from '../../bundle/bundle.ts';
 import { driftOf, isRecorded, straysOf } from '../../health/drift.ts';
 import { podNameIn } from '../../health/manifest.ts';
+import { manifestsOf } from '../../health/pods/desired.ts';
 import { fileTexts, shutdownDelay } from '../../health/process.ts';
-import { manifestsOf } from '../../health/wanted.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
+import { type Bundle, type BundleFile, bundleDigest } from '../../node-files/node-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, MANIFESTS } from '../../render/layout.ts';
-import type { DuplicatePod, FileChange, NodePlan, Plan, PodChange } from '../plan.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers, manifestReasons, stateOf } from './file-changes.ts';
 import { modeOf, type NodeSituation, orderNodes, quorumAlong, type Situation } from './order.ts';
 import { observedDigest } from './plan-document.ts';
+import type { DuplicatePod, FileChange, NodePlan, Plan, PodChange } from './types.ts';
 
 export interface PlanInput
   extends Pick<Plan, 'cluster' | 'objects' | 'unknown'>,
@@ -124,21 +124,6 @@ export function planNode(input: NodePlanInput): NodePlan {
     unfinished: transaction && { revision: transaction.to, state: transaction.state },
   };
 }
-
-/** Whether `apply` would do anything on this node. */
-export const nodeChanges = ({ changes, recorded, kubelet, unfinished }: NodePlan): boolean =>
-  changes.length > 0 || !recorded || kubelet !== 'none' || unfinished !== undefined;
-
-/** Whether `apply` would do anything at all. If so, `plan` exits with status 2. */
-export function planChanges(plan: Plan): boolean {
-  const { objects = [], members, parts } = plan;
-  return allPlans(plan).some(nodeChanges) || members.length + parts.length + objects.length > 0;
-}
-
-export const allPlans = ({ nodes, workers }: Pick<Plan, 'nodes' | 'workers'>): readonly NodePlan[] => [
-  ...nodes,
-  ...workers,
-];
 
 /** Pods that stop before another pod of their node is replaced, and return after it (templates/node/parts/apiserver.sh). */
 export const STOPS_BEFORE: ReadonlyMap<string, { readonly other: string; readonly why: string }> = new Map([

@@ -4,9 +4,9 @@ import { BY as BY_USER_DATA } from '../../publish/user-data/seal.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
-import type { Mode, NodePlan, Plan } from '../plan.ts';
 import { changesBesidesRenewal, type Expired, renewCertificatesFirst, stillExpired } from './expired.ts';
 import type { PlanInput } from './make-plan.ts';
+import type { Mode, NodePlan, Plan } from './types.ts';
 
 /** The facts of a control-plane node that determine the order and mode of a rollout. */
 export interface NodeSituation {

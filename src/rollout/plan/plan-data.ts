@@ -6,8 +6,8 @@ import { hostIn } from '../../pki/facts.ts';
 import { daysLeft } from '../../pki/life.ts';
 import type { Json } from '../../util/json.ts';
 import { isoTime } from '../../util/text.ts';
-import type { CertificatesChange, FileChange, FileState, NodePlan, Plan } from '../plan.ts';
-import { nodeChanges, planChanges } from './make-plan.ts';
+import { nodeChanges, planChanges } from './has-changes.ts';
+import type { CertificatesChange, FileChange, FileState, NodePlan, Plan } from './types.ts';
 
 type Data = { readonly [key: string]: Json };
 

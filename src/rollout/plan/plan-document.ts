@@ -1,12 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
-import type { Bundle } from '../../bundle/bundle.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, parseJson } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { listed } from '../../util/text.ts';
-import type { Plan } from '../plan.ts';
 import { planData } from './plan-data.ts';
+import type { Plan } from './types.ts';
 
 /** Increase it here and in `plan.schema.json` when older versions can no longer read the plan file. */
 const PLAN_FORMAT = 1;

@@ -1,16 +1,16 @@
-import { foundFile, makeBundle } from '../../bundle/bundle.ts';
 import { kubeletProblem } from '../../health/component-health.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { type DesiredPod, desiredPods, kubeletHealthPort } from '../../health/pods/desired.ts';
 import {
   hasRunningContainer,
   instancesOf,
   judgePod,
   type PodsBefore,
   type PodVerdict,
-} from '../../health/pod-verdict.ts';
-import { type DesiredPod, desiredPods, kubeletHealthPort } from '../../health/wanted.ts';
+} from '../../health/pods/verdict.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
+import { foundFile, makeBundle } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { count } from '../../util/text.ts';

@@ -4,8 +4,8 @@ import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { sameJson } from '../../util/json.ts';
 import { otherNode, otherRuntime } from '../changes/node.ts';
 import { type Running, runningWith } from '../changes/running.ts';
-import { nodeChanges } from '../plan/make-plan.ts';
-import type { NodePlan } from '../plan.ts';
+import { nodeChanges } from '../plan/has-changes.ts';
+import type { NodePlan } from '../plan/types.ts';
 import { isInProgress } from '../step.ts';
 import { findBlockers, planNodeChanges, surveyNode } from '../survey.ts';
 

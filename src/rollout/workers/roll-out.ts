@@ -1,5 +1,5 @@
 import { factsRequest, type WorkerNode } from '../../health/managed-node.ts';
-import { desiredPods } from '../../health/wanted.ts';
+import { desiredPods } from '../../health/pods/desired.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { sameEndpoint } from '../../pki/endpoints.ts';
@@ -8,7 +8,7 @@ import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_TROUBLE, troubleOn } from '../control-plane/observer.ts';
-import { nodeChanges } from '../plan/make-plan.ts';
+import { nodeChanges } from '../plan/has-changes.ts';
 import {
   isHealthyAfterRollback,
   isInProgress,

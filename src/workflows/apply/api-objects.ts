@@ -1,8 +1,12 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
-import type { ApiClient } from '../../health/api-client.ts';
-import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
 import { CLUSTER_INFO } from '../../health/endpoints/clients.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../health/generations.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { readyApi } from '../../operation/connections.ts';
+import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
 import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
 import type { Addon } from '../../render/cluster/addons.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
@@ -16,14 +20,10 @@ import {
   REGISTER_SECONDS,
 } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
-import { nodeChanges } from '../../rollout/plan/make-plan.ts';
-import type { ObjectChange } from '../../rollout/plan.ts';
+import { nodeChanges } from '../../rollout/plan/has-changes.ts';
+import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
-import { readyApi } from '../connections.ts';
-import type { CheckedCluster } from '../load-cluster.ts';
-import type { Run } from '../run.ts';
 import type { Findings, Site, Task } from './plan.ts';
 import { requirePodNetworkCheck } from './pod-network.ts';
 

@@ -5,24 +5,27 @@ import { rejectStaleDirectory } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { leaseRenewal } from '../../health/node-client.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import {
+  type RenderDirectoryOptions,
+  type RenderedDirectory,
+  renderClusterDirectory,
+} from '../../operation/cluster-directory.ts';
+import { apisOf, type Connections, withConnections } from '../../operation/connections.ts';
+import { recorded } from '../../operation/history.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import { machinesFor } from '../../operation/nodes.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { rollOutPlan } from '../../rollout/control-plane/roll-out.ts';
 import type { OnEvent } from '../../rollout/events.ts';
 import { requestName } from '../../rollout/objects/kubelet-requests.ts';
-import { allPlans, nodeChanges, planChanges } from '../../rollout/plan/make-plan.ts';
+import { allPlans, nodeChanges, planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
-import type { Plan } from '../../rollout/plan.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
 import { rollOutWorkers } from '../../rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type RenderDirectoryOptions, type RenderedDirectory, renderClusterDirectory } from '../cluster-directory.ts';
-import { apisOf, type Connections, withConnections } from '../connections.ts';
 import { SNAPSHOT_FOLDERS, takeSnapshot, timeInName } from '../etcd/snapshot.ts';
-import { recorded } from '../history.ts';
-import type { CheckedCluster, Workspace } from '../load-cluster.ts';
-import { machinesFor } from '../nodes.ts';
-import type { RolloutTimes, Run } from '../run.ts';
-import { storedDirectory } from '../stored-directory.ts';
 import { addons, apiObjects, areWorkersFirst, coreDns, kubeVipObjects } from './api-objects.ts';
 import { commit } from './commit.ts';
 import { type FromNodes, newEndpoint, type ResolvedEndpoints, resolveFromNodes, sharedAddress } from './endpoints.ts';
@@ -49,6 +52,7 @@ import {
 import { awaitPodNetwork, lacksSchedulableNode } from './pod-network.ts';
 import { publishedPods, serverCertificate } from './published-pods.ts';
 import { nodesToReset, removedNodes } from './removed-nodes.ts';
+import { storedDirectory } from './stored-directory.ts';
 
 /** What `apply` does, in this order. `packages` and `images` also prepare the machines before the first node changes. */
 export const APPLY: readonly Task[] = [

@@ -1,10 +1,10 @@
-import type { ApiClient } from '../../health/api-client.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
-import { ignoreProbeError } from '../../health/probe-error.ts';
 import { runProgram } from '../../machines/run-program.ts';
+import { anyApi } from '../../operation/connections.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isoSeconds } from '../../util/text.ts';
-import { anyApi } from '../connections.ts';
 import type { Task } from './plan.ts';
 
 /** Hash and committer date in seconds, as in the output of `git log --format='%H %ct'`. */

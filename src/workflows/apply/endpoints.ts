@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, hasKubeVip, holdsAddress } from '../../config/cluster.ts';
-import type { ApiClient } from '../../health/api-client.ts';
 import { findApiClients, type ObservedClients } from '../../health/endpoints/clients.ts';
 import { endpointFailure, hasClientsToMove, requireReachableEndpoint } from '../../health/endpoints/reach.ts';
 import {
@@ -14,19 +15,18 @@ import {
   type Reachable,
 } from '../../health/endpoints/report.ts';
 import { findStaleDirectory, type GenerationRecords, readGenerationRecords } from '../../health/generations.ts';
-import { ignoreProbeError } from '../../health/probe-error.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
+import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, withBundles } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { newerCertificates } from '../../operation/read-managed-nodes.ts';
+import type { Run } from '../../operation/run.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { RenderDirectoryOptions, RenderedDirectory } from '../cluster-directory.ts';
-import { type Connections, readyApi, withBundles } from '../connections.ts';
-import type { Workspace } from '../load-cluster.ts';
-import { newerCertificates } from '../read-managed-nodes.ts';
-import type { Run } from '../run.ts';
 import type { Task } from './plan.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */

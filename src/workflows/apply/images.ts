@@ -1,15 +1,15 @@
-import { type OfflineBundle, openOfflineBundle } from '../../bundle/offline.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
-import { findingLines, unavailableImages } from '../../health/preflight.ts';
+import { findingLines, unavailableImages } from '../../health/preflight/checks.ts';
 import { familyOf } from '../../kubernetes/addresses.ts';
 import { fullImageName, imagesIn, readManifest } from '../../kubernetes/manifest.ts';
 import type { NodeImages } from '../../machines/agent.ts';
+import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
+import type { Run } from '../../operation/run.ts';
 import { imagesByNode } from '../../render/images.ts';
-import type { NodePlan } from '../../rollout/plan.ts';
+import type { NodePlan } from '../../rollout/plan/types.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../util/text.ts';
-import type { Run } from '../run.ts';
 import type { Task } from './plan.ts';
 
 /** Copies the images of a bundle to the nodes, and pulls those of all pods that will start, before any old pod stops. */

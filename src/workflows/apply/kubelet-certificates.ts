@@ -1,11 +1,14 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { openHttp } from '../../clients/https-client.ts';
+import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import type { ApiClient } from '../../health/api-client.ts';
-import { openHttp } from '../../health/https-client.ts';
-import { ProbeError } from '../../health/probe-error.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf, nodeAddresses } from '../../kubernetes/manifest.ts';
 import type { Reach } from '../../machines/transport.ts';
+import { anyApi, type Connections, withBundles } from '../../operation/connections.ts';
+import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
@@ -18,9 +21,6 @@ import { BootstrapError } from '../../util/errors.ts';
 import { type JsonMap, numberAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
-import { anyApi, type Connections, withBundles } from '../connections.ts';
-import type { CheckedCluster } from '../load-cluster.ts';
-import type { Run } from '../run.ts';
 import type { ResolvedEndpoints } from './endpoints.ts';
 
 /** By node: why a kube-apiserver that verifies kubelet certificates could not connect to its kubelet. */

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
-import { type Bundle, bundleDigest } from '../../bundle/bundle.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { servedLeaf } from '../../clients/https-client.ts';
 import type { ClusterNode } from '../../config/cluster.ts';
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { loadUnifiedDiff } from '../../config/unified-diff.ts';
-import type { ApiClient } from '../../health/api-client.ts';
 import { findRunningApi } from '../../health/find-api.ts';
 import {
   findStaleDirectory,
@@ -12,11 +12,16 @@ import {
   isNoted,
   readGenerationRecords,
 } from '../../health/generations.ts';
-import { servedLeaf } from '../../health/https-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { NodeClient } from '../../health/node-client.ts';
-import { type Finding, findingLines, isUnprovisioned } from '../../health/preflight.ts';
+import { type Finding, findingLines, isUnprovisioned } from '../../health/preflight/checks.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
+import { type Bundle, bundleDigest } from '../../node-files/node-files.ts';
+import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { rejectUnreachable, withConnections } from '../../operation/connections.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import { machinesFor } from '../../operation/nodes.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { Provider } from '../../pki/encryption.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { addonWarnings } from '../../render/cluster/addons.ts';
@@ -26,20 +31,16 @@ import { planAll, type RolloutRequest } from '../../rollout/control-plane/plan.t
 import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import { diffObjects } from '../../rollout/objects/diff-objects.ts';
 import { requestName } from '../../rollout/objects/kubelet-requests.ts';
-import { emptyPlan, expiredIn, nodeChanges, planChanges } from '../../rollout/plan/make-plan.ts';
-import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan.ts';
+import { nodeChanges, planChanges } from '../../rollout/plan/has-changes.ts';
+import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
+import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { SurveyedNode } from '../../rollout/survey.ts';
 import { planWorkers } from '../../rollout/workers/plan.ts';
 import { describeFault } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
 import { thisUser } from '../../util/lock.ts';
-import { type RenderedDirectory, renderClusterDirectory } from '../cluster-directory.ts';
-import { rejectUnreachable, withConnections } from '../connections.ts';
 import { stillStored } from '../encryption-status.ts';
-import type { CheckedCluster, Workspace } from '../load-cluster.ts';
-import { machinesFor } from '../nodes.ts';
 import { runPreflight } from '../preflight.ts';
-import type { RolloutTimes, Run } from '../run.ts';
 import { formerRights, objectsOf } from './api-objects.ts';
 import type { ApplyClusterRequest } from './apply.ts';
 import { type ResolvedEndpoints, resolveFromNodes } from './endpoints.ts';

@@ -1,18 +1,18 @@
+import { type ObjectApi, pendingIfSilent, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { type ObjectApi, pendingIfSilent, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
-import { watchObjects } from '../../health/api-watch.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
-import { withoutPodNetwork } from '../../health/pod-network.ts';
-import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/pod-network-problems.ts';
-import { ignoreProbeError } from '../../health/probe-error.ts';
+import { withoutPodNetwork } from '../../health/network/probe.ts';
+import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/network/problems.ts';
 import { hasSchedulableNode, isSchedulable } from '../../health/schedulable.ts';
+import { type Connections, readyApi } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, listAt } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../../util/wait.ts';
-import { type Connections, readyApi } from '../connections.ts';
-import type { Run } from '../run.ts';
 import type { Applied, ApplyRequest } from './apply.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */

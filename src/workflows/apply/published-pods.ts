@@ -2,11 +2,11 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readRecipients } from '../../pki/store.ts';
 import { planServed, publishServed, type WantedServed } from '../../publish/serve/published.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count, textsByName } from '../../util/text.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
 import type { Findings, PlannedTask, Task } from './plan.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */

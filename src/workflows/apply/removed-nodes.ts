@@ -1,5 +1,5 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import type { ApiClient } from '../../health/api-client.ts';
 import { ETCD_MANIFEST } from '../../health/managed-node.ts';
 import { etcdSetting, processOf } from '../../health/process.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
@@ -8,15 +8,15 @@ import { nameOf, nodeAddresses } from '../../kubernetes/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { openAgent } from '../../machines/open-agent.ts';
+import { readyApi, withTransports } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
 import { CONTROL_PLANE_LABEL, nodePath } from '../../render/cluster/object.ts';
 import { removeEtcdMember } from '../../rollout/control-plane/change-members.ts';
 import { drainNode, removeNodeObject } from '../../rollout/drain.ts';
-import type { PlanPart } from '../../rollout/plan.ts';
+import type { PlanPart } from '../../rollout/plan/types.ts';
 import { type JsonMap, textsAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
-import { readyApi, withTransports } from '../connections.ts';
-import type { Run } from '../run.ts';
 import type { Findings, Site, Task } from './plan.ts';
 
 /** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */

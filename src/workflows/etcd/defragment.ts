@@ -1,14 +1,20 @@
-import { defragment as defragmentMember, disarm, endpointStatus } from '../../health/etcd-client.ts';
+import { defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import {
+  type Connections,
+  clientOf,
+  refreshAll,
+  rejectStaleCopy,
+  withConnections,
+} from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { RenderedCluster } from '../cluster-directory.ts';
-import { type Connections, clientOf, refreshAll, rejectStaleCopy, withConnections } from '../connections.ts';
-import type { Run } from '../run.ts';
 import { noMember } from './snapshot.ts';
 
 /** The size of a member's database before and after, in bytes. */

@@ -1,15 +1,19 @@
 import { createHash } from 'node:crypto';
-import { endpointStatus } from '../../health/etcd-client.ts';
+import { endpointStatus } from '../../clients/etcd-client.ts';
 import type { DirectoryTrust } from '../../health/generations.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { nameOnNode } from '../../health/manifest.ts';
 import type { NodeClient } from '../../health/node-client.ts';
+import { manifestsOf } from '../../health/pods/desired.ts';
 import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
-import { manifestsOf } from '../../health/wanted.ts';
 import type { RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { apisOf, type Connections, rejectStaleCopy, withConnections } from '../../operation/connections.ts';
+import { recorded } from '../../operation/history.ts';
+import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import { compareGenerations, type Generation, readGenerations } from '../../pki/generation.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -18,11 +22,7 @@ import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { RenderedCluster } from '../cluster-directory.ts';
-import { apisOf, type Connections, rejectStaleCopy, withConnections } from '../connections.ts';
 import { keepReading, providersOn, refuseUnread, unreadable, unreadBy } from '../encryption-status.ts';
-import { recorded } from '../history.ts';
-import type { Run } from '../run.ts';
 import { readNote, type SnapshotNote, sentTo, snapshotsIn, timeInName, trySnapshot } from './snapshot.ts';
 
 export interface RestoreRequest extends RenderedCluster {

@@ -1,6 +1,8 @@
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import { encrypting, isAgeFile } from '../../pki/age/stream.ts';
 import { SEALED } from '../../pki/store.ts';
@@ -8,8 +10,6 @@ import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atom
 import { BootstrapError, errorAt, type Fault } from '../../util/errors.ts';
 import { unforeseen } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
-import { keepFolderOutOfGit } from '../gitignore.ts';
-import type { Workspace } from '../load-cluster.ts';
 import { PIECE_SECONDS, SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
 
 /** The result of encrypting or decrypting the snapshots in a cluster directory. */

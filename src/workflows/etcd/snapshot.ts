@@ -1,10 +1,15 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import { etcdRead, readSnapshot } from '../../health/etcd-client.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd-report.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
+import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
 import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
 import { encrypting } from '../../pki/age/stream.ts';
 import { factsIn } from '../../pki/facts.ts';
@@ -14,11 +19,6 @@ import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '.
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
 import { withoutNodeName } from '../../util/wait.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
-import { type Connections, clientOf, refreshAll } from '../connections.ts';
-import { keepFolderOutOfGit, keepOutOfGit } from '../gitignore.ts';
-import type { Workspace } from '../load-cluster.ts';
-import type { Run } from '../run.ts';
 
 /** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
 export interface SnapshotNote {

@@ -1,6 +1,7 @@
 import { createPublicKey } from 'node:crypto';
-import { watchObjects } from '../../health/api-watch.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { leasePath } from '../../health/node-client.ts';
+import { readyApi } from '../../operation/connections.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { privateKey } from '../../pki/keys.ts';
 import { current, type Phase, removesTrust } from '../../pki/rotation/journal.ts';
@@ -8,13 +9,11 @@ import { NEW } from '../../pki/rotation/overlay.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import { count } from '../../util/text.ts';
-import type { WaitOptions } from '../../util/wait.ts';
-import { readyApi } from '../connections.ts';
-import type { RotationContext } from '../rotate-ca.ts';
 import { connectivity, type OldAuthority, type OldClientCheck, oldRefused } from './connectivity.ts';
 import { encrypted } from './encryption.ts';
+import type { RotationContext } from './rotate.ts';
 import { mintToken, resigned, tokenAccepted } from './tokens.ts';
-import { forgetOldAuthentication, polled, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
+import { forgetOldAuthentication, polled, waited, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
 
 const REPEAT = { hint: 'run the same command again: it repeats this check' };
 
@@ -32,21 +31,6 @@ export async function actAfter(context: RotationContext, phase: Phase): Promise<
   await connected(context);
   if (isKey) await proveTokens(context);
   if (isDropped) await (isKey ? tokensRefused(context) : certificatesRefused(context));
-}
-
-/** Waits and shows the progress. Fails if something is still pending at the end. */
-export async function waited(
-  { run, signal }: RotationContext,
-  wait: (options: WaitOptions) => Promise<readonly string[]>,
-): Promise<void> {
-  const onPending = ([first = '', ...more]: readonly string[]) =>
-    run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
-  const pending = await wait({ seconds: run.settings.times.proofSeconds, signal, onPending });
-  run.waiting('');
-  if (!pending.length) return;
-  const message = ['the control-plane nodes have the files of this phase, but checks still fail:', ...pending];
-  const hint = 'fix this, then run the same command again: it continues with these checks';
-  throw new BootstrapError('failed', message.join('\n  '), { hint });
 }
 
 /** Waits until pods and aggregated API servers can read the trusted CAs in the API. */

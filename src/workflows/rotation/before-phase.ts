@@ -1,5 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/duration.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { readyApi } from '../../operation/connections.ts';
 import { retireOthers } from '../../pki/encryption.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { publicPem } from '../../pki/keys.ts';
@@ -7,7 +9,7 @@ import type { AuthorityName } from '../../pki/pki.ts';
 import { type Journal, lastDeployed, type Phase, removesTrust } from '../../pki/rotation/journal.ts';
 import { freshTokenKey, NEW } from '../../pki/rotation/overlay.ts';
 import { argValue } from '../../render/flag-use.ts';
-import { allPlans, nodeChanges } from '../../rollout/plan/make-plan.ts';
+import { allPlans, nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
@@ -15,12 +17,10 @@ import { count } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
 import { planApply } from '../apply/plan.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
-import { readyApi } from '../connections.ts';
-import { type RotationContext, workersBehind } from '../rotate-ca.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 import { SEEN_BY_PODS_AFTER } from './pod-findings.ts';
 import { restartWorkloads } from './restart-workloads.ts';
+import type { RotationContext } from './rotate.ts';
 import {
   type Finding,
   kubeletFinding,
@@ -32,6 +32,7 @@ import {
 } from './survey.ts';
 import { surveyTokens } from './tokens.ts';
 import type { CaPair } from './trust-findings.ts';
+import { workersBehind } from './workers.ts';
 
 /**
  * Ensures that no client loses access in the next phase.

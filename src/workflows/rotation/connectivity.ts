@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
+import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer, leasePath } from '../../health/node-client.ts';
-import { ProbeError } from '../../health/probe-error.ts';
 import { readCertificate } from '../../pki/certificate.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { issueClient } from '../../pki/x509.ts';

@@ -1,11 +1,19 @@
 import { randomBytes } from 'node:crypto';
 import { basename, dirname } from 'node:path/posix';
 import { isDeepStrictEqual } from 'node:util';
+import { type ApiClient, isSuccess, reasonOf } from '../../clients/api-client.ts';
+import { requestWithRetry, retryFor } from '../../clients/api-retry.ts';
+import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
-import { type ApiClient, isSuccess, reasonOf } from '../../health/api-client.ts';
-import { requestWithRetry, retryFor } from '../../health/api-retry.ts';
-import { seenIn } from '../../health/probe-error.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import {
+  type Connections,
+  readyApi,
+  refreshAll,
+  rejectStaleCopy,
+  withConnections,
+} from '../../operation/connections.ts';
 import {
   alsoRead,
   IDENTITY,
@@ -28,12 +36,9 @@ import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
-import { renderClusterDirectory } from '../cluster-directory.ts';
-import { type Connections, readyApi, refreshAll, rejectStaleCopy, withConnections } from '../connections.ts';
 import { encryptsItself, keepReading, providersOn, refuseUnread, storedIn, unreadBy } from '../encryption-status.ts';
-import type { RotationContext, RotationRun } from '../rotate-ca.ts';
-import { waited } from './after-phase.ts';
-import { polled } from './wait-for-trust.ts';
+import type { RotationContext, RotationRun } from './rotate.ts';
+import { polled, waited } from './wait-for-trust.ts';
 
 /**
  * The encryption before and after a rotation: from the current state of the control-plane nodes to the cluster file, with a new

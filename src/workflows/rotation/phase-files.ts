@@ -1,7 +1,8 @@
-import type { Bundle } from '../../bundle/bundle.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { mapValues, type Tree, toJson } from '../../config/tree.ts';
 import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
+import { type Connections, rejectUnreachable, withBundles } from '../../operation/connections.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import type { Journal, Subject } from '../../pki/rotation/journal.ts';
 import { currentBundle, userPaths } from '../../rollout/renewed-bundle.ts';
@@ -9,7 +10,6 @@ import { differingTrust, rotatedBundle } from '../../rollout/rotated-bundle.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { type Connections, rejectUnreachable, withBundles } from '../connections.ts';
 
 /** Earlier versions recorded a digest of the rendered files, which changes with every version. It has no prefix. */
 const PREFIX = 'cluster-file:';

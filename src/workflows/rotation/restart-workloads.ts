@@ -1,6 +1,6 @@
-import { isMissing, isSuccess, messageOf, reasonOf } from '../../health/api-client.ts';
-import { type ObjectApi, patchObject, type RetryOptions, readObject, retryFor } from '../../health/api-retry.ts';
-import { watchObjects } from '../../health/api-watch.ts';
+import { isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
+import { type ObjectApi, patchObject, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { rolloutOf, type Workload } from '../../health/workload-rollout.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { textAt } from '../../util/json.ts';

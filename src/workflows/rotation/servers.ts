@@ -1,5 +1,5 @@
-import { endpointStatus, etcdMembers, openEtcd } from '../../health/etcd-client.ts';
-import { openHttp } from '../../health/https-client.ts';
+import { endpointStatus, etcdMembers, openEtcd } from '../../clients/etcd-client.ts';
+import { openHttp } from '../../clients/https-client.ts';
 import type { NodeClient } from '../../health/node-client.ts';
 import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
 import { commonNameOf, readCertificate } from '../../pki/certificate.ts';

@@ -1,5 +1,5 @@
-import type { ApiClient } from '../../health/api-client.ts';
-import { askKubelet, type KubeletLook, REFUSED } from '../../health/kubelet-client.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { askKubelet, type KubeletLook, REFUSED } from '../../clients/kubelet-client.ts';
 import type { Workload } from '../../health/workload-rollout.ts';
 import { decodedAt, fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { commonNameOf } from '../../pki/certificate.ts';

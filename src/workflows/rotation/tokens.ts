@@ -1,6 +1,6 @@
 import { createHash, type KeyObject, sign } from 'node:crypto';
-import { type CallOptions, isSuccess, reasonOf } from '../../health/api-client.ts';
-import type { ObjectApi } from '../../health/api-retry.ts';
+import { type CallOptions, isSuccess, reasonOf } from '../../clients/api-client.ts';
+import type { ObjectApi } from '../../clients/api-retry.ts';
 import { decodedAt, fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { publicKeys, signatureDigest } from '../../pki/keys.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,11 +1,13 @@
-import type { ApiClient, CallOptions } from '../../health/api-client.ts';
-import { pendingIfSilent } from '../../health/api-retry.ts';
-import { watchObjects } from '../../health/api-watch.ts';
+import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
+import { pendingIfSilent } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { type JsonMap, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
+import type { RotationContext } from './rotate.ts';
 import { isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
 
 /**
@@ -88,4 +90,19 @@ export function polled(
 ): Promise<readonly string[]> {
   const { signal } = options;
   return waitFor(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
+}
+
+/** Waits and shows the progress. Fails if something is still pending at the end. */
+export async function waited(
+  { run, signal }: RotationContext,
+  wait: (options: WaitOptions) => Promise<readonly string[]>,
+): Promise<void> {
+  const onPending = ([first = '', ...more]: readonly string[]) =>
+    run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
+  const pending = await wait({ seconds: run.settings.times.proofSeconds, signal, onPending });
+  run.waiting('');
+  if (!pending.length) return;
+  const message = ['the control-plane nodes have the files of this phase, but checks still fail:', ...pending];
+  const hint = 'fix this, then run the same command again: it continues with these checks';
+  throw new BootstrapError('failed', message.join('\n  '), { hint });
 }

@@ -5,14 +5,14 @@ import { GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
 import { type NewEntry, withEntry, withFields } from '../../config/edit-lists.ts';
 import { locate } from '../../config/tree.ts';
 import { isObjectName } from '../../kubernetes/names.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { nodeOptions } from '../../operation/nodes.ts';
 import { readPods } from '../../render/static-pods/read-pods.ts';
 import { podNameOf, type StaticPod } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError, errorAt, type Fault, type Located } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { Change, ChangeInput, CurrentFile } from '../change-cluster-file.ts';
-import type { Workspace } from '../load-cluster.ts';
-import { nodeOptions } from '../nodes.ts';
 import { COPIES, placeOf } from './entries.ts';
 
 export interface Manifest {

@@ -3,11 +3,11 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { itemsInFile } from '../../config/edit-lists.ts';
 import { asBoolean, asStrings, asText, at } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError, describeOrigin, type Located } from '../../util/errors.ts';
 import { listed, nearest } from '../../util/text.ts';
-import type { Workspace } from '../load-cluster.ts';
 
 /** The directory for copies of manifests, relative to the cluster directory. */
 export const COPIES = 'static-pods';

@@ -1,10 +1,10 @@
 import { join } from 'node:path';
 import { type EntryFields, withFields, withoutEntry } from '../../config/edit-lists.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { nodeOptions } from '../../operation/nodes.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';
-import type { Workspace } from '../load-cluster.ts';
-import { nodeOptions } from '../nodes.ts';
 import { COPIES, concerned, type Entry, entriesMeant } from './entries.ts';
 
 /** Removes a pod's entries, or only these nodes from them. */

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { whyNeeded } from '../../../src/workflows/reset.ts';
+import { whyNeeded } from '../../../src/workflows/nodes/reset.ts';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
 

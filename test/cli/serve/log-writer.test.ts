@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { closeSync, constants, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { logWriter } from '../../../src/cli/serve/log.ts';
+import { logWriter } from '../../../src/cli/commands/serve/log.ts';
 import { emptyDir } from '../../support/cli.ts';
 
 /** A file that is closed when the test ends. */

@@ -1,7 +1,7 @@
-import type { MirrorPod } from '../../../src/health/mirror-pod.ts';
 import { type ManifestSeen, type NodeState, unreachableNode } from '../../../src/health/node-state.ts';
-import type { DeclaredPod, MirrorSeen, MirrorsSeen, ObservedPods } from '../../../src/health/pods/seen.ts';
-import { comparePods } from '../../../src/health/pods/truth.ts';
+import type { MirrorPod } from '../../../src/health/pods/mirror-pod.ts';
+import type { DeclaredPod, MirrorSeen, MirrorsSeen, ObservedPods } from '../../../src/health/pods/observe.ts';
+import { comparePods } from '../../../src/health/pods/state.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../../src/machines/runtime-pods.ts';
 import { manifestFile, parsePodName, podNameOf, stoppedFile } from '../../../src/render/static-pods/static-pod.ts';
 import { bareNode } from '../../rollout/plan/plan-fixtures.ts';

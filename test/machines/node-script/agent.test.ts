@@ -3,11 +3,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { inPlacingOrder, revisionIndex } from '../../../src/bundle/revision-index.ts';
-import { packFiles, unpackFiles } from '../../../src/bundle/tar.ts';
 import { parseFacts } from '../../../src/machines/node-facts.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, Transport } from '../../../src/machines/transport.ts';
+import { inPlacingOrder, revisionIndex } from '../../../src/node-files/revision-index.ts';
+import { packFiles, unpackFiles } from '../../../src/util/tar.ts';
 import { bundle, facts, file, MANIFESTS, manifest, PACKAGE, thrown } from './node-box.ts';
 
 /** A node with the same response to every call. */

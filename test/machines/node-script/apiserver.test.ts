@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { bundleDigest } from '../../../src/bundle/bundle.ts';
+import { bundleDigest } from '../../../src/node-files/node-files.ts';
 import { apply, bundle, MANIFESTS, makeBox, manifest, program, put } from './node-box.ts';
 
 const PODS = ['etcd', 'kube-apiserver', 'kube-scheduler', 'kube-vip'];

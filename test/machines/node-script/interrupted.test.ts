@@ -2,9 +2,9 @@ import { randomInt } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, readlinkSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { type Bundle, bundleDigest } from '../../../src/bundle/bundle.ts';
 import type { NodeAgent } from '../../../src/machines/agent.ts';
 import type { Holder } from '../../../src/machines/open-agent.ts';
+import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
 import {
   apply,
   type Box,

@@ -15,12 +15,18 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { type Bundle, type BundleFile, bundleDigest, type FileEffect, makeBundle } from '../../../src/bundle/bundle.ts';
 import type { KubeletAction, NodeAgent } from '../../../src/machines/agent.ts';
 import type { NodeFacts } from '../../../src/machines/node-facts.ts';
 import { readNodeScript } from '../../../src/machines/node-script.ts';
 import { type Holder, openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, RunOptions, Transport } from '../../../src/machines/transport.ts';
+import {
+  type Bundle,
+  type BundleFile,
+  bundleDigest,
+  type FileEffect,
+  makeBundle,
+} from '../../../src/node-files/node-files.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
 import { replay, SYSTEMCTL, showUnit } from '../../recorded/recorded.ts';
 

@@ -16,7 +16,7 @@ import {
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
-import { bundleDigest } from '../../../src/bundle/bundle.ts';
+import { bundleDigest } from '../../../src/node-files/node-files.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import {
@@ -850,7 +850,7 @@ const onNodeWith = (shell: string) => () => {
     const box = newBox();
     const agent = box.agent();
     await agent.lock(WHO);
-    const { packFiles } = await import('../../../src/bundle/tar.ts');
+    const { packFiles } = await import('../../../src/util/tar.ts');
     const { scriptRun } = await import('../../../src/machines/node-script.ts');
     const { token } = (await facts(agent)).lock ?? { token: '' };
     const index = `f\t${'0'.repeat(64)}\t600\troot:root\tnone\t/etc/a\nend\n`;

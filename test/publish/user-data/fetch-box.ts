@@ -1,7 +1,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Bundle, type BundleFile, type FileEffect, makeBundle } from '../../../src/bundle/bundle.ts';
+import { type Bundle, type BundleFile, type FileEffect, makeBundle } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { type Sealed, seal } from '../../../src/publish/user-data/seal.ts';

@@ -6,7 +6,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/bundle/bundle.ts';
+import type { Bundle } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { seal, sealedName, urlFor } from '../../../src/publish/user-data/seal.ts';
 import { needTool } from '../../support/tools.ts';

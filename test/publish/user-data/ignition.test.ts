@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Ajv2019 } from 'ajv/dist/2019.js';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { makeBundle } from '../../../src/bundle/bundle.ts';
+import { makeBundle } from '../../../src/node-files/node-files.ts';
 import { firstBootFiles } from '../../../src/publish/user-data/first-boot.ts';
 import { ignitionConfig } from '../../../src/publish/user-data/ignition.ts';
 import { packPayload, revisionFiles } from '../../../src/publish/user-data/payload.ts';

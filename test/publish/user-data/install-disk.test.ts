@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, statfsSync, writeFileSync 
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
-import { revisionIndex } from '../../../src/bundle/revision-index.ts';
+import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { bundle, file, MANIFESTS, manifest } from '../../machines/node-script/node-box.ts';
 import { leftOut, NO_MOUNT } from '../../support/tools.ts';
 import { bootFiles, type Ended, filesOf, machineOf, type ScratchBoot, scratchBoot } from './scratch.ts';

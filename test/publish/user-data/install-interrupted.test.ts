@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, describe, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/bundle/bundle.ts';
+import type { Bundle } from '../../../src/node-files/node-files.ts';
 import { bundle, file, MANIFESTS, manifest, program } from '../../machines/node-script/node-box.ts';
 import { seededRandom } from '../../support/random.ts';
 import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from './scratch.ts';

@@ -1,11 +1,12 @@
 import { mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { afterEach, describe, expect, test } from 'vitest';
-import { type Bundle, bundleDigest } from '../../../src/bundle/bundle.ts';
-import { revisionIndex } from '../../../src/bundle/revision-index.ts';
 import { loadUnifiedDiff } from '../../../src/config/unified-diff.ts';
+import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
+import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
-import { nodeChanges, planNode } from '../../../src/rollout/plan/make-plan.ts';
+import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
+import { planNode } from '../../../src/rollout/plan/make-plan.ts';
 import { fakeContainerd } from '../../machines/containerd.ts';
 import {
   apply,

@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import type { Machine, Secrets } from '../../../src/publish/user-data/seal.ts';
 import { bootFiles, machineOf, scratchBoot } from './scratch.ts';
 

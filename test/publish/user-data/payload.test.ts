@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { gunzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { bootFiles, filesOf, machineOf, realBundles, SINGLE, scratchBoot } from './scratch.ts';
 

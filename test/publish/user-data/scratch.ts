@@ -16,8 +16,8 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { type Bundle, bundleDigest } from '../../../src/bundle/bundle.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
+import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
 import { ensurePki } from '../../../src/pki/ensure.ts';
 import { pkiInventory } from '../../../src/pki/inventory.ts';
 import { generateKey } from '../../../src/pki/keys.ts';

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/bundle/bundle.ts';
+import type { Bundle } from '../../../src/node-files/node-files.ts';
 import { type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';

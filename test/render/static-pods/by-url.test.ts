@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Cluster } from '../../../src/config/cluster.ts';
+import { planCluster } from '../../../src/render/draft-node.ts';
 import { explainKubeletField } from '../../../src/render/explain.ts';
-import { planCluster } from '../../../src/render/plan-node.ts';
 import { checkCluster, renderCluster } from '../../../src/render/render.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';

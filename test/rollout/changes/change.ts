@@ -1,4 +1,4 @@
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { etcdSetting } from '../../../src/health/process.ts';
 import type { EtcdMemberView } from '../../../src/health/quorum.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/refusal.ts';

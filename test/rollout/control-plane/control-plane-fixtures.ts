@@ -1,13 +1,13 @@
-import { type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
 import type { ClusterNode } from '../../../src/config/cluster.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { NodeAgent } from '../../../src/machines/agent.ts';
 import type { NodeFacts } from '../../../src/machines/node-facts.ts';
+import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import type { ApplyContext, ClusterView, Observer } from '../../../src/rollout/control-plane/observer.ts';
 import type { ReadinessInput } from '../../../src/rollout/control-plane/proofs.ts';
 import type { ApplyEvent } from '../../../src/rollout/events.ts';
 import { observedDigest } from '../../../src/rollout/plan/plan-document.ts';
-import type { FileChange, NodePlan } from '../../../src/rollout/plan.ts';
+import type { FileChange, NodePlan } from '../../../src/rollout/plan/types.ts';
 import type { Step, StepExpectations } from '../../../src/rollout/step.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 

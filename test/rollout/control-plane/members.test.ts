@@ -1,9 +1,9 @@
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { etcdSetting } from '../../../src/health/process.ts';
 import type { EtcdMemberView } from '../../../src/health/quorum.ts';
+import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import {
   memberChanges,

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
-import { makeBundle } from '../../../src/bundle/bundle.ts';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
+import { makeBundle } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { checkReadiness } from '../../../src/rollout/control-plane/proofs.ts';
 import { fakeCluster } from './control-plane-fixtures.ts';

@@ -1,12 +1,12 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { makeBundle } from '../../../src/bundle/bundle.ts';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { unreachableMember } from '../../../src/health/etcd-report.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
-import { type MirrorPod, mirrorPodOf } from '../../../src/health/mirror-pod.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
+import { type MirrorPod, mirrorPodOf } from '../../../src/health/pods/mirror-pod.ts';
 import type { PodRun } from '../../../src/machines/agent.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
+import { makeBundle } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/proofs.ts';
 import { fakeCluster, GOOD } from './control-plane-fixtures.ts';

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
+import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import type { ClusterView } from '../../../src/rollout/control-plane/observer.ts';
 import { planAll, type RolloutRequest } from '../../../src/rollout/control-plane/plan.ts';
 import { rollOutPlan } from '../../../src/rollout/control-plane/roll-out.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { makeBundle } from '../../../src/bundle/bundle.ts';
+import { makeBundle } from '../../../src/node-files/node-files.ts';
 import { planAll, type RolloutRequest } from '../../../src/rollout/control-plane/plan.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
 import { fakeCluster } from './control-plane-fixtures.ts';

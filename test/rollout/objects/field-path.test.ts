@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { withoutField } from '../../../src/rollout/objects/apply-objects.ts';
 import { differingFields } from '../../../src/rollout/objects/diff-objects.ts';
+import { withoutField } from '../../../src/rollout/objects/server-side-apply.ts';
 
 const object = {
   data: { 'config.conf': 'a', config: 'b', 'x[y]': 'c' },

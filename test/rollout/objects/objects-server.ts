@@ -1,6 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { onTestFinished } from 'vitest';
-import { type ApiClient, openApi } from '../../../src/health/api-client.ts';
+import { type ApiClient, openApi } from '../../../src/clients/api-client.ts';
 import { isList, isMap, type Json, type JsonMap, withEntries } from '../../../src/util/json.ts';
 import { testAuthority } from '../../health/probe-pki.ts';
 import { httpsServer } from '../../health/probe-servers.ts';

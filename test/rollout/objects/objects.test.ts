@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { type RetryOptions, retryFor } from '../../../src/health/api-retry.ts';
+import { type RetryOptions, retryFor } from '../../../src/clients/api-retry.ts';
 import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
 import { type ClusterObjects, objectName } from '../../../src/render/cluster/object.ts';
 import { applyObjects, keptWarning } from '../../../src/rollout/objects/apply-objects.ts';

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import { type ExpiredInput, expiredOn } from '../../../src/rollout/plan/expired.ts';
 import { pathsToRead } from '../../../src/rollout/plan/make-plan.ts';
 import { type TestAuthority, testAuthority } from '../../health/probe-pki.ts';

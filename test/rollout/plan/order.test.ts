@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import type { FileEffect } from '../../../src/bundle/bundle.ts';
 import { quorumOf } from '../../../src/health/quorum.ts';
+import type { FileEffect } from '../../../src/node-files/node-files.ts';
 import { type Expired, NONE_EXPIRED } from '../../../src/rollout/plan/expired.ts';
 import {
   type EtcdSeen,
@@ -11,7 +11,7 @@ import {
   quorumAlong,
   type Situation,
 } from '../../../src/rollout/plan/order.ts';
-import type { NodePlan, PodChange } from '../../../src/rollout/plan.ts';
+import type { NodePlan, PodChange } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { CHANGE, planNothing } from '../control-plane/control-plane-fixtures.ts';
 import { membersSeen } from './plan-fixtures.ts';

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { changesSincePlan, planDocument, readPlanDocument } from '../../../src/rollout/plan/plan-document.ts';
-import type { Plan } from '../../../src/rollout/plan.ts';
+import type { Plan } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { render, specOf } from '../../render/fixtures.ts';
 import { edited, type FakeNode, MANIFESTS, nodeWith, planOf } from './plan-fixtures.ts';

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
-import { type Bundle, bundleDigest } from '../../../src/bundle/bundle.ts';
 import { loadUnifiedDiff } from '../../../src/config/unified-diff.ts';
 import type { FileFacts, NodeFacts } from '../../../src/machines/node-facts.ts';
+import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
 import { NONE_EXPIRED } from '../../../src/rollout/plan/expired.ts';
 import { makePlan, type PlanInput, pathsToRead, planNode } from '../../../src/rollout/plan/make-plan.ts';
 import type { EtcdSeen, Situation } from '../../../src/rollout/plan/order.ts';
-import type { NodePlan, Plan } from '../../../src/rollout/plan.ts';
+import type { NodePlan, Plan } from '../../../src/rollout/plan/types.ts';
 
 export const MANIFESTS = '/etc/kubernetes/manifests';
 export const NOW = Date.UTC(2026, 6, 28, 12);

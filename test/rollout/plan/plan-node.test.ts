@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
-import { nodeChanges } from '../../../src/rollout/plan/make-plan.ts';
-import type { NodePlan } from '../../../src/rollout/plan.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
+import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import { type Output, render, specOf } from '../../render/fixtures.ts';
 import { bareNode, edited, MANIFESTS, nodeWith, planned } from './plan-fixtures.ts';
 

@@ -2,11 +2,11 @@ import { randomBytes } from 'node:crypto';
 import fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import { type Bundle, makeBundle } from '../../../src/bundle/bundle.ts';
-import { planText } from '../../../src/cli/plan-text.ts';
+import { planText } from '../../../src/cli/output/plan-text.ts';
+import { type Bundle, makeBundle } from '../../../src/node-files/node-files.ts';
 import { mayHoldSecret } from '../../../src/rollout/plan/file-changes.ts';
 import { planDocument } from '../../../src/rollout/plan/plan-document.ts';
-import type { Plan } from '../../../src/rollout/plan.ts';
+import type { Plan } from '../../../src/rollout/plan/types.ts';
 import { render, specOf } from '../../render/fixtures.ts';
 import { bareNode, edited, type FakeNode, MANIFESTS, nodeWith, planOf } from './plan-fixtures.ts';
 

@@ -1,8 +1,8 @@
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/bundle/bundle.ts';
-import { planText } from '../../../src/cli/plan-text.ts';
-import { desiredPods } from '../../../src/health/wanted.ts';
+import { planText } from '../../../src/cli/output/plan-text.ts';
+import { desiredPods } from '../../../src/health/pods/desired.ts';
+import type { Bundle } from '../../../src/node-files/node-files.ts';
 import { render, specOf } from '../../render/fixtures.ts';
 import { manifest } from '../../render/static-pods/fixtures.ts';
 import { bareNode, edited, nodeWith, planned, planOf } from './plan-fixtures.ts';

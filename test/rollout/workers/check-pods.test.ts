@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { desiredPods } from '../../../src/health/wanted.ts';
+import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
 import { checkWorkerPods, type WorkerPodsSeen } from '../../../src/rollout/workers/check-pods.ts';
 import { bundleOf, hex, running, webFile } from './worker-fixtures.ts';

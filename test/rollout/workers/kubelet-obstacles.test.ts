@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type BundleFile, makeBundle } from '../../../src/bundle/bundle.ts';
+import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
 import { planWorkers } from '../../../src/rollout/workers/plan.ts';
 import { fakeHost, kubeletFile } from './worker-fixtures.ts';
 

@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto';
-import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../../src/bundle/bundle.ts';
 import type { ClusterNode } from '../../../src/config/cluster.ts';
 import { loadUnifiedDiff } from '../../../src/config/unified-diff.ts';
 import type { WorkerNode } from '../../../src/health/managed-node.ts';
-import { desiredPods } from '../../../src/health/wanted.ts';
+import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { NodeFacts } from '../../../src/machines/node-facts.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../../src/machines/runtime-pods.ts';
+import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../../src/node-files/node-files.ts';
 import type { ApplyEvent } from '../../../src/rollout/events.ts';
 import { planWorkers, type WorkerPlan } from '../../../src/rollout/workers/plan.ts';
 import type { WorkerContext } from '../../../src/rollout/workers/roll-out.ts';

@@ -7,15 +7,15 @@ import { readYaml } from '../../../src/config/read-yaml.ts';
 import { applySet } from '../../../src/config/set-option.ts';
 import { fromJson, type Tree, toJson } from '../../../src/config/tree.ts';
 import { loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
+import { planCluster } from '../../../src/render/draft-node.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../../src/render/layout.ts';
-import { planCluster } from '../../../src/render/plan-node.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import {
   type Differences,
   kubeletConfigDifferences,
   manifestDifferences,
   placeSettings,
-} from '../../../src/workflows/read-kubeadm-nodes.ts';
+} from '../../../src/workflows/kubeadm/read-kubeadm-nodes.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 
 /** Manifests that `kubeadm init` of 1.36.2 has written for a node with all defaults. */

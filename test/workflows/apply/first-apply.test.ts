@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../../src/health/generations.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
+import { type Connections, readyApi } from '../../../src/operation/connections.ts';
+import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
 import { apiObjects } from '../../../src/workflows/apply/api-objects.ts';
 import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
-import { type Connections, readyApi } from '../../../src/workflows/connections.ts';
-import { startRun } from '../../../src/workflows/run.ts';
 
 const { signal } = new AbortController();
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { retryFor } from '../../../src/health/api-retry.ts';
+import { retryFor } from '../../../src/clients/api-retry.ts';
 import { formerRights, removeFormerRights } from '../../../src/workflows/apply/api-objects.ts';
 import { objectsServer } from '../../rollout/objects/objects-server.ts';
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
-import type { NodePlan } from '../../../src/rollout/plan.ts';
+import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import { pullImages } from '../../../src/workflows/apply/images.ts';
 import { render, specOf } from '../../render/fixtures.ts';
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Pki } from '../../../src/pki/pki.ts';
 import { awaitedCertificates } from '../../../src/workflows/apply/kubelet-certificates.ts';
 import { clusterOf, specOf } from '../../render/fixtures.ts';

@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { Connections } from '../../../src/operation/connections.ts';
+import type { Run } from '../../../src/operation/run.ts';
 import { packages } from '../../../src/workflows/apply/packages.ts';
 import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
-import type { Connections } from '../../../src/workflows/connections.ts';
-import type { Run } from '../../../src/workflows/run.ts';
 import { bundleOf, fakeHost } from '../../rollout/workers/worker-fixtures.ts';
 
 test('a kubelet is upgraded to another minor version only after its node was drained, even if an earlier run was interrupted', async () => {

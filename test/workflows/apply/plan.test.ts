@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
+import { rejectUnreachable } from '../../../src/operation/connections.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { rejectUnreachable } from '../../../src/workflows/connections.ts';
 
 test('if several nodes are all unreachable, each one is reported', () => {
   const away = (node: string) => new BootstrapError('unreachable', `${node}: no route to host`);

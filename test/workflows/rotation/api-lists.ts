@@ -1,4 +1,4 @@
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { type ObjectsServer, objectsServer } from '../../rollout/objects/objects-server.ts';
 

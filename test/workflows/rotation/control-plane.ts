@@ -1,7 +1,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createServer } from 'node:https';
 import type { TLSSocket } from 'node:tls';
-import { openApi } from '../../../src/health/api-client.ts';
+import { openApi } from '../../../src/clients/api-client.ts';
 import type { Health } from '../../../src/health/component-health.ts';
 import { readCertificates } from '../../../src/pki/certificate.ts';
 import type { KeyPair, NodeLeaf, Pki } from '../../../src/pki/pki.ts';

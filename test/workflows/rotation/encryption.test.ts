@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
+import { openApi } from '../../../src/clients/api-client.ts';
 import type { EncryptionSettings } from '../../../src/config/cluster.ts';
-import { openApi } from '../../../src/health/api-client.ts';
 import {
   alsoRead,
   ensureEncryption,
@@ -15,13 +15,13 @@ import { begun, entered } from '../../../src/pki/rotation/journal.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { keepReading, refuseUnread } from '../../../src/workflows/encryption-status.ts';
-import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotate-ca.ts';
 import {
   encryptionBetween,
   encryptionMetrics,
   goesBy,
   untilAsked,
 } from '../../../src/workflows/rotation/encryption.ts';
+import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotation/rotate.ts';
 import { testAuthority } from '../../health/probe-pki.ts';
 import { httpsServer } from '../../health/probe-servers.ts';
 import { temporaryDirectory } from '../../pki/tools.ts';

@@ -1,11 +1,11 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
+import { startRun } from '../../../src/operation/run.ts';
 import { begun, type Journal, type Subject } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { type RotationRun, rollBackRotation, rotate } from '../../../src/workflows/rotate-ca.ts';
-import { startRun } from '../../../src/workflows/run.ts';
+import { type RotationRun, rollBackRotation, rotate } from '../../../src/workflows/rotation/rotate.ts';
 import { temporaryDirectory } from '../../pki/tools.ts';
 
 /** The recorded actions and unreachable nodes; this test uses no machines. */
@@ -16,7 +16,7 @@ const seen = vi.hoisted(() => {
 });
 afterAll(() => void vi.resetModules());
 
-vi.mock(import('../../../src/workflows/cluster-directory.ts'), () => ({
+vi.mock(import('../../../src/operation/cluster-directory.ts'), () => ({
   renderClusterDirectory: async () => ({ warnings: [], identities: { nodes: new Map() } }) as never,
 }));
 vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
@@ -28,7 +28,7 @@ vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
   readGenerationRecords: async () => ({ witnesses: new Map() }) as never,
   findStaleDirectory: () => undefined,
 }));
-vi.mock(import('../../../src/workflows/connections.ts'), () => ({
+vi.mock(import('../../../src/operation/connections.ts'), () => ({
   rejectStaleCopy: async () => undefined,
   withConnections: async (_run, { machines = new Set() }, work) => {
     const workers = [...machines].filter((name) => name.startsWith('w'));

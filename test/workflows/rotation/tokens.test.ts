@@ -1,8 +1,8 @@
 import { createPublicKey, type KeyObject } from 'node:crypto';
 import { inspect } from 'node:util';
 import { describe, expect, test } from 'vitest';
-import type { ApiRequest } from '../../../src/health/api-client.ts';
-import type { ObjectApi } from '../../../src/health/api-retry.ts';
+import type { ApiRequest } from '../../../src/clients/api-client.ts';
+import type { ObjectApi } from '../../../src/clients/api-retry.ts';
 import { generateKey, privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import {

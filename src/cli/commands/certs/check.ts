@@ -1,0 +1,169 @@
+import type { CertificateRow } from '../../../health/certificates/inventory.ts';
+import type { CertificateFacts } from '../../../pki/facts.ts';
+import { day, days, endsWithIssuer, lifeInWords } from '../../../pki/life.ts';
+import type { ListedState } from '../../../pki/list.ts';
+import { EXIT_STATUS } from '../../../util/errors.ts';
+import { count, grouped } from '../../../util/text.ts';
+import { type Data, type Io, processIo } from '../../io.ts';
+import { wrap } from '../../output/format.ts';
+import { factsData, nodeData } from './list.ts';
+import { type Overview, type OverviewOptions, overview, warnOfUnreachable } from './overview.ts';
+
+/** `certs check`: lists expired and expiring certificates with the command that fixes them. Returns 2 if there are any. */
+export async function certsCheck(options: OverviewOptions): Promise<number> {
+  const io = processIo(options);
+  const found = await overview(options, io);
+  const findings = findingsOf(found);
+  io.result(checkData(found, findings), () => checkText(found, findings, io));
+  if (!warnOfUnreachable(found, io)) return EXIT_STATUS.unreachable;
+  return findings.length ? EXIT_STATUS.difference : 0;
+}
+
+/** A line for each certificate, and below each group the command that fixes it. */
+function checkText(found: Overview, findings: readonly Finding[], { columns, color }: Io): string {
+  if (!findings.length) return wrap(allWell(found), columns).join('\n');
+  const now = found.now.getTime();
+  const label = ({ node, name }: Finding) => [node, name].filter(Boolean).join(' ');
+  const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
+  const todoOf = ({ command, advice }: Finding) => [command && `\`${command}\``, advice].filter(Boolean).join('; ');
+  return [...grouped(findings.map((finding) => [todoOf(finding), finding]))]
+    .flatMap(([todo, some]) => [
+      ...some.flatMap((finding) => {
+        const paint = finding.state === 'ending' ? color.yellow : color.red;
+        return wrap(inWords(finding, now), columns, `  ${label(finding)}`.padEnd(width)).map(paint);
+      }),
+      ...wrap(`what to do: ${todo}`, columns),
+    ])
+    .join('\n');
+}
+
+function inWords({ state, facts, row, where }: Finding, now: number): string {
+  const place = where ? ` (${where})` : '';
+  if (!facts) return `${row?.problems.join('; ') || state}${place}`;
+  const on = `on ${day(facts.notAfter)}${place}`;
+  switch (state) {
+    case 'expired':
+      return `expired ${lifeInWords(now - facts.notAfter)} ago, ${on}`;
+    case 'not-yet-valid':
+      return `is not valid before ${new Date(facts.notBefore).toISOString()}${place}`;
+    default:
+      return `expires in ${lifeInWords(facts.notAfter - now)}, ${on}`;
+  }
+}
+
+function allWell({ rows, now, expiresWithin = '30d' }: Overview): string {
+  const [first] = rows
+    .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
+    .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
+  if (!first) return 'there are no certificates';
+  const whose = [first.node, first.name].filter(Boolean).join(' ');
+  const end = `the first one expires in ${days(first.facts.notAfter - now.getTime())} (${whose})`;
+  return `${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
+}
+
+function checkData({ cluster, now, live, expiresWithin }: Overview, findings: readonly Finding[]): Data {
+  return {
+    cluster: cluster.name,
+    ok: findings.length === 0,
+    expiresWithin,
+    certificates: findings.map(
+      ({ node, name, row, state, facts, where = 'in the cluster directory', command, advice }) => ({
+        name,
+        node,
+        where,
+        path: row?.path,
+        state,
+        problems: row?.problems ?? [],
+        ...factsData(facts, now),
+        command,
+        advice,
+      }),
+    ),
+    nodes: live?.nodes.map(nodeData),
+  };
+}
+
+/** A certificate that has expired, expires soon, is not valid yet, or cannot be read. */
+interface Finding {
+  readonly node: string | undefined;
+  readonly name: string;
+  /** Undefined for a certificate that is only on a control-plane node. */
+  readonly row?: CertificateRow;
+  readonly state: ListedState;
+  readonly facts: CertificateFacts | undefined;
+  /** Where it was found, unless in the cluster directory: `on the node`, `shown on port 6443`. */
+  readonly where?: string;
+  /** The command that fixes it; undefined if none is needed. */
+  readonly command?: string;
+  readonly advice?: string;
+}
+
+/** All expired and expiring certificates, the first to expire on top. */
+function findingsOf(found: Overview): readonly Finding[] {
+  const all = [...found.rows.flatMap((row) => ofRow(row, found)), ...ofControlPlane(found)];
+  return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
+}
+
+function ofRow(row: CertificateRow, found: Overview): readonly Finding[] {
+  // a certificate that does not match the configuration is not an expiry problem, unless it cannot be read
+  if (row.time === 'ok') return [];
+  const { name, age, node, facts } = row;
+  const state = row.time ?? row.state;
+  const label = row.kind === 'authority' ? `${name} CA${age ? ` (${age})` : ''}` : name;
+  return [{ node, name: label, row, state, facts, ...fixFor(row, found) }];
+}
+
+function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin = '30d' }: Overview): Partial<Finding> {
+  if (row.time === 'not-yet-valid') {
+    return { advice: 'check the clocks of this machine and of the machine that issued it' };
+  }
+  const issuer = rows.find(
+    ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
+  );
+  const csr = { command: `bootstrap certs csr${more}`, advice: 'its CA is external' };
+  const rotate = { command: `bootstrap certs rotate-ca ${row.authority} --apply${more}` };
+  if (row.kind === 'authority') {
+    if (row.facts === undefined) return { advice: 'restore it from your backup of pki/' };
+    const counts = row.roles.some((role) => role !== 'trusted');
+    if (!counts && row.age === undefined) {
+      return { advice: `remove it from ${row.path} when no certificate of this CA is in use` };
+    }
+    return counts && !row.hasKey ? csr : rotate;
+  }
+  if (row.facts && issuer?.facts && endsWithIssuer(row.facts, issuer.facts)) {
+    return issuer.hasKey ? { ...rotate, advice: 'it expires with its CA' } : csr;
+  }
+  if (issuer && !issuer.hasKey) return csr;
+  if (!row.facts) return { command: `bootstrap render${more}` };
+  return { command: `bootstrap certs renew --expires-within ${expiresWithin} --apply${more}` };
+}
+
+/** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
+function ofControlPlane({ live, clusterFlags }: Overview): readonly Finding[] {
+  if (!live) return [];
+  const apply = { command: `bootstrap apply${clusterFlags}` };
+  const shown = live.served.flatMap(({ node, server, port, facts, state, row }): readonly Finding[] => {
+    // clients do not verify self-signed certificates of a process, and the process regenerates them
+    if (state === 'ok' || facts.issuedBy === 'itself' || row?.facts?.fingerprint === facts.fingerprint) return [];
+    const onNode = row && live.agreements.get(row)?.node;
+    const how =
+      onNode === 'same'
+        ? { advice: `${server} reloads the new file within minutes; if it does not, restart it` }
+        : apply;
+    return [{ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...how }];
+  });
+  const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly Finding[] => {
+    if (kind !== 'own' || state === 'ok') return [];
+    const how =
+      state === 'expired'
+        ? apply
+        : { advice: `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}` };
+    return [{ node, name: 'kubelet', state, facts, where: 'its own, on the node', ...how }];
+  });
+  const files = live.differing.flatMap(({ node, row, facts, state }): readonly Finding[] =>
+    state === 'ok' ? [] : [{ node, name: row.name, state, facts, where: 'on the node', ...apply }],
+  );
+  const isTold = ({ node, facts }: Finding) =>
+    files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
+  return [...files, ...shown.filter((finding) => !isTold(finding)), ...own];
+}

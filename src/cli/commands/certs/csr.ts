@@ -1,0 +1,149 @@
+import { dirname, join, resolve } from 'node:path';
+import { countedKeys, guardPki, inventoryOf } from '../../../operation/cluster-directory.ts';
+import type { Workspace } from '../../../operation/load-cluster.ts';
+import { subjectText } from '../../../pki/certificate.ts';
+import { type LeafRequest, makeRequests, type Requests } from '../../../pki/external/requests.ts';
+import { type Inventory, leafName, leafNode } from '../../../pki/inventory.ts';
+import { daysLeft } from '../../../pki/life.ts';
+import { openPkiStore, readStored } from '../../../pki/store.ts';
+import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { count } from '../../../util/text.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import type { Data, TextOptions } from '../../io.ts';
+import { list, reportFaults, wrap } from '../../output/format.ts';
+import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
+import { chosenLeaves, expiresWithin } from './overview.ts';
+
+export interface CsrOptions extends CommonOptions {
+  readonly out?: string;
+  readonly expiresWithin?: string;
+  readonly newKeys?: boolean;
+}
+
+/** `certs csr`: creates keys in `pki/pending/`, and certificate signing requests for external CAs. */
+export async function certsCsr(options: CsrOptions, ...names: readonly string[]): Promise<number> {
+  const { io, space, loaded, cluster } = await openForRenewal(options);
+  const inventory = inventoryOf(space, cluster);
+  const chosen = chosenLeaves(cluster, inventory, names, options.node);
+  const within = expiresWithin(options.expiresWithin, inventory);
+  const out = resolve(options.out ?? join(space.dir, 'csr'));
+  const work = async (): Promise<Requests> => {
+    const store = openPkiStore(space.dir);
+    guardPki(space, cluster, inventory, store, true);
+    const done = await makeRequests(inventory, store, {
+      now: new Date(),
+      generateKey: countedKeys(keyProgress(io)),
+      renewBefore: within,
+      paths: new Set(chosen.map(({ path }) => path)),
+      named: names.length > 0,
+      newKeys: options.newKeys === true,
+    });
+    await writeRequests(out, done);
+    return done;
+  };
+  const requests = await withLock(space.dir, 'bootstrap certs csr', io, work);
+  io.progress('');
+  reportFaults(loaded.warnings, io);
+  const { issuedHere } = requests;
+  if (!requests.requests.length && issuedHere.length) {
+    const words = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];
+    const why = `the CA key of ${issuedHere[0]?.path} is in the cluster directory, so it needs no signing request`;
+    throw new BootstrapError('usage', why, {
+      hint: `renew it with \`bootstrap certs renew ${words.join(' ')}\``,
+    });
+  }
+  const groups = toSign(requests.requests, inventory, join(space.dir, 'pki'));
+  io.result(requestsData(requests, groups, out, space), () => requestsText(requests, groups, out, space, io));
+  return 0;
+}
+
+/** Overwrites older requests, but no other files. */
+async function writeRequests(out: string, { requests }: Requests): Promise<void> {
+  const files = requests.map(({ entry, request }) => ({
+    path: join(out, `${entry.path}.csr`),
+    content: request,
+    mode: 0o644,
+  }));
+  for (const { path } of files) {
+    const there = readStored(path)?.text;
+    if (there !== undefined && !there.includes('BEGIN CERTIFICATE REQUEST'))
+      throw new BootstrapError('failed', `${path}: exists, and is not a certificate signing request`, {
+        hint: 'choose another directory with --out',
+      });
+  }
+  for (const parent of new Set(files.map(({ path }) => dirname(path)))) await makeDirectory(parent, 0o755);
+  await writeFilesAtomic(files);
+}
+
+type ToSign = ReturnType<typeof toSign>[number];
+
+function toSign(requests: readonly LeafRequest[], inventory: Inventory, pki: string) {
+  return inventory.authorities.flatMap(({ name, path }) => {
+    const own = requests.filter(({ entry }) => entry.authority === name);
+    const [first] = own;
+    if (!first) return [];
+    const { issuer } = first;
+    // the validity in full days
+    const days = Math.max(1, daysLeft(Math.min(inventory.certValidity, issuer.notAfter - Date.now()), 0));
+    return [{ issuer, file: join(pki, `${path}.crt`), requests: own, days }];
+  });
+}
+
+function requestsText(
+  { requests, founded }: Requests,
+  groups: readonly ToSign[],
+  out: string,
+  { dir, show }: Workspace,
+  { columns, quiet, clusterFlags }: TextOptions,
+): string {
+  if (!requests.length) return 'nothing to request: all certificates of external CAs exist and are still valid';
+  const head = `wrote ${count(requests.length, 'request')} to ${show(out)}; their keys are in ${show(join(dir, 'pki/pending'))}`;
+  if (quiet) return head;
+  const signing = ({ issuer, file, requests: own, days }: ToSign) => [
+    '',
+    ...wrap(
+      `To be signed by ${subjectText(issuer)} (${show(file)}): ${own.length}, valid for up to ${count(days, 'day')}:`,
+      columns,
+    ),
+    list(
+      own.map(({ entry, reasons, keptKey }) => [
+        `  ${entry.path}.csr`,
+        [...reasons, ...(keptKey ? ['with the key of an earlier request'] : [])].join('; '),
+      ]),
+    ),
+    '  for example with OpenSSL, where the key of the CA is:',
+    `  for f in ${own.map(({ entry }) => shellQuoted(show(join(out, entry.path)))).join(' ')}; do`,
+    `    openssl x509 -req -copy_extensions copyall -days ${days} \\`,
+    `      -CA ${shellQuoted(show(file))} -CAkey CA.key -in "$f.csr" -out "$f.crt"`,
+    '  done',
+  ];
+  return [
+    ...wrap(head, columns),
+    ...(founded ? [`created ${show(join(dir, 'pki/sa.key'))}, which a new cluster needs too`] : []),
+    ...groups.flatMap(signing),
+    '',
+    'Next',
+    `  bootstrap certs import ${shellQuoted(show(out))}${clusterFlags}    imports the signed certificates`,
+  ].join('\n');
+}
+
+function requestsData({ founded }: Requests, groups: readonly ToSign[], out: string, { show }: Workspace): Data {
+  return {
+    directory: show(out),
+    serviceAccountKeyMade: founded,
+    authorities: groups.map(({ issuer, file, requests, days }) => ({
+      subject: subjectText(issuer),
+      certificate: show(file),
+      days,
+      requests: requests.map(({ entry, reasons, keptKey }) => ({
+        name: leafName(entry),
+        node: leafNode(entry),
+        file: `${entry.path}.csr`,
+        key: keptKey ? 'pending' : 'new',
+        reasons,
+      })),
+    })),
+  };
+}

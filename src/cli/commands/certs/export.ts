@@ -1,0 +1,109 @@
+import { join, resolve } from 'node:path';
+import { inventoryOf, renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { keepOutOfGit } from '../../../operation/gitignore.ts';
+import type { Workspace } from '../../../operation/load-cluster.ts';
+import { isEncrypted } from '../../../pki/age/keys.ts';
+import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
+import type { Inventory } from '../../../pki/inventory.ts';
+import type { AuthorityName } from '../../../pki/pki.ts';
+import { refuseDuringRotation } from '../../../pki/rotation/journal.ts';
+import { openPkiStore } from '../../../pki/store.ts';
+import { removeFiles } from '../../../util/atomic-file.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { didYouMean } from '../../../util/text.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import type { Io } from '../../io.ts';
+import { reportFaults, wrap } from '../../output/format.ts';
+import { confirm } from '../../rollout/rollout-request.ts';
+import { unlockCopies } from '../../unlock.ts';
+import { openCluster, withLock } from '../../workspace.ts';
+
+interface ExportOptions extends CommonOptions {
+  readonly out: string;
+  readonly removeKey?: boolean;
+}
+
+/** `certs export`: copies certificates and keys of CAs; `--remove-key` then deletes the keys here. */
+export async function certsExport(options: ExportOptions, ...names: readonly string[]): Promise<number> {
+  const { io, space, loaded } = await openCluster(options);
+  await unlockCopies(io, space, [options.out]);
+  const inventory = inventoryOf(space, loaded.cluster);
+  const chosen = authorityNames(inventory, names);
+  const out = resolve(options.out);
+  const removes = options.removeKey === true;
+  const work = async () => {
+    const store = openPkiStore(space.dir);
+    refuseDuringRotation(store, 'exported');
+    const keys = inventory.authorities.filter(({ name }) => chosen.includes(name));
+    await keepOutOfGit(space.dir, ...keys.map(({ path }) => join(out, `${path}.key`)));
+    const exported = await exportAuthorities(inventory, store, chosen, out);
+    if (!removes) return { exported, warnings: [] };
+    io.note(removalText(exported, space, io));
+    await confirm(io, 'Delete the keys here?', { yes: options.yes });
+    // delete the rendered copies first: if only they were left, the key in pki/ would be reported as lost
+    const nodes = loaded.cluster.nodes.map(({ name }) => name);
+    for (const { entry } of exported) {
+      await removeFiles(renderedKeys(join(space.dir, 'nodes'), nodes, entry));
+      await store.remove([`${entry.path}.key`]);
+    }
+    const { warnings } = await renderClusterDirectory(space, loaded, {});
+    return { exported, warnings };
+  };
+  const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, work);
+  reportFaults([...loaded.warnings, ...warnings], io);
+  const copyOf = ({ entry }: ExportedAuthority) => space.show(join(out, entry.path));
+  const data = exported.map((each) => ({
+    name: each.entry.name,
+    certificate: `${copyOf(each)}.crt`,
+    key: `${copyOf(each)}.key${isEncrypted(join(space.dir, 'pki')) ? '.age' : ''}`,
+    wasThere: each.written.length === 0,
+    removed: removes,
+  }));
+  const lines = data.map(
+    ({ name, certificate, key, wasThere }) => `${name}: ${certificate} and ${key}${wasThere ? ' existed already' : ''}`,
+  );
+  io.result({ directory: space.show(out), authorities: data }, () =>
+    [...lines, ...(removes ? removedLines(exported, space, out, io) : [])].join('\n'),
+  );
+  return 0;
+}
+
+function authorityNames({ authorities }: Inventory, names: readonly string[]): readonly AuthorityName[] {
+  const all = authorities.map(({ name }) => name);
+  if (names.includes('all')) return all;
+  for (const name of names) {
+    if (all.some((each) => each === name)) continue;
+    throw new BootstrapError('usage', `unknown CA ${JSON.stringify(name)}`, {
+      hint: didYouMean(name, all) ?? `CAs: ${all.join(', ')}, or all`,
+    });
+  }
+  return all.filter((name) => names.includes(name));
+}
+
+const keyFiles = (exported: readonly ExportedAuthority[], { dir, show }: Workspace): string =>
+  exported.map(({ entry }) => show(join(dir, 'pki', `${entry.path}.key`))).join(', ');
+
+const hasClusterCa = (exported: readonly ExportedAuthority[]) =>
+  exported.some(({ entry }) => entry.name === 'kubernetes');
+
+function removalText(exported: readonly ExportedAuthority[], space: Workspace, { columns }: Io): string {
+  const signers =
+    'The next `bootstrap apply` also deletes the key of the cluster CA on the control-plane nodes. The controller-manager then signs no kubelet certificates: no worker can join, and existing workers need a different signer before their certificates expire.';
+  return [
+    ...wrap(
+      `This deletes ${keyFiles(exported, space)}. To renew certificates of these CAs, you will need \`bootstrap certs csr\` and \`certs import\`.`,
+      columns,
+    ),
+    ...(hasClusterCa(exported) ? wrap(signers, columns) : []),
+  ].join('\n');
+}
+
+function removedLines(exported: readonly ExportedAuthority[], space: Workspace, out: string, io: Io) {
+  return [
+    `deleted ${keyFiles(exported, space)}`,
+    ...wrap(`\`bootstrap certs import ${space.show(out)}${io.clusterFlags}\` restores the keys.`, io.columns),
+    ...(hasClusterCa(exported)
+      ? ['', 'Next', `  bootstrap apply${io.clusterFlags}    also deletes it on the control-plane nodes`]
+      : []),
+  ];
+}

@@ -1,0 +1,124 @@
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { basename, join, relative, resolve } from 'node:path';
+import { inventoryOf } from '../../../operation/cluster-directory.ts';
+import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
+import { stillMissing } from '../../../pki/external/requests.ts';
+import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
+import { day } from '../../../pki/life.ts';
+import { refuseDuringRotation } from '../../../pki/rotation/journal.ts';
+import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
+import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import type { Data, Io, TextOptions } from '../../io.ts';
+import { reportFaults, wrap } from '../../output/format.ts';
+import { unlockCopies } from '../../unlock.ts';
+import { openForRenewal, withLock } from '../../workspace.ts';
+import { certificates, leafLines } from './overview.ts';
+
+/** `certs import`: imports certificates that external CAs have signed, and exported CA keys. */
+export async function certsImport(options: CommonOptions, ...paths: readonly string[]): Promise<number> {
+  const { io, space, loaded, cluster } = await openForRenewal(options);
+  await unlockCopies(io, space, paths);
+  const inventory = inventoryOf(space, cluster);
+  const files = paths.flatMap((path) => givenFiles(path, inventory));
+  const { dryRun = false } = options;
+  const store = openPkiStore(space.dir);
+  const work = async () => {
+    const now = new Date();
+    if (!dryRun) store.removeStaleTemps();
+    const accepted = acceptGiven(inventory, store, files, now);
+    if (accepted.authorities.length) refuseDuringRotation(store, 'imported');
+    const written = dryRun ? [] : await takeIn(accepted, store);
+    return { accepted, written, missing: dryRun ? [] : stillMissing(inventory, store, now) };
+  };
+  const { accepted, written, missing } = await (dryRun
+    ? work()
+    : withLock(space.dir, 'bootstrap certs import', io, work));
+  reportFaults([...loaded.warnings, ...accepted.warnings], io);
+  for (const note of accepted.notes) io.note(note);
+  const data: Data = {
+    certificates: accepted.leaves.map(({ entry, file, certificate, pendingKey, isThere }) => ({
+      name: leafName(entry),
+      node: leafNode(entry),
+      path: `pki/${entry.path}.crt`,
+      file,
+      key: pendingKey ? 'new' : 'kept',
+      notAfter: new Date(certificate.notAfter).toISOString(),
+      wasThere: isThere,
+    })),
+    authorities: accepted.authorities.map(({ entry, isThere }) => ({
+      name: entry.name,
+      path: `pki/${entry.path}.key`,
+      wasThere: isThere,
+    })),
+    written,
+    missing: missing.map(({ path }) => `pki/${path}.crt`),
+    notes: accepted.notes,
+  };
+  const next = existsSync(join(space.dir, 'nodes'))
+    ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
+    : `  bootstrap init${io.clusterFlags}    creates all other files`;
+  io.result(data, () => {
+    const lines = importedLines(accepted, dryRun ? 'would import' : 'imported', io);
+    if (io.quiet) return lines[0] ?? '';
+    if (dryRun) return lines.join('\n');
+    return [...lines, ...(missing.length ? missingLines(missing, io) : ['', 'Next', next])].join('\n');
+  });
+  return 0;
+}
+
+const CERTIFICATE_FILE = /\.(crt|cer|pem|cert)$/;
+
+/** The file itself; or all certificates in a directory, and CA keys in the layout of `certs export`. */
+function givenFiles(path: string, { authorities }: Inventory): readonly GivenFile[] {
+  if (!isDirectory(path)) return [given(path, true)];
+  const root = resolve(path);
+  const keys = new Set(authorities.map((entry) => `${entry.path}.key`));
+  const found = readdirSync(path, { recursive: true, withFileTypes: true })
+    .filter((entry) => !entry.isDirectory() && !entry.name.startsWith('.'))
+    .map((entry) => withoutEnding(join(entry.parentPath, entry.name)))
+    .filter((file) => CERTIFICATE_FILE.test(basename(file)) || keys.has(relative(root, resolve(file))))
+    .sort();
+  if (!found.length) throw new BootstrapError('usage', `${path}: contains no certificates (*.crt, *.pem, *.cer)`);
+  return found.map((file) => given(file, false));
+}
+
+/** Encrypted files are read by their name without the suffix. */
+const withoutEnding = (path: string): string => (path.endsWith(SEALED) ? path.slice(0, -SEALED.length) : path);
+
+function given(path: string, named: boolean): GivenFile {
+  const text = readStored(withoutEnding(path))?.text;
+  if (text === undefined) throw new BootstrapError('usage', `${path}: file not found`);
+  return { name: path, text, named };
+}
+
+function isDirectory(path: string): boolean {
+  try {
+    return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
+  } catch (error) {
+    throw new BootstrapError('failed', `${path}: cannot be read: ${systemErrorReason(error)}`, { cause: error });
+  }
+}
+
+function importedLines(accepted: Accepted, verb: string, { columns }: TextOptions): readonly string[] {
+  const leaves = accepted.leaves.filter(({ isThere }) => !isThere);
+  const back = accepted.authorities.filter(({ isThere }) => !isThere);
+  if (!leaves.length && !back.length) return ['nothing to import: all files have been imported already'];
+  const ends = [...new Set(leaves.map(({ certificate }) => day(certificate.notAfter)))].sort();
+  const until = ends.length > 1 ? `${ends[0]} to ${ends.at(-1)}` : ends[0];
+  const entries = leaves.map(({ entry }) => entry);
+  return [
+    ...(leaves.length ? [`${verb} ${certificates(leaves.length)}, valid until ${until}`] : []),
+    ...leafLines(entries, columns),
+    ...back.map(({ entry }) => `${verb} the key of the CA ${entry.name}: pki/${entry.path}.key`),
+  ];
+}
+
+/** Certificates that rendering needs and that external CAs have not signed yet. */
+function missingLines(missing: readonly LeafEntry[], { columns, clusterFlags }: Io): readonly string[] {
+  const what = `${certificates(missing.length)} of external CAs still missing or unusable`;
+  return [
+    ...wrap(`${what}; \`bootstrap certs csr${clusterFlags}\` writes signing requests:`, columns),
+    ...leafLines(missing, columns),
+  ];
+}

@@ -1,0 +1,276 @@
+import { resolve } from 'node:path';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import type { CertificateRow } from '../../../health/certificates/inventory.ts';
+import type { LiveView } from '../../../health/certificates/live.ts';
+import type { CertificateFacts } from '../../../pki/facts.ts';
+import { day, daysLeft, leftInWords } from '../../../pki/life.ts';
+import type { ListedState } from '../../../pki/list.ts';
+import { writeFileAtomic } from '../../../util/atomic-file.ts';
+import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../../util/exposition.ts';
+import { grouped, isoTime } from '../../../util/text.ts';
+import { type Data, pick, processIo, type TextOptions, yamlText } from '../../io.ts';
+import { table, wrap } from '../../output/format.ts';
+import { type Overview, type OverviewOptions, overview, warnOfUnreachable } from './overview.ts';
+
+/** `certs list`: every certificate with its path, its users and the effect of renewing it. */
+export async function certsList(options: OverviewOptions): Promise<number> {
+  const io = processIo(options);
+  const { prometheus } = options;
+  if (prometheus === '-' && io.isData) {
+    throw new BootstrapError('usage', `--prometheus - and -o ${options.output} both write to stdout`, {
+      hint: 'choose a file for one of them',
+    });
+  }
+  const found = await overview(options, io);
+  if (prometheus !== undefined) {
+    const text = prometheusText(found);
+    if (prometheus === '-') io.out(text.trimEnd());
+    // node_exporter runs as another user
+    else await writeFileAtomic(resolve(prometheus), text, 0o644);
+  }
+  // a job that writes metrics every hour needs no table in its log
+  if (prometheus === undefined || io.isData) {
+    io.result(listData(found), () => listText(found, io));
+  }
+  return warnOfUnreachable(found, io) ? 0 : EXIT_STATUS.unreachable;
+}
+
+/** `certs list` for `-o json` and `-o yaml`. Keys are stable (docs/certs.md); unknown values are null. */
+function listData({ cluster, rows, keys, now, live }: Overview): Data {
+  return {
+    cluster: cluster.name,
+    generatedAt: now.toISOString(),
+    certificates: rows.map((row) => rowData(row, now, live)),
+    serviceAccount: {
+      name: 'service-account',
+      ...pick(keys, 'algorithm', 'hasKey'),
+      acceptedKeys: keys.accepted,
+      ...pick(keys, 'problems', 'path'),
+      onRotation: keys.change && changeData(keys.change),
+    },
+    live: live && liveData(live, now),
+  };
+}
+
+function rowData(row: CertificateRow, now: Date, live: LiveView | undefined): Data {
+  const { name, kind, node, roles, age, authority: ca, state, facts, problems, hasKey, uses, path, places } = row;
+  const found = live?.agreements.get(row);
+  const served = live?.served.filter((each) => each.row === row) ?? [];
+  return {
+    ...{ name, kind, node, ...(kind === 'authority' ? { roles, age } : { ca }), state },
+    ...factsData(facts, now),
+    ...{ problems, hasKey, uses: uses.map(({ component, by }) => ({ component, by })), path },
+    nodePaths: places.map((place) => place.path),
+    onRenewal: row.change && changeData(row.change),
+    ...(live && {
+      live: found && {
+        agreement: found.text,
+        node: found.node,
+        process: found.process,
+        served: served.map((each) => ({ port: each.port, ...factsData(each.facts, now) })),
+      },
+    }),
+  };
+}
+
+export const nodeData = ({ name, why }: LiveView['nodes'][number]): Data => ({
+  name,
+  reachable: why === undefined,
+  unreachable: why,
+});
+
+export function factsData(facts: CertificateFacts | undefined, now: Date): { readonly [key: string]: Data } {
+  const known: Partial<CertificateFacts> = facts ?? {};
+  return {
+    ...pick(known, 'subject', 'sans', 'issuer', 'algorithm'),
+    notBefore: facts && isoTime(facts.notBefore),
+    notAfter: facts && isoTime(facts.notAfter),
+    daysLeft: facts && daysLeft(facts.notAfter, now.getTime()),
+    ...pick(known, 'serial', 'fingerprint'),
+  };
+}
+
+function changeData({ kind, restarts, seconds, text }: NonNullable<CertificateRow['change']>): Data {
+  return { kind, restarts, withinSeconds: seconds, text };
+}
+
+function liveData({ nodes, served, differing, foreign, silent }: LiveView, now: Date): Data {
+  return {
+    nodes: nodes.map(nodeData),
+    served: served.map((each) => ({
+      ...pick(each, 'node', 'server', 'port'),
+      certificate: each.row?.name,
+      state: each.state,
+      ...factsData(each.facts, now),
+    })),
+    differing: differing.map(({ node, row: { name }, state, facts }) => {
+      return { node, name, state, ...factsData(facts, now) };
+    }),
+    silent: silent.map((each) => pick(each, 'node', 'server', 'port', 'why')),
+    foreign: foreign.map((each) => ({ ...pick(each, 'node', 'kind', 'path', 'state'), ...factsData(each.facts, now) })),
+  };
+}
+
+/** A table by node, then the problems of single certificates. With `verbose` all data, as YAML. */
+function listText(found: Overview, io: TextOptions): string {
+  if (io.verbose) return yamlText(listData(found));
+  const notes = [...problemTexts(found), ...restartTexts(found), ...liveOnly(found)];
+  return [certificateTable(found, io.color), ...notes.flatMap((text) => wrap(text, io.columns, '', 2))].join('\n');
+}
+
+interface Line {
+  readonly cells: readonly string[];
+  readonly state?: ListedState | undefined;
+}
+
+function certificateTable({ rows, keys, now, live, cluster }: Overview, color: TextOptions['color']): string {
+  const line = (row: CertificateRow): Line => {
+    const { facts, state } = row;
+    const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
+    const kind = row.change?.kind ?? '-';
+    const renewal = RENEWALS[kind] ?? kind;
+    const common = [`  ${labelOf(row)}`, ...time, STATES[state]];
+    if (live) return { cells: [...common, live.agreements.get(row)?.text ?? '-'], state };
+    return { cells: [...common, ...(row.kind === 'authority' ? ['-', 'rotate'] : [issuerCell(row), renewal])], state };
+  };
+  const isKeyOk = !keys.problems.length;
+  const leaves = rows.filter(({ kind }) => kind === 'leaf');
+  const lines: readonly Line[] = [
+    ...rows.filter(({ kind }) => kind === 'authority').map(line),
+    {
+      cells: ['  service-account (key)', '-', '-', isKeyOk ? 'ok' : 'mismatch', '-', ...(live ? [] : ['rotate'])],
+      state: isKeyOk ? 'ok' : 'misfit',
+    },
+    ...[undefined, ...allNodes(cluster).map(({ name }) => name)].flatMap((place) => {
+      const own = leaves.filter(({ node }) => node === place);
+      return own.length ? [{ cells: [place ?? 'cluster directory'] }, ...own.map(line)] : [];
+    }),
+  ];
+  const header = ['CAs', 'EXPIRES', 'LEFT', 'STATE', ...(live ? ['LIVE'] : ['CA', 'RENEWAL'])];
+  const cells = lines.map((each) => each.cells);
+  return table(header, cells, (cell, _, row) => {
+    const { state = 'ok' } = lines[row - 1] ?? {};
+    if (cells[row - 1]?.length === 1) return color.bold(cell);
+    if (state === 'ok') return cell;
+    return state === 'ending' || state === 'misfit' ? color.yellow(cell) : color.red(cell);
+  });
+}
+
+/** Labels for the renewal types whose internal names would confuse users. */
+const RENEWALS: Readonly<Record<string, string>> = { nothing: 'not in use', own: 'automatic' };
+
+const STATES: Readonly<Record<ListedState, string>> = {
+  ok: 'ok',
+  ending: 'expiring',
+  expired: 'expired',
+  'not-yet-valid': 'not yet valid',
+  misfit: 'mismatch',
+  missing: 'missing',
+};
+
+/** `kubernetes (old)`, `etcd/server`. */
+function labelOf({ name, age }: CertificateRow): string {
+  return age ? `${name} (${age})` : name;
+}
+
+/** The CA by its name in the table; other issuers are only in the details. */
+function issuerCell({ facts }: CertificateRow): string {
+  if (!facts) return '-';
+  const { issuedBy } = facts;
+  return typeof issuedBy === 'object' ? [issuedBy.ca, issuedBy.age].filter(Boolean).join(' ') : 'other';
+}
+
+function problemTexts({ rows, keys }: Overview): readonly string[] {
+  const told = rows.flatMap((row) => {
+    const isEarly = row.state === 'not-yet-valid';
+    const what = [...row.problems, ...(isEarly ? [`is not valid before ${isoTime(row.facts?.notBefore ?? 0)}`] : [])];
+    return what.length ? [`${[row.node, labelOf(row)].filter(Boolean).join(' ')}: ${what.join('; ')}`] : [];
+  });
+  return [...told, ...keys.problems.map((text) => `service-account: ${text}`)];
+}
+
+/** What restarts if certificates are renewed. From Kubernetes 1.36 on nothing does, unless a flag of the user causes it. */
+function restartTexts({ rows }: Overview): readonly string[] {
+  const restarts = rows.flatMap(({ kind, node, name, change }) =>
+    kind === 'leaf' && change?.kind === 'restart'
+      ? [[change.restarts.join(', '), `${node}\u00a0${name}`] as const]
+      : [],
+  );
+  return [...grouped(restarts)].map(([what, names]) => `renewing ${names.join(', ')} restarts ${what}`);
+}
+
+/** Certificates that are on the nodes or in use there, but not in the cluster directory. */
+function liveOnly({ live, now }: Overview): readonly string[] {
+  if (!live) return [];
+  const left = ({ facts }: { readonly facts: CertificateFacts }) =>
+    `until ${day(facts.notAfter)}, ${leftInWords(facts.notAfter, now.getTime())}`;
+  return [
+    ...(live.nodes.length ? [] : ['only the API was checked, not the files on the nodes']),
+    ...live.nodes.flatMap(({ name, why }) => (why === undefined ? [] : [`${name}: cannot be checked: ${why}`])),
+    ...live.foreign.map((each) =>
+      each.kind === 'own'
+        ? `${each.node} kubelet: has its own client certificate, issued by the ${each.facts.issuer}, ${left(each)}`
+        : `${each.node} ${each.path}: also trusts ${each.facts.subject} (${left(each)}), which is not in the cluster directory`,
+    ),
+    ...live.served
+      .filter(({ row }) => !row)
+      .map((each) => {
+        const by = each.facts.issuedBy === 'itself' ? 'self-signed' : `issued by the ${each.facts.issuer}`;
+        return `${each.node} ${each.server}: port ${each.port} serves its own certificate, ${by}, ${left(each)}`;
+      }),
+    ...live.silent.map(
+      ({ node, server, port, why }) => `${node} ${server}: port ${port} serves no certificate: ${why}`,
+    ),
+  ];
+}
+
+/**
+ * The certificates in the text format of Prometheus, for node_exporter's textfile collector. Never change the help texts:
+ * the collector rejects files with different descriptions of one metric.
+ */
+export function prometheusText({
+  cluster: { name: cluster },
+  rows,
+  now,
+  live,
+}: Pick<Overview, 'rows' | 'now' | 'live'> & { readonly cluster: Pick<Cluster, 'name'> }): string {
+  const known = rows.flatMap(({ name, node = '', facts }) =>
+    facts ? [{ labels: { cluster, node, name, issuer: facts.issuer }, facts }] : [],
+  );
+  const served = (live?.served ?? []).map(({ node, port, server, row, facts }) => ({
+    labels: { cluster, node, name: row?.name ?? server, issuer: facts.issuer, port: String(port) },
+    value: wholeSeconds(facts.notAfter),
+  }));
+  // of several certificates, such as CAs with the same name, the first to expire is used
+  const metric = (name: string, help: string, samples: readonly Sample[]) =>
+    exposition('gauge', name, help, mergedSamples(samples, Math.min));
+  return [
+    metric(
+      'bootstrap_certificate_not_after_seconds',
+      'When a certificate in the cluster directory ends, in seconds since 1970.',
+      known.map(({ labels, facts }) => ({ labels, value: wholeSeconds(facts.notAfter) })),
+    ),
+    metric(
+      'bootstrap_certificate_not_before_seconds',
+      'From when on a certificate in the cluster directory is valid, in seconds since 1970.',
+      known.map(({ labels, facts }) => ({ labels, value: wholeSeconds(facts.notBefore) })),
+    ),
+    metric('bootstrap_certificates_generated_seconds', 'When these metrics were written, in seconds since 1970.', [
+      { labels: { cluster }, value: wholeSeconds(now.getTime()) },
+    ]),
+    metric(
+      'bootstrap_certificate_served_not_after_seconds',
+      'When a certificate ends that a process shows in TLS handshakes, in seconds since 1970.',
+      served,
+    ),
+    metric(
+      'bootstrap_node_up',
+      'Whether a control-plane node could be looked at.',
+      (live?.nodes ?? []).map(({ name, why }) => ({
+        labels: { cluster, node: name },
+        value: why === undefined ? 1 : 0,
+      })),
+    ),
+  ].join('');
+}

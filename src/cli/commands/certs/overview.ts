@@ -1,0 +1,136 @@
+import { join } from 'node:path';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { certificateInventory } from '../../../health/certificates/inventory.ts';
+import { liveView } from '../../../health/certificates/live.ts';
+import { inventoryOf } from '../../../operation/cluster-directory.ts';
+import type { Workspace } from '../../../operation/load-cluster.ts';
+import { chosenNodes } from '../../../operation/nodes.ts';
+import { factsIn } from '../../../pki/facts.ts';
+import { type Inventory, type LeafEntry, leafName, leafNode, selectLeaves } from '../../../pki/inventory.ts';
+import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
+import { openPkiStore, readStored, withoutKeys } from '../../../pki/store.ts';
+import { CERTIFICATE } from '../../../publish/serve/published.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { count, grouped, textsByName } from '../../../util/text.ts';
+import { loadForCertificates } from '../../../workflows/certs/load.ts';
+import type { ReaderOptions } from '../../command-parts.ts';
+import type { Io } from '../../io.ts';
+import { parseTime, reportFaults, wrap } from '../../output/format.ts';
+import { withRun } from '../../run.ts';
+import { unlock } from '../../unlock.ts';
+import { workspace } from '../../workspace.ts';
+
+export interface OverviewOptions extends ReaderOptions {
+  readonly live?: boolean;
+  /** Certificates that expire sooner count as expiring. Default: those that `render` would renew. */
+  readonly expiresWithin?: string;
+  /** Output file for node_exporter's textfile collector; `-` = stdout. */
+  readonly prometheus?: string;
+}
+
+/** All certificates of a cluster; with `--live` also those on its nodes. */
+export type Overview = Awaited<ReturnType<typeof overview>>;
+
+/**
+ * Collects all certificates without changing anything. Missing or expired certificates and unreachable nodes are reported, not thrown.
+ * @throws BootstrapError `usage` if there are no CAs and keys at all, `cluster-file`
+ */
+export async function overview(options: OverviewOptions, io: Io) {
+  const { kubeconfig, expiresWithin } = options;
+  const within = expiresWithin === undefined ? undefined : parseTime('--expires-within', expiresWithin);
+  const space = workspace(options);
+  const loaded = await loadForCertificates(space, options);
+  reportFaults(loaded.tolerated, io);
+  const { cluster, context } = loaded;
+  const isReader = kubeconfig !== undefined;
+  const chosen = chosenNodes(cluster, options.node);
+  const inventory = inventoryOf(space, cluster);
+  const stored = openPkiStore(space.dir);
+  const store = isReader ? withoutKeys(stored) : stored;
+  const now = new Date();
+  const listed = listPki(inventory, store, { now, within });
+  refuseNothing(listed, space, isReader);
+  const certificates = listed.certificates
+    .filter(({ node }) => node === undefined || chosen.has(node))
+    .map((row) => (isReader ? row : withCopy(row, cluster, space)));
+  const signs = store.read('ca.key') !== undefined;
+  const found = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
+  const common = { clusterFlags: io.clusterFlags, cluster, rows: found.rows, keys: found.keys, now, expiresWithin };
+  if (!options.live && !isReader) return { ...common, live: undefined };
+  if (!isReader) await unlock(io, space);
+
+  const nodes = allNodes(cluster).flatMap(({ name }) => (chosen.has(name) ? [name] : []));
+  const { certificatesThroughApi, lookAtCertificates } = await import('../../../workflows/certs/inspect.ts');
+  const seen = await withRun(io, { command: 'bootstrap certs' }, (run) => {
+    if (isReader) return certificatesThroughApi(run, { space, loaded, kubeconfig }, nodes);
+    const identities = availablePki(inventory, store);
+    return lookAtCertificates(run, { ...found, space, cluster, context, identities, nodes });
+  });
+  io.progress('');
+  const { certValidity } = inventory;
+  return { ...common, live: liveView({ ...found, ...seen, now: now.getTime(), within, certValidity }) };
+}
+
+/** Reports nodes that could not be checked. @returns false if nodes were checked and all of them are unreachable */
+export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
+  const nodes = live?.nodes ?? [];
+  for (const { name, why } of nodes) if (why !== undefined) io.warn(`${name} cannot be checked: ${why}`);
+  return !nodes.length || nodes.some(({ why }) => why === undefined);
+}
+
+function refuseNothing({ certificates, serviceAccount }: ListedPki, { show, dir }: Workspace, isReader: boolean): void {
+  if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;
+  const pki = show(join(dir, 'pki'));
+  if (isReader)
+    throw new BootstrapError('usage', `${pki} contains no certificates to list`, {
+      hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
+    });
+  throw new BootstrapError('usage', `${pki} contains no CAs and keys of this cluster yet`, {
+    hint: '`bootstrap init` creates them, or copies existing ones with `--pki DIR`',
+  });
+}
+
+/** Reports a copy of a certificate that is out of date: in a kubeconfig, or in the directory of the static pod server. */
+function withCopy(row: ListedCertificate, { nodes }: Cluster, { dir }: Workspace): ListedCertificate {
+  if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
+  const isServer = row.name === 'serve';
+  const file = isServer ? `serve/${CERTIFICATE}` : `${row.name}.conf`;
+  const text = readStored(join(dir, file))?.text;
+  // before the first `apply`, the server has no certificate; kubectl may get its own from `pki/` through a command
+  if (isServer ? text === undefined : !nodes.length || /^\s*exec:$/m.test(text ?? '')) return row;
+  const embedded = /^\s*client-certificate-data: *"?([A-Za-z0-9+/=]+)"? *$/m.exec(text ?? '')?.[1];
+  const [held] = factsIn(embedded === undefined ? text : Buffer.from(embedded, 'base64'));
+  if (held?.fingerprint === row.facts.fingerprint) return row;
+  const what = `${file} ${held ? 'contains a different one' : 'does not contain it'}`;
+  const problem = `${what}: run \`bootstrap ${isServer ? 'apply` to update it' : 'render`'}`;
+  return { ...row, problems: [...row.problems, problem] };
+}
+
+/** The certificates selected by names and `--node`. @throws BootstrapError `usage` if a name is unknown */
+export function chosenLeaves(
+  cluster: Cluster,
+  inventory: Inventory,
+  names: readonly string[],
+  nodes?: readonly string[],
+) {
+  return selectLeaves(inventory, names, nodes?.length ? chosenNodes(cluster, nodes) : undefined);
+}
+
+/** `--expires-within` in milliseconds. @throws BootstrapError `usage` if new certificates would expire within it too */
+export function expiresWithin(text: string | undefined, { certValidity }: Pick<Inventory, 'certValidity'>) {
+  if (text === undefined) return undefined;
+  const within = parseTime('--expires-within', text);
+  if (within < certValidity) return within;
+  throw new BootstrapError('usage', `--expires-within ${text}: must be shorter than the validity of new certificates`, {
+    hint: `otherwise every run would renew all of them; spec.pki.certValidity is ${certValidity / 3_600_000}h`,
+  });
+}
+
+/** Certificates by node, with nodes that have the same ones in one line: `cp1, cp2: apiserver, etcd/server`. */
+export function leafLines(entries: readonly LeafEntry[], columns: number): readonly string[] {
+  const byNode = grouped(entries.map((entry) => [leafNode(entry) ?? 'here', leafName(entry)]));
+  const lines = textsByName([...byNode].map(([node, names]) => [names.join(', '), node]));
+  return lines.flatMap((line) => wrap(line, columns, '  ', 4));
+}
+
+export const certificates = (n: number): string => count(n, 'certificate');

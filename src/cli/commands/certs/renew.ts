@@ -1,0 +1,209 @@
+import { restartsBy } from '../../../health/certificates/uses.ts';
+import { inventoryOf, type RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import { chosenNodes } from '../../../operation/nodes.ts';
+import type { Renewal } from '../../../pki/assess.ts';
+import { readCertificate } from '../../../pki/certificate.ts';
+import type { PkiChange } from '../../../pki/ensure.ts';
+import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
+import { day, days } from '../../../pki/life.ts';
+import type { Pki } from '../../../pki/pki.ts';
+import { grouped, listed } from '../../../util/text.ts';
+import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
+import type { Data, TextOptions } from '../../io.ts';
+import { appliedData, appliedText } from '../../output/apply-text.ts';
+import { reportFaults, wrap } from '../../output/format.ts';
+import { renderedLines } from '../../output/render-text.ts';
+import {
+  exitStatusWithSkipped,
+  type RolloutOptions,
+  rolloutRequest,
+  rolloutTimes,
+  withRollout,
+} from '../../rollout/rollout-request.ts';
+import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
+import { certificates, chosenLeaves, expiresWithin, leafLines } from './overview.ts';
+
+export interface RenewOptions extends RolloutOptions {
+  readonly expiresWithin?: string;
+  readonly keepKeys?: boolean;
+  readonly apply?: boolean;
+}
+
+/** `certs renew`: renews certificates and renders all files that contain them; `--apply` installs these on the nodes. */
+export async function certsRenew(options: RenewOptions, ...names: readonly string[]): Promise<number> {
+  rolloutTimes(options);
+  const installs = options.apply === true && !options.dryRun;
+  const opened = await openForRenewal(options);
+  const { io, space, loaded, cluster } = opened;
+  const inventory = inventoryOf(space, cluster);
+  const renewal: Renewal = {
+    paths: new Set(chosenLeaves(cluster, inventory, names, options.node).map(({ path }) => path)),
+    named: names.length > 0,
+    within: expiresWithin(options.expiresWithin, inventory),
+    keepKeys: options.keepKeys === true,
+  };
+  const { dryRun = false } = options;
+  const request = { space, loaded, renewal, onKey: keyProgress(io) };
+  const renewing = { inventory, renewal, dryRun };
+  const report = ({ warnings }: RenderedDirectory) => {
+    io.progress('');
+    reportFaults([...loaded.warnings, ...warnings], io);
+  };
+  if (!installs) {
+    const work = () => renewCertificates({ ...request, dryRun });
+    const renewed = await (dryRun ? work() : withLock(space.dir, 'bootstrap certs renew', io, work));
+    report(renewed);
+    io.result(renewedData(renewed, renewing), () => renewedText(renewed, renewing, io));
+    return 0;
+  }
+  const chosen = chosenNodes(cluster, options.node);
+  const rollout = {
+    // with `namesThisMachine`: a renewal only changes this machine if it is a node already
+    ...rolloutRequest(opened, { ...options, namesThisMachine: true }, chosen),
+    ...request,
+    showRenewed: (renewed: RenderedDirectory) => {
+      report(renewed);
+      io.note(renewedText(renewed, { ...renewing, isApplied: true }, io));
+    },
+  };
+  const applied = await withRollout(opened, 'bootstrap apply', false, (run) => renewOnNodes(run, rollout));
+  const { pending } = applied;
+  const commands = '`bootstrap plan` shows them, `bootstrap apply` applies them';
+  if (pending.length) io.note(wrap(`other changes for ${listed(pending, 4)} are pending: ${commands}`, io).join('\n'));
+  const data = { ...renewedData(applied.renewed, renewing), applied: appliedData(applied), pending };
+  const isCurrent = pending.length > 0 && !applied.revisions.size;
+  io.result(data, () =>
+    isCurrent ? 'nothing to do: the nodes already have these certificates' : appliedText(applied, opened),
+  );
+  return exitStatusWithSkipped(io, applied.unreached, 0);
+}
+
+interface Renewing {
+  readonly inventory: Inventory;
+  readonly renewal: Renewal;
+  readonly dryRun: boolean;
+  /** The files are installed next, so the text does not describe that. */
+  readonly isApplied?: boolean;
+}
+
+type Renewed = ReturnType<typeof renewedIn>[number];
+
+function renewedText(rendered: RenderedDirectory, renewing: Renewing, io: TextOptions): string {
+  const { columns, quiet, clusterFlags } = io;
+  const { dryRun } = renewing;
+  const renewed = renewedIn(rendered, renewing);
+  const head = headline(rendered, renewed, renewing);
+  if (quiet) return head;
+  const pki = othersIn(rendered, renewed);
+  const others = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
+  const changes = rendered.nodes.changes.length + rendered.kubeconfigs.length;
+  const entries = renewed.map(({ entry }) => entry);
+  const isServed = entries.some(({ use }) => use.kind === 'serve');
+  const lines = [
+    head,
+    ...leafLines(entries, columns),
+    ...renewed.flatMap(({ change: { path, reasons } }) =>
+      reasons.length ? wrap(`${path}: ${reasons.join('; ')}`, columns, '  ', 4) : [],
+    ),
+    ...elsewhere(rendered, renewing, io),
+    ...(pki.length ? others : changes ? others.slice(-1) : []),
+  ];
+  if (renewing.isApplied || (!changes && !isServed)) return lines.join('\n');
+  const next = [
+    '',
+    'Next',
+    `  bootstrap plan${clusterFlags}     shows the changes of each file`,
+    `  bootstrap apply${clusterFlags}    installs them on the nodes`,
+  ];
+  return [
+    ...lines,
+    ...wrap(`Applying it ${restartWords(restartsOf(rendered))}.`, columns),
+    ...(dryRun ? [] : next),
+  ].join('\n');
+}
+
+function headline(rendered: RenderedDirectory, renewed: readonly Renewed[], { inventory, renewal, dryRun }: Renewing) {
+  const { within, paths } = renewal;
+  if (!renewed.length) {
+    if (within === undefined || rendered.elsewhere.length) return 'nothing was renewed';
+    const first = Math.min(...ends(rendered.identities, inventory, paths));
+    const are = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
+    return `nothing to renew: ${are} within ${days(within)}; the first expiry is on ${day(first)}`;
+  }
+  const until = [
+    ...new Set(ends(rendered.identities, inventory, new Set(renewed.map(({ entry }) => entry.path))).map(day)),
+  ].sort();
+  const kept = renewed.filter(({ change }) => change.keptKey).length;
+  const keys =
+    kept === renewed.length ? 'and kept their keys' : kept ? `and kept ${kept} of their keys` : 'with new keys';
+  const span = until.length > 1 ? `${until[0]} to ${until.at(-1)}` : until[0];
+  return `${dryRun ? 'would renew' : 'renewed'} ${certificates(renewed.length)} ${keys}, valid until ${span}`;
+}
+
+function elsewhere({ elsewhere: paths }: RenderedDirectory, { inventory }: Renewing, io: TextOptions) {
+  if (!paths.length) return [];
+  const entries = inventory.leaves.filter((entry) => paths.includes(`pki/${entry.path}.crt`));
+  const what = `${certificates(paths.length)} not renewed, because the CA is external`;
+  return [...wrap(`${what}; \`bootstrap certs csr\` writes signing requests:`, io), ...leafLines(entries, io.columns)];
+}
+
+/** The certificates that were renewed because the user selected them. */
+function renewedIn({ pki }: RenderedDirectory, { inventory }: Renewing) {
+  const byPath = new Map(inventory.leaves.map((entry) => [`pki/${entry.path}.crt`, entry]));
+  return pki.flatMap((change) => {
+    const entry = change.kind === 'renewed' ? byPath.get(change.path) : undefined;
+    return entry ? [{ change, entry }] : [];
+  });
+}
+
+function othersIn({ pki }: RenderedDirectory, renewed: readonly Renewed[]): readonly PkiChange[] {
+  return pki.filter((change) => !renewed.some((each) => each.change === change));
+}
+
+/** When these certificates expire, in milliseconds since 1970. */
+function ends(identities: Pki, { leaves }: Inventory, paths: ReadonlySet<string>): readonly number[] {
+  return leaves.filter(({ path }) => paths.has(path)).map((entry) => endOf(identities, entry));
+}
+
+function endOf({ admin, superAdmin, nodes, serve }: Pki, { use }: LeafEntry): number {
+  const ofNode = use.kind === 'node' ? nodes.get(use.node)?.get(use.leaf) : undefined;
+  const pair = { admin, 'super-admin': superAdmin, serve: serve?.pair, node: ofNode }[use.kind];
+  return pair ? readCertificate(pair.certificate).notAfter : Number.NaN;
+}
+
+function renewedData(rendered: RenderedDirectory, renewing: Renewing): { readonly [key: string]: Data } {
+  const renewed = renewedIn(rendered, renewing);
+  return {
+    renewed: renewed.map(({ change, entry }) => ({
+      name: leafName(entry),
+      node: leafNode(entry),
+      path: change.path,
+      key: change.keptKey ? 'kept' : 'new',
+      notAfter: new Date(endOf(rendered.identities, entry)).toISOString(),
+      reasons: change.reasons,
+    })),
+    alsoIssued: othersIn(rendered, renewed).map(({ kind, path, reasons }) => ({ kind, path, reasons })),
+    elsewhere: rendered.elsewhere,
+    files: rendered.nodes.changes.map(({ kind, path }) => ({ kind, path: `nodes/${path}` })),
+    kubeconfigs: rendered.kubeconfigs,
+    restarts: Object.fromEntries(restartsOf(rendered)),
+  };
+}
+
+/** What restarts on each node when the files that were changed in this run are installed, by node name. */
+function restartsOf({ bundles, nodes }: RenderedDirectory): ReadonlyMap<string, readonly string[]> {
+  const changed = new Set(nodes.changes.map(({ path }) => path));
+  const found = bundles.map(({ node, files }) => {
+    const restarts = files.filter(({ path }) => changed.has(node + path)).flatMap(restartsBy);
+    return [node, [...new Set(restarts)].sort()] as const;
+  });
+  return new Map(found.filter(([, restarts]) => restarts.length));
+}
+
+/** `restarts kube-scheduler on cp1, cp2, one control-plane node at a time`. */
+function restartWords(restarts: ReadonlyMap<string, readonly string[]>): string {
+  if (!restarts.size) return 'restarts nothing: the processes reload the new files';
+  const byNames = grouped([...restarts].map(([node, names]) => [names.join(', '), node]));
+  const parts = [...byNames].map(([names, nodes]) => `${names} on ${nodes.join(', ')}`);
+  return `restarts ${parts.join('; ')}${restarts.size > 1 ? ', one control-plane node at a time' : ''}`;
+}

@@ -1,0 +1,284 @@
+import { readFileSync } from 'node:fs';
+import type { Cluster } from '../../../config/cluster.ts';
+import { lenientText } from '../../../config/read-file.ts';
+import { minorFacts } from '../../../kubernetes/facts.ts';
+import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
+import { loadChecked } from '../../../operation/load-cluster.ts';
+import { readCertificate } from '../../../pki/certificate.ts';
+import { PemError } from '../../../pki/pem-blocks.ts';
+import {
+  canRollBack,
+  current,
+  type Journal,
+  type Phase,
+  phasesOf,
+  rolledBack,
+  type Subject,
+} from '../../../pki/rotation/journal.ts';
+import { readJournal } from '../../../pki/rotation/overlay.ts';
+import { commandOf, phaseText, subjectsText } from '../../../pki/rotation/phases.ts';
+import type { GivenAuthority } from '../../../pki/rotation/prepare.ts';
+import { openPlainStore } from '../../../pki/store.ts';
+import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
+import type { JsonMap } from '../../../util/json.ts';
+import { didYouMean } from '../../../util/text.ts';
+import {
+  beginRotation,
+  type Outcome,
+  type RotationRun,
+  type RotationSettings,
+  restoreRotation,
+  rollBackRotation,
+  rotate,
+} from '../../../workflows/rotation/rotate.ts';
+import { processIo, type TextOptions } from '../../io.ts';
+import { parseTime } from '../../output/format.ts';
+import { planText } from '../../output/plan-text.ts';
+import {
+  confirm,
+  consentFor,
+  type RolloutOptions,
+  requireTerminal,
+  rolloutTimes,
+} from '../../rollout/rollout-request.ts';
+import { withRun } from '../../run.ts';
+import { unlock } from '../../unlock.ts';
+import { workspace } from '../../workspace.ts';
+
+export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
+  return rotation(options, (cluster, journal) => {
+    const ofCas = journal?.subjects.every((subject) => CAS.includes(subject)) ? journal.subjects : undefined;
+    if (which !== undefined) return chosenAuthorities(which, cluster.etcd.kind === 'local');
+    if (ofCas) return ofCas;
+    throw new BootstrapError('usage', 'no CA given', {
+      hint: 'name one: `bootstrap certs rotate-ca kubernetes`, etcd, front-proxy, or all',
+    });
+  });
+}
+
+export function rotateServiceAccountKey(options: RotationOptions): Promise<number> {
+  return rotation(options, () => ['service-account']);
+}
+
+export function rotateEncryption(options: RotationOptions): Promise<number> {
+  return rotation(options, () => ['encryption']);
+}
+
+type Chosen = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
+
+async function rotation(options: RotationOptions, chosen: Chosen): Promise<number> {
+  const io = processIo(options);
+  const space = workspace(options);
+  const store = openPlainStore(space.dir);
+  const show = (journal: Journal | undefined) => {
+    io.result(rotationData(journal), () => (journal ? rotationText(journal, io) : 'no rotation is in progress'));
+    return 0;
+  };
+  if (options.status) return show(readJournal(store));
+  const loaded = await loadChecked(space, options, undefined, 'keep');
+  await unlock(io, space, loaded.cluster);
+  const all = new Set(loaded.cluster.nodes.map(({ name }) => name));
+  if (options.fromNodes) {
+    const command = 'bootstrap certs rotate-ca --from-nodes';
+    const run = { command, locked: space };
+    return show(await withRun(io, run, (started) => restoreRotation(started, { space, loaded, store })));
+  }
+
+  const consent = consentFor(space, loaded.cluster, all, options.yes);
+  if (options.apply) requireTerminal(io, consent);
+  const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
+  const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} --apply\` to resume; press Ctrl-C again to exit immediately`;
+  return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
+    const rotation: RotationRun = {
+      ...run,
+      space,
+      loaded,
+      store,
+      settings: rotationSettings(loaded.cluster, subjectsOf(), options),
+      show: (plan) => {
+        if (options.verbose) io.note(planText(plan, io));
+      },
+    };
+    const journal = await beginRotation(rotation, options);
+    if (!options.apply) return show(journal);
+    if (!options.quiet) io.note(rotationText(options.rollback ? rolledBack(journal, new Date()) : journal, io));
+    await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
+    const outcome = await (options.rollback ? rollBackRotation : rotate)(rotation, journal);
+    io.result(outcomeData(outcome), () => outcomeText(outcome, io));
+    return 0;
+  });
+}
+
+function outcomeText(outcome: Outcome, io: TextOptions): string {
+  const { journal } = outcome;
+  if (outcome.pause !== undefined) return [outcome.pause, '', rotationText(journal, io)].join('\n');
+  const what = subjectsText(journal.subjects);
+  if (journal.encryption) return encryptionText(journal);
+  if (journal.direction === 'back') return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
+  const [is, old] = journal.subjects.length > 1 ? ['are', 'ones are'] : ['is', 'one is'];
+  return `${what[0]?.toUpperCase()}${what.slice(1)} ${is} replaced. The old ${old} no longer trusted.`;
+}
+
+function encryptionText({ direction, encryption: { from, to } = {} }: Journal): string {
+  const present = direction === 'back' ? from : to;
+  const how = present
+    ? `All objects of ${present.resources.join(', ')} are stored with ${present.provider}.`
+    : 'Nothing is encrypted any longer.';
+  if (direction === 'back')
+    return `The rotation was rolled back. ${how}\nRestore the previous spec.encryption in the cluster file, too.`;
+  return how;
+}
+
+function outcomeData(outcome: Outcome) {
+  return outcome.pause === undefined
+    ? { outcome: outcome.journal.direction === 'back' ? 'taken-back' : 'done', rotation: null }
+    : { outcome: 'paused', why: outcome.pause, ...rotationData(outcome.journal) };
+}
+
+interface RotationOptions extends RolloutOptions {
+  readonly apply?: boolean;
+  readonly status?: boolean;
+  readonly pauseBefore?: string;
+  readonly rollback?: boolean;
+  readonly fromNodes?: boolean;
+  readonly settle?: string;
+  readonly acceptLosses?: boolean;
+  readonly newCa?: readonly string[];
+  readonly lostKey?: boolean;
+  readonly restartWorkloads?: boolean;
+  readonly tokensLast?: string;
+}
+
+/**
+ * Servers check their files every minute, etcd at each handshake. client-go checks every five minutes, but reads the
+ * client certificate again for each new connection (client-go, transport/transport.go). Each phase restarts processes
+ * that use older certificates or CAs. Milliseconds.
+ */
+const SETTLE: Readonly<Record<Subject, number>> = {
+  kubernetes: 90_000,
+  'front-proxy': 90_000,
+  etcd: 5000,
+  'service-account': 0,
+  // API servers reload it every minute (apiserver, encryptionconfig/controller), unless metrics show an earlier reload
+  encryption: 75_000,
+};
+
+/** API servers that verify kubelet certificates reload the CA for them like client-go. Milliseconds. */
+function settleTime({ checksKubelets, version }: Cluster, subjects: readonly Subject[]): number {
+  const looksLate =
+    checksKubelets && subjects.includes('kubernetes') && minorFacts(version.minor).clientsReloadAuthorities;
+  const late = looksLate ? reloadSeconds('kube-apiserver', 'kubelet-certificate-authority') * 1000 : 0;
+  return Math.max(late, ...subjects.map((subject) => SETTLE[subject]));
+}
+
+/** @throws BootstrapError `usage` */
+function rotationSettings(cluster: Cluster, subjects: readonly Subject[], options: RotationOptions): RotationSettings {
+  return {
+    subjects,
+    pauseBefore: pausePhase(subjects, options.pauseBefore),
+    settle: options.settle === undefined ? settleTime(cluster, subjects) : parseTime('--settle', options.settle),
+    tokensLast: parseTime('--tokens-last', options.tokensLast ?? '24h'),
+    acceptLosses: options.acceptLosses === true,
+    restartWorkloads: options.restartWorkloads === true,
+    given: (options.newCa ?? []).map((text) => given(text, subjects)),
+    isKeyLost: options.lostKey === true,
+    times: rolloutTimes(options),
+  };
+}
+
+function pausePhase(subjects: readonly Subject[], text: string | undefined): Phase | undefined {
+  if (text === undefined) return undefined;
+  const phases = phasesOf(subjects).slice(1);
+  // earlier versions rotated CAs with a separate phase `sign`
+  const wanted = text === 'sign' && phases.includes('issue') ? 'issue' : text;
+  const phase = phases.find((each) => each === wanted);
+  if (phase) return phase;
+  throw new BootstrapError('usage', `--pause-before ${text}: unknown phase`, {
+    hint: didYouMean(text, phases) ?? `phases: ${phases.join(', ')}`,
+  });
+}
+
+const CAS: readonly Subject[] = ['kubernetes', 'etcd', 'front-proxy'];
+
+/** @param hasOwnEtcd false for an external etcd, whose CA bootstrap does not have. @throws BootstrapError `usage` */
+function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject[] {
+  const there = CAS.filter((name) => name !== 'etcd' || hasOwnEtcd);
+  if (which === 'all') return there;
+  const names = which.split(',');
+  const other = names.find((each) => !there.some((name) => name === each));
+  if (other === undefined) return there.filter((name) => names.includes(name));
+  const why = other === 'etcd' ? 'etcd is external, so its CA is not managed by bootstrap' : `unknown CA ${other}`;
+  throw new BootstrapError('usage', why, {
+    hint: didYouMean(other, [...there, 'all']) ?? `CAs: ${there.join(', ')}, or all`,
+  });
+}
+
+/** `etcd=new-ca.crt` */
+function given(text: string, subjects: readonly Subject[]): GivenAuthority {
+  const [name = '', file = ''] = [text.slice(0, text.indexOf('=')), text.slice(text.indexOf('=') + 1)];
+  const subject = subjects.find((each) => each === name && each !== 'service-account');
+  if (!subject || !file) {
+    const what = `--new-ca ${text}: must be NAME=FILE, with the name of a CA that is being rotated`;
+    throw new BootstrapError('usage', what, { hint: `for example --new-ca ${subjects[0]}=new-ca.crt` });
+  }
+  try {
+    const certificate = readCertificate(lenientText(readFileSync(file)));
+    if (certificate.x509.ca) return { subject, certificate: certificate.pem };
+    throw new BootstrapError('usage', `${file}: is not a CA certificate`);
+  } catch (error) {
+    if (error instanceof BootstrapError) throw error;
+    const why = error instanceof PemError ? error.message : `cannot be read: ${systemErrorReason(error)}`;
+    throw new BootstrapError('usage', `${file}: ${why}`);
+  }
+}
+
+/** The progress of a rotation and the next commands. */
+export function rotationText(journal: Journal, { color, clusterFlags = '' }: TextOptions): string {
+  const { subjects, direction, records } = journal;
+  const now = current(journal);
+  const phases = phasesOf(subjects);
+  const at = phases.indexOf(now.phase);
+  const width = Math.max(...phases.map((phase) => phase.length));
+  const lines = phases.map((phase, i) => {
+    const isDone = i < at || (i === at && now.proven !== undefined);
+    const mark = isDone ? color.green('✓') : i === at ? color.yellow('▸') : ' ';
+    const record = records.findLast((each) => each.phase === phase);
+    const when = i <= at && record ? clock(record.proven ?? record.placed ?? record.begun) : '';
+    return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${i === at ? state(journal) : phaseText(phase, subjects)}`.trimEnd();
+  });
+  const command = `${commandOf(subjects)}${clusterFlags}`;
+  const isBack = direction === 'back';
+  return [
+    `${isBack ? 'Rollback of the rotation' : 'Rotation'} of ${subjectsText(subjects)}, started ${clock(records[0]?.begun ?? '')}`,
+    ...lines,
+    ...(isBack ? [] : [`Resume:     ${command} --apply`]),
+    canRollBack(journal) ? `Roll back:  ${command} --rollback --apply` : 'The rotation can no longer be rolled back.',
+  ].join('\n');
+}
+
+function state(journal: Journal): string {
+  const { phase, placed, proven } = current(journal);
+  const text = phaseText(phase, journal.subjects);
+  if (proven !== undefined) return text;
+  return placed === undefined ? `in progress: ${text}` : `on all control-plane nodes, not verified yet: ${text}`;
+}
+
+/** `2026-11-23 18:30` (UTC). */
+function clock(moment: string): string {
+  return moment.slice(0, 16).replace('T', ' ');
+}
+
+export function rotationData(journal: Journal | undefined): JsonMap {
+  if (!journal) return { rotation: null };
+  const { subjects, direction, records } = journal;
+  return {
+    rotation: {
+      subjects,
+      direction,
+      phase: current(journal).phase,
+      phases: phasesOf(subjects),
+      mayTurnBack: canRollBack(journal),
+      records: records.map((record) => ({ ...record })),
+    },
+  };
+}

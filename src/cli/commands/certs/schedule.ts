@@ -1,0 +1,173 @@
+import { createHash } from 'node:crypto';
+import { userInfo } from 'node:os';
+import { resolve } from 'node:path';
+import { load } from '../../../operation/load-cluster.ts';
+import { renewalWindow } from '../../../pki/life.ts';
+import { systemdWord } from '../../../render/systemd-word.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { posixQuoted } from '../../../util/posix-quote.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { ownProgram } from '../../entry/started-as.ts';
+import { processIo } from '../../io.ts';
+import { wrap } from '../../output/format.ts';
+import { workspace } from '../../workspace.ts';
+import { unitWord } from '../serve/unit.ts';
+import { expiresWithin as parseExpiresWithin } from './overview.ts';
+
+export interface CertsScheduleOptions extends CommonOptions {
+  readonly cron?: boolean;
+  /** In the format of systemd.time(7). */
+  readonly onCalendar?: string;
+  readonly expiresWithin?: string;
+  /** Output file for node_exporter's textfile collector, written by a second job. */
+  readonly prometheus?: string;
+}
+
+/** A scheduled command: a service with a timer, or a line of a crontab. */
+export interface Job {
+  /** `renew`, `metrics`: part of the unit names. */
+  readonly name: string;
+  readonly description: string;
+  /** Program and arguments, with absolute paths. */
+  readonly argv: readonly [string, ...string[]];
+  /** The interval if the user sets none. */
+  readonly often: 'daily' | 'hourly';
+  readonly onCalendar?: string | undefined;
+}
+
+const TWO_DAYS = 2 * 864e5;
+
+/** `certs schedule`: prints a timer or cron line that renews certificates; installs nothing. */
+export async function certsSchedule(options: CertsScheduleOptions): Promise<number> {
+  const io = processIo(options);
+  const { cron = false, onCalendar, prometheus } = options;
+  if (onCalendar !== undefined && !/^[\x20-\x7e]*\S[\x20-\x7e]*$/.test(onCalendar)) {
+    const what = `--on-calendar ${JSON.stringify(onCalendar)}`;
+    throw new BootstrapError('usage', `${what} is not a valid time: see systemd.time(7)`);
+  }
+  if (prometheus === '-') throw new BootstrapError('usage', '--prometheus needs a file here, not stdout');
+  const space = workspace(options);
+  const { cluster } = load(space, options);
+  const certValidity = cluster.pki.certValidityHours * 3.6e6;
+  const { expiresWithin = inDays(renewalWindow(certValidity)) } = options;
+  const within = parseExpiresWithin(expiresWithin, { certValidity }) ?? 0;
+  const where = [
+    '--dir',
+    space.dir,
+    ...(options.file === undefined ? [] : ['--file', space.clusterFile]),
+    ...(options.profile ?? []).flatMap((profile) => ['--profile', profile]),
+    ...(options.set ?? []).flatMap((set) => ['--set', set]),
+    ...(space.trusted ? ['--trust-cluster-file'] : []),
+  ];
+  const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
+  const jobs: readonly Job[] = [
+    {
+      name: 'renew',
+      description: `Renew certificates of the Kubernetes control plane "${cluster.name}"`,
+      argv: run('certs', 'renew', '--expires-within', expiresWithin, '--apply', '--yes', ...where),
+      often: within > TWO_DAYS ? 'daily' : 'hourly',
+      onCalendar,
+    },
+    ...(prometheus === undefined
+      ? []
+      : [
+          {
+            name: 'metrics',
+            description: `Write expiry dates of certificates of the Kubernetes control plane "${cluster.name}"`,
+            argv: run('certs', 'list', '--prometheus', resolve(prometheus), ...where),
+            often: 'hourly',
+          } as const,
+        ]),
+  ];
+  const user = userInfo().username;
+  const note = (text: string) => io.note(wrap(text, io.columns).join('\n'));
+  if (cron) {
+    const lines = cronLines(jobs);
+    io.result({ user, crontab: lines }, () => lines.join('\n'));
+    note(`add ${lines.length > 1 ? 'these lines' : 'this line'} to the crontab of ${user} with \`crontab -e\``);
+  } else {
+    const units = unitsFor(jobs, cluster.name, user);
+    const texts = units.map(({ path, content }) => `# ${path}\n${content}`);
+    io.result({ user, units }, () => texts.join('\n').trimEnd());
+    const timers = units.filter(({ path }) => path.endsWith('.timer')).map(({ path }) => path.split('/').at(-1));
+    note(
+      `save each part to the file in its first line, then run \`systemctl daemon-reload\` and \`systemctl enable --now ${timers.join(' ')}\``,
+    );
+  }
+  note(
+    `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`,
+  );
+  return 0;
+}
+
+function inDays(milliseconds: number): string {
+  const days = Math.floor(milliseconds / 864e5);
+  return days ? `${days}d` : `${Math.max(1, Math.floor(milliseconds / 6e4))}m`;
+}
+
+/**
+ * A line of a user's crontab for each job. The minute is derived from the command: it stays the same, but differs between
+ * clusters.
+ */
+function cronLines(jobs: readonly Job[]): readonly string[] {
+  return jobs.map(({ argv, often }) => {
+    const [first = 0, second = 0] = createHash('sha256').update(argv.join('\0')).digest();
+    const when = often === 'hourly' ? `${first % 60} * * * *` : `${first % 60} ${1 + (second % 5)} * * *`;
+    return `${when} ${argv.map(cronWord).join(' ')}`;
+  });
+}
+
+/**
+ * In a crontab, % ends the command unless it has a backslash (crontab(5)). Some crons remove the backslash, others leave
+ * it to the shell, which removes it only outside quotes.
+ */
+function cronWord(word: string): string {
+  if (/[\n\r]/.test(word)) {
+    throw new BootstrapError('usage', `${JSON.stringify(word)} contains a line break, which a crontab cannot contain`, {
+      hint: 'remove the line break, or leave out --cron to get a systemd timer',
+    });
+  }
+  const parts = word.split('%').map((part) => (part === '' ? '' : posixQuoted(part)));
+  return parts.join('\\%') || "''";
+}
+
+function unitsFor(jobs: readonly Job[], cluster: string, user: string) {
+  return jobs.flatMap((job) => {
+    const base = `/etc/systemd/system/bootstrap-certs-${job.name}-${cluster.replace(/[^A-Za-z0-9_.-]/g, '-')}`;
+    return [
+      { path: `${base}.service`, content: service(job, user) },
+      { path: `${base}.timer`, content: timer(job) },
+    ];
+  });
+}
+
+function service({ description, argv: [program, ...words] }: Job, user: string): string {
+  return `[Unit]
+Description=${specifiers(description)}
+Wants=network-online.target
+After=network-online.target
+
+[Service]
+Type=oneshot
+User=${specifiers(user)}
+ExecStart=${[unitWord(program), ...words.map(systemdWord)].join(' ')}
+`;
+}
+
+function timer({ description, often, onCalendar }: Job): string {
+  return `[Unit]
+Description=${specifiers(description)}
+
+[Timer]
+OnCalendar=${specifiers(onCalendar ?? often)}
+RandomizedDelaySec=${often === 'daily' && onCalendar === undefined ? '6h' : '10min'}
+Persistent=true
+
+[Install]
+WantedBy=timers.target
+`;
+}
+
+function specifiers(text: string): string {
+  return text.replaceAll('%', '%%');
+}

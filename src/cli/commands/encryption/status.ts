@@ -1,0 +1,37 @@
+import { IDENTITY } from '../../../pki/encryption.ts';
+import { readJournal } from '../../../pki/rotation/overlay.ts';
+import { openPlainStore } from '../../../pki/store.ts';
+import { encryptsItself, type Stored, storedIn } from '../../../workflows/encryption-status.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { table } from '../../output/format.ts';
+import { rotationText } from '../certs/rotate.ts';
+import { onEtcd } from '../etcd/connect.ts';
+
+export function encryptionStatus(options: CommonOptions): Promise<number> {
+  return onEtcd(options, 'encryption status', false, async (run, { connections, rendered }, { io, space, cluster }) => {
+    const lists = rendered.identities.encryption?.providers ?? new Map();
+    const found = await run.step('reading stored objects from etcd', () =>
+      storedIn(connections, cluster, lists, run.signal),
+    );
+    // with a custom encryption configuration, the provider for new objects is unknown
+    const isOwn = encryptsItself(rendered);
+    const rows = found.map((each) => ({ ...each, isPresent: isOwn ? null : each.isPresent }));
+    const journal = readJournal(openPlainStore(space.dir));
+    const rotation = journal?.encryption ? journal : undefined;
+    const stored = rows.map((each) => ({ ...each, objects: each.objects.length }));
+    io.result({ stored, rotation: rotation?.records.at(-1)?.phase }, () =>
+      table(['RESOURCE', 'OBJECTS', 'STORED WITH', ''], rows.map(row)),
+    );
+    const isOld = rows.some(({ isPresent }) => isPresent === false);
+    if (rotation) io.note(rotationText(rotation, io));
+    else if (isOld) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
+    return isOld || rotation ? 2 : 0;
+  });
+}
+
+type Row = Omit<Stored, 'isPresent'> & { readonly isPresent: boolean | null };
+
+function row({ resource, objects, provider, isPresent }: Row): readonly string[] {
+  const how = provider === IDENTITY ? 'not encrypted' : provider.replace(':', ', key ');
+  return [resource, String(objects.length), how, isPresent === false ? 'does not match the cluster file' : ''];
+}

@@ -1,0 +1,22 @@
+import { type Alarm, alarms } from '../../../workflows/etcd/defragment.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { onEtcd } from './connect.ts';
+
+export function etcdAlarms(options: CommonOptions & { readonly disarm?: boolean }): Promise<number> {
+  const { disarm = false } = options;
+  return onEtcd(options, 'etcd alarms', disarm, async (run, etcd, { io }) => {
+    const found = await alarms(run, etcd, disarm);
+    io.result(found, () => found.map(alarmText).join('\n') || 'no member has raised an alarm');
+    if (!disarm && found.some(({ cause }) => cause === undefined))
+      io.note('`bootstrap etcd alarms --disarm` clears alarms whose cause is fixed');
+    return 0;
+  });
+}
+
+function alarmText({ member, alarm, cause, disarmed }: Alarm): string {
+  const what = disarmed ? 'cleared, its cause is fixed' : (cause ?? 'its cause is fixed');
+  return `${member}: ${alarm}: ${what}${cause && alarm === 'NOSPACE' ? `\n  ${MORE_ROOM}` : ''}`;
+}
+
+const MORE_ROOM =
+  'run `bootstrap etcd defrag` to release free space; if that is not enough, increase quota-backend-bytes in spec.etcd.local.extraArgs';

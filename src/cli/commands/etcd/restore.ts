@@ -1,0 +1,57 @@
+import { resolve } from 'node:path';
+import { BootstrapError } from '../../../util/errors.ts';
+import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { confirm, consentFor, requireConfirmation } from '../../rollout/rollout-request.ts';
+import { openRendered, withRun } from '../../run.ts';
+
+export async function etcdRestore(
+  options: CommonOptions & { readonly acceptUnknown?: boolean },
+  file = '',
+): Promise<number> {
+  const { io, space, loaded, cluster, rendered } = await openRendered(options, 'install');
+  if (cluster.etcd.kind === 'external') {
+    throw new BootstrapError('usage', 'the etcd of this cluster is external', {
+      hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`',
+    });
+  }
+  const nodes = cluster.nodes.map(({ name }) => name);
+  const consent = consentFor(space, cluster, new Set(nodes), options.yes);
+  requireConfirmation(io, consent);
+  const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
+  const kept = await withRun(io, { command: 'bootstrap etcd restore', locked: space, saying }, (run) =>
+    restore(run, {
+      space,
+      loaded,
+      rendered,
+      file: resolve(file),
+      acceptsUnknown: options.acceptUnknown === true,
+      confirm: async (loss) => {
+        io.note(restoreSummary(loss, nodes));
+        await confirm(io, 'Continue?', consent);
+      },
+    }),
+  );
+  io.result({ restored: resolve(file), kept: Object.fromEntries(kept) }, () =>
+    [
+      `Restored ${space.show(resolve(file))} on ${nodes.join(', ')}.`,
+      ...(kept.size ? ['The previous data is kept; delete it when you no longer need it:'] : []),
+      ...[...kept].map(([node, place]) => `  ${node}  ${place}`),
+    ].join('\n'),
+  );
+  io.note(
+    '`bootstrap plan` shows API objects that were applied after that snapshot; `bootstrap apply` applies them again',
+  );
+  return 0;
+}
+
+export function restoreSummary({ time, revision, keys, living }: RestorePoint, nodes: readonly string[]): string {
+  const from = time === undefined ? 'an unknown time' : time.replace('T', ' ').replace('Z', ' UTC');
+  return [
+    `The cluster returns to its state at ${from}: revision ${revision}, ${keys} keys.`,
+    living === undefined
+      ? 'Later changes are lost. Their number is unknown, because no etcd member responds.'
+      : `Later changes are lost; the current revision is ${living}.`,
+    `etcd and the API servers on ${nodes.join(', ')} stop for about a minute; pods keep running.`,
+  ].join('\n');
+}

@@ -1,0 +1,32 @@
+import { rmSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { BootstrapError } from '../../../util/errors.ts';
+import { noteFile, saveSnapshot, snapshotFile, snapshotText } from '../../../workflows/etcd/snapshot.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { processIo } from '../../io.ts';
+import { workspace } from '../../workspace.ts';
+import { onEtcd } from './connect.ts';
+
+export async function etcdSnapshot(options: CommonOptions & { readonly out?: string }): Promise<number> {
+  const { out } = options;
+  const isPiped = out === '-';
+  const io = processIo(options);
+  const { show } = workspace(options);
+  if (isPiped && (process.stdout.isTTY || io.isData)) {
+    const why = io.isData ? 'stdout is already used for the snapshot' : 'stdout is a terminal';
+    throw new BootstrapError('usage', `--out -: ${why}`, { hint: 'use a file, or a pipe: `… --out - | restic …`' });
+  }
+  const { file, note } = await onEtcd(options, 'etcd snapshot', false, async (run, { loaded, ...etcd }) => {
+    const input = { ...etcd, cluster: loaded.cluster };
+    const to = out === undefined || isPiped ? snapshotFile(input) : resolve(out);
+    return { file: to, note: await run.step('taking a snapshot of etcd', () => saveSnapshot(run, input, to)) };
+  });
+  if (isPiped) {
+    // write only complete and verified snapshots to stdout
+    await io.copy(file).finally(() => rmSync(file, { force: true }));
+    io.note(`${snapshotText(note)}; its details are in ${show(noteFile(file))}`);
+    return 0;
+  }
+  io.result({ file, ...note }, () => `${show(file)}: ${snapshotText(note)}`);
+  return 0;
+}

@@ -1,0 +1,121 @@
+import { createSocket } from 'node:dgram';
+import { existsSync } from 'node:fs';
+import { hostname, networkInterfaces } from 'node:os';
+import { FORMATS } from '../../../config/formats.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { count } from '../../../util/text.ts';
+import type { Io } from '../../io.ts';
+import type { InitOptions } from './init.ts';
+import { readInventory } from './inventory/read.ts';
+import { type NewNode, nodeFaults, optionFault, readNodes } from './new-node.ts';
+import { askForOptions } from './prompts.ts';
+
+/**
+ * Resolves aliases, reads the machines, and checks the options that describe a new cluster. Errors then refer to the options instead of a
+ * cluster file that does not exist yet.
+ * @throws BootstrapError `usage` with all errors
+ */
+export async function readOptions(given: InitOptions): Promise<InitOptions> {
+  const inventory = given.nodes === undefined ? undefined : await readInventory(given.nodes);
+  const { name, fromKubeadm = given.config, endpoint = given.controlPlaneEndpoint ?? inventory?.endpoint } = given;
+  const controlPlane = readNodes(given.node ?? [], '--node');
+  const workers = [readNodes(given.host ?? [], '--host'), readNodes(given.worker ?? [], '--worker')];
+  const machines = inventory?.machines ?? [
+    ...controlPlane.nodes,
+    ...workers.flatMap(({ nodes }) => nodes.map((node): NewNode => ({ ...node, role: 'worker' }))),
+  ];
+  const check = (option: string, format: string, value: string | undefined) => {
+    const message = value === undefined ? undefined : FORMATS[format]?.(value);
+    return message === undefined ? [] : [optionFault(`${option} ${value}`, message)];
+  };
+  const faults = [
+    ...check('--name', 'name', name),
+    ...check(
+      given.controlPlaneEndpoint === undefined ? '--endpoint' : '--control-plane-endpoint',
+      'endpoint',
+      endpoint,
+    ),
+    ...[controlPlane, ...workers].flatMap((each) => each.faults),
+    ...nodeFaults(machines),
+  ];
+  if (faults.length)
+    throw new BootstrapError('usage', `${count(faults.length, 'error')} in the options of \`bootstrap init\``, {
+      faults,
+    });
+  return { ...given, fromKubeadm, endpoint, machines, notCarried: inventory?.notCarried };
+}
+
+/**
+ * Completes the options for a new cluster: with prompts on a terminal, or with this machine.
+ * @throws BootstrapError `usage` with all missing options and a command that works
+ */
+export async function describeCluster(given: InitOptions, io: Io): Promise<InitOptions> {
+  const { machines = [], profile: named = [] } = given;
+  const { length } = machines.filter(({ role }) => role === undefined);
+  const profile = named.length || !length ? named : [length === 1 ? 'single' : 'ha'];
+  const known = { ...given, profile };
+  if (machines.length && !length && !profile.length) return known;
+  if (profile.includes('single') && !length) {
+    const machine = await thisMachine();
+    if (machine) return { ...known, machines: [machine, ...machines] };
+  }
+  const needsEndpoint = (length > 1 || isHa(profile)) && given.loadBalancer !== 'local';
+  const missing = [
+    ...(length ? [] : ['--node']),
+    ...(needsEndpoint && given.endpoint === undefined ? ['--endpoint'] : []),
+    ...(!length && !profile.length ? ['--profile'] : []),
+  ];
+  // a quorum that survives the loss of one node needs three
+  const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - length) : 0);
+  const canAsk = io.interactive && !given.yes;
+  if (canAsk && (missing.length || missingNodes(profile))) return askForOptions(known, missingNodes);
+  if (!missing.length) return known;
+  const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
+  const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
+  throw new BootstrapError('usage', message, { hint: `for example \`${EXAMPLE}\`${prompts}` });
+}
+
+const EXAMPLE =
+  'bootstrap init --profile ha --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13';
+
+/** Profiles for several control-plane nodes are `ha` and all that begin with `ha-`. */
+const isHa = (profiles: readonly string[]): boolean => profiles.some((name) => /^ha(?:-|$)/.test(name));
+
+/**
+ * This machine as a node, with its host name and, like kubeadm, the source address of its default route. Without a
+ * default route: the first address that is not loopback.
+ * @returns undefined if it has no usable address
+ */
+async function thisMachine(): Promise<NewNode | undefined> {
+  const name = hostname().toLowerCase();
+  const address = (await routedAddress()) ?? firstAddress();
+  if (address === undefined) return undefined;
+  return {
+    name,
+    addresses: [address],
+    source: 'this machine',
+    isHere: true,
+    lacksKubelet: !existsSync('/usr/bin/kubelet'),
+  };
+}
+
+/** Connecting a UDP socket sends nothing; it only makes the kernel choose a source address. 192.0.2.0/24 is TEST-NET-1. */
+function routedAddress(): Promise<string | undefined> {
+  return new Promise((resolve) => {
+    const socket = createSocket('udp4');
+    const done = (address?: string) => {
+      socket.close();
+      resolve(address && !address.startsWith('127.') && address !== '0.0.0.0' ? address : undefined);
+    };
+    socket.once('error', () => done());
+    socket.connect(9, '192.0.2.1', () => done(socket.address().address));
+  });
+}
+
+function firstAddress(): string | undefined {
+  const all = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
+  return (
+    all.find((a) => !a.internal && a.family === 'IPv4')?.address ??
+    all.find((a) => !a.internal && !a.address.startsWith('fe80'))?.address
+  );
+}

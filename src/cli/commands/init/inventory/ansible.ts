@@ -1,0 +1,168 @@
+import type { Taint } from '../../../../config/cluster.ts';
+import { parseJumpHost } from '../../../../config/formats.ts';
+import { isAddress } from '../../../../kubernetes/addresses.ts';
+import { below, isList, isMap, type Json, listAt } from '../../../../util/json.ts';
+import { grouped } from '../../../../util/text.ts';
+import {
+  CONTROL_PLANE,
+  type Inventory,
+  InventoryError,
+  jumpHostOf,
+  LIKELY_CONTROL_PLANE,
+  LIKELY_WORKERS,
+  type Machine,
+  portOf,
+  WORKERS,
+} from './inventory.ts';
+
+/** Kubespray connects to all other hosts through the host with this name. */
+const BASTION = 'bastion';
+
+const UNKNOWN = 'variables without a field in the cluster file';
+const TEMPLATE = 'only Ansible can evaluate {{ templates }} and decrypt values; set them in the cluster file';
+const SSH_ARGUMENTS = 'ssh options other than one jump host; put them into your ssh_config';
+
+/** Reads the output of `ansible-inventory --list`. */
+export function readAnsible(inventory: Json | undefined): Inventory {
+  const groups = Object.keys(inventory ?? {});
+  const hostsIn = (group: string, outer: readonly string[] = []): readonly string[] => [
+    ...listAt(inventory, group, 'hosts').map((host) => String(plain(host))),
+    ...listAt(inventory, group, 'children').flatMap((each) => {
+      const child = String(plain(each));
+      return outer.includes(child) ? [] : hostsIn(child, [...outer, group]);
+    }),
+  ];
+  const inGroups = (names: RegExp) => new Set(groups.flatMap((group) => (names.test(group) ? hostsIn(group) : [])));
+  const orLikely = (hosts: ReadonlySet<string>, names: RegExp) => (hosts.size ? hosts : inGroups(names));
+  const controlPlane = orLikely(inGroups(CONTROL_PLANE), LIKELY_CONTROL_PLANE);
+  // a group such as `nodes` may contain all machines, which says nothing about their taints
+  const runPods = inGroups(WORKERS);
+  const used = new Set([...controlPlane, ...orLikely(runPods, LIKELY_WORKERS)]);
+  const all = new Set(groups.flatMap((group) => hostsIn(group)));
+  const hosts = new Map([...used].map((name) => [name, new Host(inventory, name)]));
+  const bastion = all.has(BASTION) && !used.has(BASTION) ? new Host(inventory, BASTION) : undefined;
+  const { host, user, port } = bastion?.login() ?? {};
+  const machines = [...hosts].map(
+    ([name, each]): Machine => ({
+      ...each.machine(jumpHostOf(host, user, port)),
+      ...(controlPlane.has(name) ? { isSchedulable: runPods.has(name) } : { role: 'worker' }),
+    }),
+  );
+  const variables = grouped([...hosts.values()].flatMap((each) => each.unused()));
+  const others = [...all].filter((name) => !used.has(name) && name !== BASTION);
+  return {
+    machines,
+    unused: [
+      { names: others, why: 'hosts in neither the group control_plane nor workers' },
+      ...[...variables].map(([why, names]) => ({ names: [...new Set(names)], why })),
+    ],
+  };
+}
+
+/** Inventory plugins mark their values, so that Ansible does not evaluate them. */
+const plain = (value: Json | undefined): Json | undefined => below(value, '__ansible_unsafe') ?? value;
+
+/** The variables of a host. Records which of them were used. */
+class Host {
+  readonly #name: string;
+  readonly #variables: Json | undefined;
+  /** For variables that were read: why they were not used; undefined if they were. */
+  readonly #read = new Map<string, string | undefined>();
+
+  constructor(inventory: Json | undefined, name: string) {
+    this.#name = name;
+    this.#variables = below(inventory, '_meta', 'hostvars', name);
+  }
+
+  unused(): readonly (readonly [why: string, name: string])[] {
+    return Object.keys(this.#variables ?? {}).flatMap((key) => {
+      const why = this.#read.has(key) ? this.#read.get(key) : UNKNOWN;
+      return why === undefined ? [] : [[why, key] as const];
+    });
+  }
+
+  login() {
+    // the names with `ssh` take precedence in Ansible
+    const [host, user, port] = ['host', 'user', 'port'].map((key) =>
+      this.#text(`ansible_ssh_${key}`, `ansible_${key}`),
+    );
+    return { host: host ?? this.#name, user, port };
+  }
+
+  machine(bastion: string | undefined): Machine {
+    const { host, user, port } = this.login();
+    // `ip` and `ip6` are Kubespray's, for machines with several addresses
+    const [ip = host, ip6] = [this.#text('ip'), this.#text('ip6')];
+    const unknown = ['ip', 'ip6', 'ansible_ssh_host', 'ansible_host'].find((key) => this.#read.get(key) === TEMPLATE);
+    if (unknown || !isAddress(ip)) {
+      const what = unknown ? `only Ansible can evaluate its ${unknown}` : `${JSON.stringify(ip)} is not an IP address`;
+      throw new InventoryError(`${this.#name}: ${what}`, `set ${unknown ?? 'ip'} of this host to its IP address`);
+    }
+    if (this.#text('access_ip') !== ip) this.#read.delete('access_ip');
+    const identityFile = this.#text('ansible_ssh_private_key_file', 'ansible_private_key_file');
+    return {
+      name: this.#name,
+      addresses: ip6 === undefined ? [ip] : [ip, ip6],
+      ssh: { host, user, port: portOf(port), identityFile, jumpHost: this.#jumpHost() ?? bastion },
+      labels: this.#labels(),
+      taints: this.#taints(),
+    };
+  }
+
+  /** The first of these variables that is set. */
+  #text(...keys: readonly string[]): string | undefined {
+    const texts = keys.map((key) => {
+      const value = below(this.#variables, key);
+      const text = value === undefined || value === null ? '' : this.#evaluated(value);
+      this.#read.set(key, text === undefined ? TEMPLATE : undefined);
+      return text;
+    });
+    return texts.find((text) => text !== '');
+  }
+
+  /** Replaces references to other variables of the host. Undefined for any other template, and for encrypted values. */
+  #evaluated(value: Json | undefined, depth = 0): string | undefined {
+    const text = plain(value);
+    if (text === undefined || typeof text === 'object' || depth > 5) return undefined;
+    const replaced = String(text).replace(/\{\{\s*(\w+)\s*\}\}/g, (template, key: string) =>
+      key === 'inventory_hostname' ? this.#name : (this.#evaluated(below(this.#variables, key), depth + 1) ?? template),
+    );
+    return /\{[{%]/.test(replaced) ? undefined : replaced;
+  }
+
+  #jumpHost(): string | undefined {
+    const found = ['ansible_ssh_common_args', 'ansible_ssh_extra_args'].map((key) => {
+      const text = this.#text(key) ?? '';
+      const [option = '', ...hosts] = JUMP.exec(text) ?? [];
+      const host = hosts.find((each) => each !== undefined && parseJumpHost(each));
+      if ((host ? text.replace(option, '') : text).trim()) this.#read.set(key, SSH_ARGUMENTS);
+      return host;
+    });
+    return found.find(Boolean);
+  }
+
+  #labels(): Readonly<Record<string, string>> {
+    const labels = below(this.#variables, 'node_labels');
+    if (!isMap(labels)) return {};
+    const entries = Object.entries(labels).map(([key, value]) => [key, this.#evaluated(value ?? '')] as const);
+    this.#read.set('node_labels', entries.some(([, value]) => value === undefined) ? TEMPLATE : undefined);
+    return Object.fromEntries(entries.flatMap(([key, value]) => (value === undefined ? [] : [[key, value]])));
+  }
+
+  /** Kubespray's have the form `key=value:NoSchedule`. */
+  #taints(): readonly Taint[] {
+    const taints = below(this.#variables, 'node_taints');
+    if (!isList(taints)) return [];
+    const texts = taints.map((taint) => this.#evaluated(taint));
+    this.#read.set('node_taints', texts.includes(undefined) ? TEMPLATE : undefined);
+    return texts.flatMap((text) => {
+      const [, key, value, effect] = /^([^=:]*)(?:=([^:]*))?:?(.*)$/s.exec(text ?? '') ?? [];
+      // the schema of the cluster file checks the effect
+      return key ? [{ key, ...(value && { value }), effect } as Taint] : [];
+    });
+  }
+}
+
+/** `-J HOST`, `-o ProxyJump=HOST`, or the ProxyCommand of Ansible's FAQ. */
+const JUMP =
+  /-J\s*["']?([^\s"']+)["']?|-o\s*["']?ProxyJump[= ]["']?([^\s"']+)["']?|-o\s*["']?ProxyCommand[= ]["']?ssh(?: -q)? -W %h:%p(?: -q)? ([^\s"'-][^\s"']*)["']/i;

@@ -1,0 +1,82 @@
+import { isUtf8 } from 'node:buffer';
+import { resolve } from 'node:path';
+import type { NotCarried } from '../../../../config/from-kubeadm/sort-fields.ts';
+import { readBytes, textOf } from '../../../../config/read-file.ts';
+import { BootstrapError } from '../../../../util/errors.ts';
+import { below, isMap, parseJson } from '../../../../util/json.ts';
+import { shellQuoted } from '../../../../util/posix-quote.ts';
+import { readStdin } from '../../../io.ts';
+import type { NewNode } from '../new-node.ts';
+import { readAnsible } from './ansible.ts';
+import { type Inventory, InventoryError } from './inventory.ts';
+import { readCsv, readList } from './table.ts';
+import { readTerraform } from './terraform.ts';
+
+/** ansible-inventory repeats the variables of groups for each host. */
+const MAX_BYTES = 64 * 1024 * 1024;
+
+interface Machines {
+  /** Control-plane nodes first. */
+  readonly machines: readonly NewNode[];
+  readonly endpoint: string | undefined;
+  readonly notCarried: readonly NotCarried[];
+}
+
+/**
+ * Reads machines from `terraform output -json`, `ansible-inventory --list`, CSV or a plain list.
+ * @param file `-` for stdin
+ * @throws BootstrapError `usage` if it has a different format, or no machines
+ */
+export async function readInventory(file: string): Promise<Machines> {
+  const option = `--nodes ${file}`;
+  const bytes = file === '-' ? await readStdin(MAX_BYTES) : readBytes(resolve(file), file, MAX_BYTES);
+  const { machines, endpoint, unused } = await parse(bytes, file).catch((error: unknown) => {
+    if (!(error instanceof InventoryError)) throw error;
+    throw new BootstrapError('usage', `${option}: ${error.message}`, error.hint ? { hint: error.hint } : {});
+  });
+  const listed = unused.filter(({ names }) => names.length).map(({ names, why }) => ({ path: names.join(', '), why }));
+  if (!machines.length) {
+    const hint = [
+      'use the output of `terraform output -json` or `ansible-inventory --list` with the outputs or groups control_plane and workers, or lines such as cp1=10.0.0.11',
+      ...listed.map(({ path, why }) => `${path}: ${why}`),
+    ];
+    throw new BootstrapError('usage', `${option}: contains no machines`, { hint: hint.join('\n  ') });
+  }
+  const nodes = machines.map((machine) => ({ ...machine, source: `${option}: ${machine.name}` }));
+  return {
+    machines: [...nodes.filter(({ role }) => !role), ...nodes.filter(({ role }) => role)],
+    endpoint,
+    notCarried: listed.map(({ path, why }) => ({ at: { path, origin: { kind: 'option', text: option } }, why })),
+  };
+}
+
+async function parse(bytes: Buffer, file: string): Promise<Inventory> {
+  if (bytes.subarray(0, 4).toString('latin1') === 'PK\x03\x04')
+    throw new InventoryError('is a spreadsheet or an archive', 'save it as CSV');
+  const text = decoded(bytes, file === '-' ? 'standard input' : file);
+  const json = /^\s*[{[]/.test(text) ? parseJson(text) : undefined;
+  if (isMap(below(json, '_meta'))) return readAnsible(json);
+  if (isMap(below(json, 'all', 'children')) || isMap(below(json, 'all', 'hosts'))) throw notListed('JSON', file);
+  if (json !== undefined) return readTerraform(json);
+  if (/^\[[\w:.-]+\][ \t]*(?:$|[#;])|^\S+[ \t].*\bansible_\w+=/m.test(text)) throw notListed('INI', file);
+  // an error must not show any of its values, which may be secret
+  if (/^\s*[{[]/.test(text)) throw new InventoryError('is not valid JSON');
+  if (/^\s*(?:hosts|children):|^plugin: /m.test(text)) throw notListed('YAML', file);
+  if (/^[\w-]+ = [[{"<t]/m.test(text))
+    throw new InventoryError("is Terraform's output for people", 'use `terraform output -json`');
+  const [first = ''] = text.split('\n').filter((line) => !/^\s*(?:#|$)/.test(line));
+  const isList = !/[,;\t]/.test(first) || /^\s*[^\s=,;"]+[ \t=]+(?:\S+@)?(?:\d+\.|[\da-f]*:)/i.test(first);
+  return isList ? readList(text) : readCsv(text);
+}
+
+/** Excel saves CSV in the code page of Windows. The columns that are used contain only ASCII. */
+function decoded(bytes: Buffer, shown: string): string {
+  const isEightBit = !bytes.includes(0) && !isUtf8(bytes);
+  return textOf(isEightBit ? Buffer.from(bytes.toString('latin1')) : bytes, shown, MAX_BYTES);
+}
+
+const notListed = (format: string, file: string) =>
+  new InventoryError(
+    `is an Ansible inventory in ${format}`,
+    `let Ansible read it: \`ansible-inventory -i ${file === '-' ? 'FILE' : shellQuoted(file)} --list | bootstrap init --nodes -\``,
+  );

@@ -1,0 +1,128 @@
+import { homedir } from 'node:os';
+import { dirname, resolve } from 'node:path';
+import { stringify } from 'yaml';
+import { pathBelow } from '../../../config/contents.ts';
+import { CONTROL_PLANE_TAINT } from '../../../config/defaults.ts';
+import { BootstrapError, type Fault } from '../../../util/errors.ts';
+import type { Json } from '../../../util/json.ts';
+import { emitYaml } from '../../../util/yaml-emit.ts';
+import type { InitOptions } from './init.ts';
+import { type NewNode, SSH_FIELDS } from './new-node.ts';
+
+/** A field of the cluster file that an option of `init` sets. */
+export interface Setting {
+  /** As the user wrote it: `--ssh-user ubuntu`. */
+  readonly source: string;
+  readonly path: string;
+  readonly value: Json;
+}
+
+/** The official package repository of Kubernetes. */
+export const COMMUNITY_PACKAGES = 'https://pkgs.k8s.io/core:/stable:';
+
+/** RHEL and its rebuilds have no package of containerd. */
+const DOCKER_PACKAGES = 'https://download.docker.com/linux/rhel/docker-ce.repo';
+
+/** Options with a value, by their names in `InitOptions`, and their fields. */
+const FIELDS = {
+  sshUser: 'spec.ssh.user',
+  sshKey: 'spec.ssh.identityFile',
+  sshJump: 'spec.ssh.jumpHost',
+  kubernetesVersion: 'spec.kubernetesVersion',
+  podNetworkCidr: 'spec.networking.podSubnet',
+  serviceCidr: 'spec.networking.serviceSubnet',
+  serviceDnsDomain: 'spec.networking.dnsDomain',
+  imageRepository: 'spec.imageRepository',
+  apiserverCertExtraSans: 'spec.apiServer.certSANs',
+} as const;
+
+export type FieldOptions = { readonly [key in keyof typeof FIELDS]?: string | readonly string[] | undefined };
+
+/**
+ * The fields that the options and the descriptions of machines set. A later one overrides an earlier one.
+ * @param nodes in the order of the cluster file
+ */
+export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clusterFile: string): readonly Setting[] {
+  const ofOptions = Object.entries(FIELDS).flatMap(([key, path]): Setting[] => {
+    const value = options[key as keyof FieldOptions];
+    const flag = `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
+    return value === undefined ? [] : [{ source: `${flag} ${value}`, path, value }];
+  });
+  const packages = [
+    { path: 'spec.packages.repository', value: COMMUNITY_PACKAGES },
+    { path: 'spec.packages.containerd.dnfRepository', value: DOCKER_PACKAGES },
+    { path: 'spec.packages.openFirewalld', value: true },
+    { path: 'spec.packages.permissiveSelinux', value: true },
+  ].map((each) => ({ ...each, source: '--install-packages' }));
+  return [
+    ...sshSettings(nodes, options),
+    ...ofOptions,
+    ...(options.installPackages ? packages : []),
+    ...nodes.flatMap((node, i) => nodeSettings(node, `spec.nodes[${i}]`, options.schedulable)),
+  ].map((each) =>
+    each.path.endsWith('.identityFile') ? { ...each, value: keyPath(String(each.value), clusterFile) } : each,
+  );
+}
+
+/** Values that all machines have in common are written once. */
+function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: InitOptions): readonly Setting[] {
+  const [first] = nodes;
+  if (!first) return [];
+  return SSH_FIELDS.flatMap((key) => {
+    const setting = (path: string, { source, ssh, addresses }: NewNode) => {
+      const value = ssh?.[key];
+      return value === undefined || value === addresses[0] ? [] : [{ source, path: `${path}.ssh.${key}`, value }];
+    };
+    // `cp1=root@…` takes precedence over --ssh-user, which takes precedence over a common value of an inventory
+    const isOverridden = key === 'user' && sshUser !== undefined && inventory === undefined;
+    const isCommon = key !== 'host' && !isOverridden && nodes.every(({ ssh }) => ssh?.[key] === first.ssh?.[key]);
+    return isCommon ? setting('spec', first) : nodes.flatMap((node, i) => setting(`spec.nodes[${i}]`, node));
+  });
+}
+
+function nodeSettings(node: NewNode, path: string, schedulable = false): readonly Setting[] {
+  const { role, labels = {}, taints = [] } = node;
+  const losesTaint = role === undefined && (schedulable || node.isSchedulable === true);
+  const all = [...(role === undefined && !losesTaint ? CONTROL_PLANE_TAINT : []), ...taints];
+  const source = losesTaint && schedulable && !taints.length ? '--schedulable' : node.source;
+  return [
+    ...(Object.keys(labels).length ? [{ source: node.source, path: `${path}.labels`, value: labels }] : []),
+    ...(losesTaint || taints.length
+      ? [{ source, path: `${path}.taints`, value: all.map((each) => ({ ...each })) }]
+      : []),
+  ];
+}
+
+/** A path from the command line, in the form that works best in other copies of the cluster directory. */
+function keyPath(path: string, clusterFile: string): string {
+  if (path.startsWith('~/')) return path;
+  const inHome = pathBelow(homedir(), path);
+  return pathBelow(dirname(clusterFile), path) ?? (inHome === undefined ? resolve(path) : `~/${inHome}`);
+}
+
+/** The argument of `--set` with the same effect. */
+export function asSet({ path, value }: Setting): string {
+  const flow = { collectionStyle: 'flow', flowCollectionPadding: false, lineWidth: 0, compat: 'yaml-1.1' } as const;
+  return `${path}=${(typeof value === 'object' ? stringify(value, flow) : emitYaml(value)).trimEnd()}`;
+}
+
+/** Makes faults refer to the options that the user wrote, instead of their `--set`. */
+export function faultsAsWritten(faults: readonly Fault[], settings: readonly Setting[]): readonly Fault[] {
+  const sources = new Map(settings.map((each) => [`--set ${asSet(each)}`, each.source]));
+  return faults.map((fault) => {
+    const { at } = fault;
+    const text = at?.origin.kind === 'option' ? sources.get(at.origin.text) : undefined;
+    return at && text !== undefined ? { ...fault, at: { ...at, origin: { kind: 'option', text } } } : fault;
+  });
+}
+
+/** Runs `work`, and applies `faultsAsWritten` to its error. */
+export async function withFaultsAsWritten<T>(settings: readonly Setting[], work: () => Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || !error.faults.length) throw error;
+    const { code, message, hint } = error;
+    throw new BootstrapError(code, message, { faults: faultsAsWritten(error.faults, settings), ...(hint && { hint }) });
+  }
+}

@@ -1,0 +1,122 @@
+import type { ClusterNode } from '../../../config/cluster.ts';
+import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { count } from '../../../util/text.ts';
+import { REMOVE_AND_RESET } from '../../../workflows/apply/apply.ts';
+import { applyChange, type ChangeInput } from '../../../workflows/change-cluster-file.ts';
+import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
+import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
+import { processIo } from '../../io.ts';
+import { Interrupted } from '../../output/format.ts';
+import { type ChangeOptions, changedLines, changeFile } from '../../rollout/change-file.ts';
+import { confirm, consentFor } from '../../rollout/rollout-request.ts';
+import { openCluster } from '../../workspace.ts';
+import { nodeFaults, readNodes } from '../init/new-node.ts';
+import { resetText } from '../reset.ts';
+
+interface ReplaceOptions extends ChangeOptions {
+  readonly address?: string;
+}
+
+interface RemoveOptions extends ReplaceOptions {
+  readonly reset?: boolean;
+  readonly force?: boolean;
+}
+
+export function add(
+  options: ChangeOptions & { readonly role?: string },
+  ...described: readonly string[]
+): Promise<number> {
+  const { nodes, faults: ofForm } = readNodes(described);
+  const faults = [...ofForm, ...nodeFaults(nodes)];
+  if (faults.length)
+    throw new BootstrapError('usage', `${count(faults.length, 'error')} in the node arguments`, { faults });
+  const role = options.role === 'worker' && { role: 'worker' as const };
+  const entries = nodes.map(({ name, addresses, ssh }) => ({
+    name,
+    ...role,
+    addresses,
+    ...(ssh && { ssh: { user: String(ssh.user) } }),
+  }));
+  return changeFile(options, 'nodes add', (input) => addNodes(input, entries), showing(options));
+}
+
+export function replace(options: ReplaceOptions, name = ''): Promise<number> {
+  const addresses = options.address?.split(',').filter(Boolean);
+  return changeFile(options, 'nodes replace', (input) => replaceNode(input, name, addresses), showing(options));
+}
+
+/** `nodes remove NAME…`: removes nodes from the cluster file, then from the cluster. */
+export async function remove(options: RemoveOptions, ...names: readonly string[]): Promise<number> {
+  const io = processIo(options);
+  const { reset: willReset = false, force = false, address } = options;
+  let targets: readonly ClusterNode[] = [];
+  const carryOut: typeof applyChange = async (run, request, change) => {
+    const { space, loaded } = request;
+    const { cluster } = loaded;
+    const applied = await showing(options)(
+      run,
+      { ...request, force, removed: targets, ...(willReset && { tasks: REMOVE_AND_RESET }) },
+      change,
+    );
+    if (!willReset) return applied;
+    const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), options.yes);
+    const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
+    for (const [done, target] of targets.entries()) {
+      const { name } = target;
+      try {
+        const { found } = await reset(run, {
+          space,
+          cluster,
+          rendered,
+          targets: [target],
+          force: false,
+          keepData: false,
+          dryRun: false,
+          show: (result) => io.note(resetText(result, false, io)),
+          confirm: () => confirm(io, `Remove all of this from ${name}?`, consent),
+        });
+        run.note(found.size ? 'was reset' : 'nothing to remove', name);
+      } catch (error) {
+        throw withRest(error, targets.slice(done));
+      }
+    }
+    return applied;
+  };
+  if (address === undefined) {
+    const decide = (input: ChangeInput) => {
+      const change = removeNodes(input, names, willReset);
+      targets = change.removed;
+      return change;
+    };
+    return changeFile(options, 'nodes remove', decide, carryOut);
+  }
+  // a node that is no longer in the cluster file
+  const [name = '', second] = names;
+  if (second !== undefined)
+    throw new BootstrapError('usage', '--address only works with one node', {
+      hint: 'run it once for each node',
+    });
+  const { space, cluster } = await openCluster(options);
+  targets = [await resetTarget(space, options, cluster, { name, address })];
+  const gone = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
+  return changeFile(options, 'nodes remove', ({ current }) => ({ ...gone, text: current.text }), carryOut);
+}
+
+/** Adds the commands that reset these machines after the nodes are no longer in the cluster file. */
+function withRest(error: unknown, nodes: readonly ClusterNode[]): unknown {
+  const rest = `to reset the machines later: ${nodes.map((node) => `\`${restOfRemoval(node, true)}\``).join(', then ')}`;
+  if (error instanceof Interrupted)
+    return new Interrupted('The nodes were removed from the cluster, but not all machines were reset.', { hint: rest });
+  if (!(error instanceof BootstrapError)) return error;
+  const hint = [error.hint, rest].filter(Boolean).join('\n  ');
+  return new BootstrapError(error.code, error.message, { hint, cause: error, faults: error.faults });
+}
+
+const showing =
+  (options: ChangeOptions): typeof applyChange =>
+  async (run, request, change) => {
+    const io = processIo(options);
+    if (change.isEdit && !options.quiet) io.note((await changedLines(io, request.space, change)).join('\n'));
+    return applyChange(run, request, change);
+  };

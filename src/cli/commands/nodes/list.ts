@@ -1,0 +1,43 @@
+import { type ListedNode, listNodes } from '../../../workflows/nodes/list-nodes.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { table } from '../../output/format.ts';
+import { openRendered, withRun } from '../../run.ts';
+
+/** `nodes list`: compares the nodes in the cluster file, the API and etcd. */
+export async function list(options: CommonOptions): Promise<number> {
+  const opened = await openRendered(options);
+  const { io, space } = opened;
+  const { nodes, silent } = await withRun(io, { command: 'bootstrap nodes list' }, (run) => listNodes(run, opened));
+  if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);
+  const file = space.show(space.clusterFile);
+  const isKnown = silent === undefined;
+  io.result(
+    nodes.map(({ name, node, api, etcd }) => ({
+      name,
+      role: node?.role,
+      addresses: node?.addresses ?? (api ? [api.address] : []),
+      version: api?.version,
+      state: api?.state,
+      etcd,
+      declared: node !== undefined,
+    })),
+    () =>
+      table(
+        ['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'],
+        nodes.map((each) => row(each, file, isKnown)),
+      ),
+  );
+  return 0;
+}
+
+function row({ name, node, api, etcd }: ListedNode, file: string, isKnown: boolean): readonly string[] {
+  const state = api?.state ?? (isKnown ? 'not in the API' : 'unknown');
+  return [
+    name,
+    node?.role ?? '-',
+    node?.addresses.join(',') ?? (api?.address || '-'),
+    etcd ?? '-',
+    api?.version || '-',
+    node ? state : `${state}, not in ${file}`,
+  ];
+}

@@ -1,0 +1,31 @@
+import { join } from 'node:path';
+import { openPkiStore, SEALED } from '../../../pki/store.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { processIo } from '../../io.ts';
+import { unlockCopies } from '../../unlock.ts';
+import { workspace } from '../../workspace.ts';
+
+/** `pki credential`: prints certificate and key for kubectl, which runs this command because of admin.conf. */
+export async function credential(options: { readonly dir?: string }, identity = ''): Promise<number> {
+  if (process.stdout.isTTY) {
+    throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
+      hint: `kubectl runs this command automatically: \`kubectl --kubeconfig ${identity}.conf get nodes\``,
+    });
+  }
+  const io = processIo(options);
+  const space = workspace(options);
+  // decrypt only this key, because kubectl runs this command every time
+  await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${SEALED}`)]);
+  const store = openPkiStore(space.dir);
+  const [certificate, key] = [store.read(`${identity}.crt`)?.text, store.read(`${identity}.key`)?.text];
+  if (certificate === undefined || key === undefined) {
+    throw new BootstrapError('usage', `${space.show(join(store.directory, identity))}.crt and .key do not exist`, {
+      hint: 'kubeconfigs contain the path of the cluster directory: if you moved it, run `bootstrap render`',
+    });
+  }
+  const status = { clientCertificateData: certificate, clientKeyData: key };
+  io.document(
+    Buffer.from(JSON.stringify({ apiVersion: 'client.authentication.k8s.io/v1', kind: 'ExecCredential', status })),
+  );
+  return 0;
+}

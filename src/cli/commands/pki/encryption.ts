@@ -1,0 +1,188 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { writeGitignore } from '../../../operation/gitignore.ts';
+import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
+import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
+import { readRecipients, SEALED } from '../../../pki/store.ts';
+import { wasRendered } from '../../../publish/directory.ts';
+import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
+import { makeDirectory } from '../../../util/atomic-file.ts';
+import { BootstrapError, errorAt } from '../../../util/errors.ts';
+import { count } from '../../../util/text.ts';
+import { type SealedSnapshots, sealSnapshots } from '../../../workflows/etcd/seal-snapshots.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { type Io, processIo } from '../../io.ts';
+import { reportFaults, wrap } from '../../output/format.ts';
+import { hideIdentity, unlocking } from '../../unlock.ts';
+import { withLock, workspace } from '../../workspace.ts';
+
+interface EncryptOptions extends CommonOptions {
+  readonly recipient?: readonly string[];
+}
+
+/** May contain unencrypted secrets, and is not encrypted by these commands. */
+const USER_DATA = 'user-data';
+
+/** `pki encrypt`: encrypts all current and future secrets in the cluster directory; also before there is a cluster. */
+export async function encrypt(options: EncryptOptions): Promise<number> {
+  const { io, space, sealing, snapshots, change } = await opened(options);
+  const { done: sealed, after } = await change(
+    'encrypt',
+    (root) => encryptKeys(root, sealing),
+    ({ recipients }) => snapshots(recipients, 'others'),
+  );
+  const isNew = sealed.files.length + after.written.length > 0;
+  io.result(sealedData(sealed, after, space), () =>
+    [
+      ...forWhom(isNew ? `encrypted ${what(sealed.files, after)}` : 'all keys are encrypted', sealed, io),
+      ...(existsSync(join(space.dir, USER_DATA))
+        ? wrap(`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`, io.columns)
+        : []),
+      ...(options.quiet || !isNew
+        ? []
+        : wrap('Keys in copies, backups and the git history are not encrypted.', io.columns)),
+    ].join('\n'),
+  );
+  return statusOf(after, io);
+}
+
+/** `pki rekey`: encrypts all keys for other recipients, or with a new passphrase. */
+export async function rekey(options: EncryptOptions): Promise<number> {
+  const { io, space, sealing, snapshots, change } = await opened(options);
+  if (!isEncrypted(join(space.dir, 'pki'))) throw notEncrypted(space);
+  const { done: sealed, after } = await change(
+    'rekey',
+    (root) => rekeyKeys(root, sealing),
+    ({ recipients }) => snapshots(recipients, 'all'),
+  );
+  io.result(sealedData(sealed, after, space), () =>
+    [
+      ...forWhom(`encrypted ${what(sealed.files, after)} again`, sealed, io),
+      ...(options.quiet
+        ? []
+        : wrap(
+            `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`,
+            io.columns,
+          )),
+    ].join('\n'),
+  );
+  return statusOf(after, io);
+}
+
+export async function decrypt(options: CommonOptions): Promise<number> {
+  const { io, space, sealing, loaded, snapshots, change } = await opened(options);
+  if (loaded?.cluster.pki.mustBeEncrypted) {
+    throw new BootstrapError('refused', `${space.show(space.clusterFile)}: spec.pki.encryption is age`, {
+      hint: 'remove that field first',
+    });
+  }
+  // an interrupted run may have decrypted all keys already
+  if (!existsSync(join(space.dir, 'pki'))) throw notEncrypted(space);
+  let copies: SealedSnapshots = { written: [], failed: [] };
+  // snapshots before keys: if one cannot be read, nothing has been decrypted yet
+  const first = async () => {
+    copies = await snapshots(undefined, 'others');
+    const { failed: faults } = copies;
+    if (!faults.length) {
+      await writeGitignore(space.dir, false);
+      return;
+    }
+    throw new BootstrapError('failed', `${count(faults.length, 'snapshot')} cannot be decrypted`, {
+      faults,
+      hint: 'all keys are still encrypted. Move these files out of snapshots/, and run the command again',
+    });
+  };
+  const { done: files } = await change(
+    'decrypt',
+    (root) => decryptKeys(root, sealing, first),
+    async () => copies,
+  );
+  io.result(
+    { files: [...files, ...copies.written].map(space.show) },
+    () =>
+      `${files.length + copies.written.length ? `${what(files, copies)} decrypted` : 'all keys are unencrypted'}: do not add them to git`,
+  );
+  return 0;
+}
+
+/** Reports snapshots that failed; the keys are encrypted anyway. */
+function statusOf({ failed }: SealedSnapshots, io: Io): number {
+  reportFaults(failed, io);
+  return failed.length ? 1 : 0;
+}
+
+function notEncrypted({ dir, show }: Workspace): BootstrapError {
+  return new BootstrapError('usage', `${show(join(dir, 'pki'))} is not encrypted`, {
+    hint: '`bootstrap pki encrypt` encrypts the keys there',
+  });
+}
+
+/** Prepares all these commands. Errors in the cluster file are reported before any key is changed. */
+async function opened(options: EncryptOptions) {
+  const io = processIo(options);
+  const space = workspace(options);
+  const loaded = existsSync(space.clusterFile) ? await loadChecked(space, options) : undefined;
+  const [nodes, root] = [join(space.dir, 'nodes'), join(space.dir, 'pki')];
+  // admin.conf contains a key too, even if nodes/ was removed; without a CA it belongs to a different cluster
+  const hasConfig = existsSync(join(space.dir, 'admin.conf')) && existsSync(join(root, 'ca.crt'));
+  const isRendered = hasConfig || wasRendered(nodes);
+  if (isRendered && !loaded) {
+    const message = `${space.show(space.clusterFile)} does not exist, but is needed to rewrite the copies of the keys`;
+    throw new BootstrapError('usage', message, { hint: 'select the cluster file with `--file FILE`' });
+  }
+  const sealing = { ...unlocking(io, space), recipients: options.recipient ?? [] };
+  const snapshots = async (recipients: readonly string[] | undefined, only: 'others' | 'all') => {
+    const written = await sealSnapshots(space, recipients, { only, tell: io.progress });
+    io.progress('');
+    return written;
+  };
+  /** Changes the keys, then the files with copies of them, and finally the snapshots, which take longest. */
+  const change = async <T>(
+    name: string,
+    work: (root: string) => Promise<T>,
+    last: (done: T) => Promise<SealedSnapshots>,
+  ) => {
+    await makeDirectory(space.dir, 0o755);
+    return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
+      const served = join(space.dir, 'serve');
+      // if this fails, opening the keys fails too, and reports the reason
+      await openCopies(root, [join(served, KEY + SEALED)], sealing).catch(() => {});
+      const done = await work(root);
+      await sealServedKey(served, readRecipients(root));
+      if (loaded && isRendered) {
+        const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
+        reportFaults(warnings, io);
+      }
+      const plain = (await writeGitignore(space.dir)).map((file) =>
+        errorAt(
+          undefined,
+          `${space.show(file)} contains an unencrypted key: until you remove it, .gitignore excludes pki/ and nodes/`,
+          'move it to a safe place, or delete it; then run `bootstrap pki encrypt`',
+        ),
+      );
+      await hideIdentity(space);
+      const after = await last(done);
+      return { done, after: { ...after, failed: [...plain, ...after.failed] } };
+    });
+  };
+  return { io, space, loaded, sealing, snapshots, change };
+}
+
+const what = (keys: readonly string[], { written }: SealedSnapshots): string =>
+  count(keys.length, 'key') + (written.length ? ` and ${count(written.length, 'etcd snapshot')}` : '');
+
+/** Lists the recipients, and marks new and removed ones. */
+function forWhom(done: string, { recipients, before }: Sealed, io: Io): readonly string[] {
+  const gone = before.filter((recipient) => !recipients.includes(recipient));
+  const isNew = (recipient: string) => before.length > 0 && !before.includes(recipient);
+  return [
+    `${done} for`,
+    ...recipients.map((recipient) => `  ${io.color.bold(recipient)}${isNew(recipient) ? '  (new)' : ''}`),
+    ...(gone.length ? ['no longer for', ...gone.map((recipient) => `  ${recipient}`)] : []),
+  ];
+}
+
+function sealedData({ files, recipients }: Sealed, { written }: SealedSnapshots, { show }: Workspace) {
+  return { files: [...files, ...written].map(show), recipients: [...recipients] };
+}

@@ -1,0 +1,34 @@
+import { resolve } from 'node:path';
+import { readBytes, readTextFile, textOf } from '../../../config/read-file.ts';
+import { addPods, type Manifest } from '../../../workflows/static-pods/add.ts';
+import { removePod, setStopped } from '../../../workflows/static-pods/remove.ts';
+import { MAX_INPUT, readStdin } from '../../io.ts';
+import { type ChangeOptions, changeFile } from '../../rollout/change-file.ts';
+
+interface AddOptions extends ChangeOptions {
+  readonly name?: string;
+  readonly via?: 'file' | 'http';
+}
+
+export const add = (options: AddOptions, file = ''): Promise<number> =>
+  changeFile(options, 'pods add', async (input) => addPods(input, await loadManifest(file), options));
+
+export const remove = (options: ChangeOptions, name = ''): Promise<number> =>
+  changeFile(options, 'pods remove', (input) => removePod(input, name, options.node));
+
+export const start = (options: ChangeOptions, name = ''): Promise<number> =>
+  changeFile(options, 'pods start', (input) => setStopped(input, 'start', name, options.node));
+
+export const stop = (options: ChangeOptions, name = ''): Promise<number> =>
+  changeFile(options, 'pods stop', (input) => setStopped(input, 'stop', name, options.node));
+
+/** @param file `-` for stdin. @throws BootstrapError `usage` if the file does not exist, `cluster-file` if it is not text */
+async function loadManifest(file: string): Promise<Manifest> {
+  if (file === '-') {
+    const shown = 'standard input';
+    const bytes = await readStdin();
+    return { shown, bytes, text: textOf(bytes, shown), path: undefined };
+  }
+  const path = resolve(file);
+  return { shown: file, bytes: readBytes(path, file, MAX_INPUT), text: readTextFile(path, file), path };
+}

@@ -1,0 +1,223 @@
+import { maskedJson } from '../../../config/masked.ts';
+import { digestIn } from '../../../health/manifest.ts';
+import { isReached } from '../../../health/node-state.ts';
+import type { ObservedPods } from '../../../health/pods/observe.ts';
+import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
+import { chosenNodes } from '../../../operation/nodes.ts';
+import { parsePodName } from '../../../render/static-pods/static-pod.ts';
+import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
+import { count, timeInWords } from '../../../util/text.ts';
+import { podOfName } from '../../../workflows/static-pods/entries.ts';
+import { lookAround, type PodsSite, podsSite } from '../../../workflows/static-pods/inspect.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { type Data, type Io, pick, type TextOptions, yamlText } from '../../io.ts';
+import { reportFaults, table, wrap } from '../../output/format.ts';
+import { problemLines } from '../../output/problem-text.ts';
+import { openRendered, withRun } from '../../run.ts';
+
+/** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
+export async function list(options: CommonOptions): Promise<number> {
+  const site = await openPods(options);
+  const { truth, isBlind } = await podsNow(site);
+  site.io.result(listData(truth), () => listText(truth, Date.now(), site.io));
+  if (isBlind) return EXIT_STATUS.unreachable;
+  return truth.problems.length ? EXIT_STATUS.difference : 0;
+}
+
+/** The list for `-o json` and `-o yaml`. Keys are stable; unknown values are null. */
+function listData({ rows, problems, notes }: PodComparison): Data {
+  return {
+    ok: problems.length === 0,
+    pods: rows.map((row) => ({
+      pod: row.pod,
+      ...parsePodName(row.pod),
+      ...rowData(row),
+      problems: problemsOf(row, problems),
+    })),
+    nodes: problems
+      .filter(({ pod }) => pod === undefined)
+      .map(({ node, ...problem }) => ({ node, ...problemData(problem) })),
+    notes,
+  };
+}
+
+function rowData({ node, declared, source, path, run, mirror }: PodRow): { readonly [key: string]: Data } {
+  return {
+    node,
+    declared: declared && {
+      state: declared.isStopped ? 'stopped' : 'running',
+      via: declared.via,
+      at: describeOrigin(declared.at.origin),
+      source: declared.source,
+      digest: declared.digest,
+    },
+    source,
+    file: path,
+    runtime: {
+      state: run.state,
+      since: run.since,
+      restarts: run.pod && run.restarts,
+      uid: run.pod?.uid,
+      from: run.pod?.configSource,
+      digest: digestIn(run.pod?.annotations),
+      containers: (run.pod?.containers ?? []).map((each) =>
+        pick(each, 'name', 'id', 'image', 'state', 'restarts', 'startedAt'),
+      ),
+    },
+    mirror: {
+      state: mirror.kind,
+      ...('pod' in mirror && {
+        phase: mirror.pod.phase,
+        ready: mirror.pod.ready,
+        restarts: mirror.pod.restarts,
+        waiting: mirror.pod.waitingReason,
+        labels: mirror.pod.labels,
+      }),
+    },
+  };
+}
+
+function problemsOf(row: PodRow, problems: readonly PodProblem[]): readonly Data[] {
+  return problems.filter(({ node, pod }) => node === row.node && pod === row.pod).map(problemData);
+}
+
+const problemData = ({ code, what, todo }: Omit<PodProblem, 'node' | 'pod'>) => ({ code, what, todo });
+
+/** If there are more rows, healthy pods are summarized. */
+const MOST_ROWS = 40;
+
+/** A table of the pods, then the problems and what to do. @param now milliseconds since the epoch */
+export function listText(truth: PodComparison, now: number, io: TextOptions): string {
+  const { rows, problems, notes } = truth;
+  const none = 'There are no static pods in the cluster file. `bootstrap pods add FILE` adds one.';
+  const { shown, rest } = chosenRows(truth);
+  return [
+    ...(rows.length ? [...podTable(shown, now), ...rest] : wrap(none, io)),
+    ...notes.flatMap((note) => wrap(note, io.columns, 'note: ', 6)),
+    ...(problems.length ? podProblemLines(problems, io) : rows.length ? [io.color.green('No problems found.')] : []),
+  ].join('\n');
+}
+
+/** All rows if there are few; otherwise the ones with problems, and a summary of the others. */
+function chosenRows({ rows, problems }: PodComparison) {
+  const order = [...new Set(rows.map(({ pod }) => pod))];
+  const byPod = order.flatMap((pod) => rows.filter((row) => row.pod === pod));
+  if (rows.length <= MOST_ROWS) return { shown: byPod, rest: [] };
+  const hasProblem = (row: PodRow) =>
+    problems.some(({ node, pod }) => node === row.node && (pod === undefined || pod === row.pod));
+  const unhealthy = byPod.filter(hasProblem);
+  const others = byPod.filter((row) => !hasProblem(row));
+  const shown = unhealthy.slice(0, MOST_ROWS);
+  return {
+    shown,
+    rest: [
+      ...(unhealthy.length > shown.length ? [`and ${unhealthy.length - shown.length} more (-o json lists all)`] : []),
+      ...order.flatMap((pod) => {
+        const n = others.filter((row) => row.pod === pod).length;
+        return n ? [`${pod} on ${count(n, shown.length ? 'other node' : 'node')}: no problems`] : [];
+      }),
+    ],
+  };
+}
+
+function podTable(rows: readonly PodRow[], now: number): readonly string[] {
+  if (!rows.length) return [];
+  const cells = rows.map((row) => [
+    row.pod,
+    row.node,
+    row.source === 'unknown' ? '?' : row.source,
+    runsText(row, now),
+    String(restartsOf(row) ?? '-'),
+    mirrorText(row),
+    labelsText(row),
+  ]);
+  return [table(['POD', 'NODE', 'SOURCE', 'RUNS', 'RESTARTS', 'MIRROR', 'LABELS'], cells)];
+}
+
+function runsText({ run, mirror }: PodRow, now: number): string {
+  const started = run.state === 'unknown' && 'pod' in mirror ? mirror.pod.startedAt : run.since;
+  if (started !== undefined) return timeInWords(Math.max(0, now - Date.parse(started)));
+  if (run.state === 'running') return 'yes';
+  return run.state === 'absent' ? 'no' : run.state === 'unknown' ? '?' : run.state;
+}
+
+function restartsOf({ run, mirror }: PodRow): number | undefined {
+  if (run.pod) return run.restarts;
+  return 'pod' in mirror ? mirror.pod.restarts : undefined;
+}
+
+function mirrorText({ mirror }: PodRow): string {
+  if (mirror.kind === 'seen') {
+    const { ready, waitingReason, phase } = mirror.pod;
+    return ready ? 'Ready' : (waitingReason ?? (phase === 'Running' ? 'not Ready' : phase || 'not Ready'));
+  }
+  return { none: '-', unknown: '?', missing: 'missing', stale: 'stale' }[mirror.kind];
+}
+
+function labelsText({ mirror }: PodRow): string {
+  const labels = 'pod' in mirror ? Object.entries(mirror.pod.labels) : [];
+  return labels.map(([key, value]) => `${key}=${value}`).join(',');
+}
+
+const podProblemLines = (problems: readonly PodProblem[], io: TextOptions): readonly string[] =>
+  problemLines(
+    problems.map(({ node, pod: subject, what, todo }) => ({ node, subject, what, todo })),
+    io,
+  );
+
+/** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
+export async function showPod(options: CommonOptions, name: string): Promise<number> {
+  const site = await openPods(options);
+  const { io, wanted } = site;
+  const { truth, isBlind } = await podsNow(site);
+  const known = [...truth.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
+  const pod = podOfName(name, known, site.nodes);
+  const rows = truth.rows.filter((row) => row.pod === pod);
+  const problems = truth.problems.filter((problem) => problem.pod === pod || problem.pod === undefined);
+  // on each node of the cluster file, even if it was not selected
+  const declared = wanted.declared.filter(({ podName }) => podName === pod);
+  // the manifest is the same on all nodes, except for the digest of mounted files
+  const { manifest } = declared.find(({ digest }) => digest !== undefined) ?? declared[0] ?? {};
+  const shown = {
+    pod,
+    ...parsePodName(pod),
+    declared: declared.map(({ node, at, source, via, isStopped }) => ({
+      node,
+      at: describeOrigin(at.origin),
+      source,
+      via,
+      state: isStopped ? 'stopped' : 'running',
+    })),
+    notes: truth.notes,
+    manifest: manifest && maskedJson(manifest),
+  };
+  // keys are stable; unknown values are null
+  const data = {
+    ...shown,
+    ok: problems.length === 0,
+    nodes: rows.map((row) => ({ ...rowData(row), problems: problemsOf(row, problems) })),
+  };
+  io.result(data, () =>
+    [yamlText({ ...shown, nodes: rows.map(rowData) }), ...(problems.length ? podProblemLines(problems, io) : [])].join(
+      '\n',
+    ),
+  );
+  if (isBlind) return EXIT_STATUS.unreachable;
+  return problems.length ? EXIT_STATUS.difference : 0;
+}
+
+/** @throws BootstrapError with errors in the cluster file, or `usage` if the node does not exist */
+export async function openPods(options: CommonOptions): Promise<PodsSite & { readonly io: Io }> {
+  const { io, space, loaded, cluster, rendered } = await openRendered(options);
+  const chosen = chosenNodes(cluster, options.node);
+  reportFaults([...loaded.warnings, ...rendered.warnings], io);
+  return { io, ...podsSite(space, cluster, rendered, chosen) };
+}
+
+/** The current state of the user's pods on the chosen nodes; `isBlind`: none of them is reachable. */
+async function podsNow(site: PodsSite & { readonly io: Io }) {
+  const { io, nodes, wanted } = site;
+  const seen: ObservedPods = await withRun(io, { command: 'bootstrap pods' }, (run) => lookAround(run, site));
+  io.progress('');
+  return { truth: comparePods(wanted, seen), isBlind: nodes.length > 0 && !seen.nodes.some(isReached) };
+}

@@ -1,0 +1,87 @@
+import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import type { Json } from '../../../util/json.ts';
+import { type NodeLogs, type PodLogs, readPodLogs } from '../../../workflows/static-pods/inspect.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { type Io, processIo } from '../../io.ts';
+import { withRun } from '../../run.ts';
+import { openPods } from './list.ts';
+
+export interface PodsLogsOptions extends CommonOptions {
+  readonly container?: string;
+  readonly tail?: string;
+  /** Show logs of the run before the last restart. */
+  readonly previous?: boolean;
+  readonly follow?: boolean;
+}
+
+export async function logs(options: PodsLogsOptions, name: string): Promise<number> {
+  const io = processIo(options);
+  const { container, follow = false, previous = false } = options;
+  if (follow && (io.isData || previous)) {
+    const other = io.isData ? `-o ${options.output}` : '--previous';
+    throw new BootstrapError('usage', `--follow cannot be used with ${other}`);
+  }
+  const lines = tailOf(options.tail);
+  const site = await openPods(options);
+  const isNodeChosen = Boolean(options.node?.length);
+  let isFound: boolean | undefined;
+  const show = (found: PodLogs) => {
+    if (io.isData) io.result(logData(found), () => '');
+    else print(io, found.nodes);
+    if (isFound !== undefined) return;
+    isFound = found.nodes.some((each) => each.logs.length);
+    if (!isFound) nothingThere(io, found, options);
+  };
+  const isReached = await withRun(io, { command: 'bootstrap pods logs' }, (run) =>
+    readPodLogs(run, site, { name, isNodeChosen, lines, previous, container, follow, show }),
+  );
+  if (!isReached) return EXIT_STATUS.unreachable;
+  return isFound ? 0 : EXIT_STATUS.failed;
+}
+
+function print(io: Io, found: readonly NodeLogs[]): void {
+  for (const { node, logs: written } of found) {
+    for (const { container, lines } of written) {
+      const prefix = linePrefix(found, node, container);
+      if (lines.length) io.out(lines.map(({ text }) => `${prefix}${plainText(text)}`).join('\n'));
+    }
+  }
+}
+
+function nothingThere(io: Io, { pod, nodes }: PodLogs, { previous, container }: PodsLogsOptions): void {
+  const where = nodes.length > 3 ? `${nodes.length} nodes` : nodes.map(({ node }) => node).join(', ');
+  const what = previous
+    ? `no logs of a previous run of ${pod} on ${where}`
+    : `no logs of ${pod}${container ? `, container ${container},` : ''} on ${where}`;
+  io.err(`${what}; \`bootstrap pods list\` shows whether it is running`);
+}
+
+function tailOf(text = '20'): number {
+  if (/^\d{1,7}$/.test(text)) return Number(text);
+  throw new BootstrapError('usage', `--tail ${text}: must be a number of lines`);
+}
+
+/** The prefix of each line: node and container, if there are several. */
+export function linePrefix(all: readonly NodeLogs[], node: string, container: string): string {
+  const names = [...(all.length > 1 ? [node] : []), ...(all.some(({ logs }) => logs.length > 1) ? [container] : [])];
+  return names.length ? `${names.join(' ')}: ` : '';
+}
+
+/** Removes colours and control characters from a log line. */
+export function plainText(text: string): string {
+  return text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]/g, '').replace(/[^\P{Cc}\t]+/gu, ' ');
+}
+
+function logData({ pod, nodes }: PodLogs): Json {
+  return {
+    pod,
+    logs: nodes.flatMap(({ node, logs: written }) =>
+      written.map(({ container, attempt, lines }) => ({
+        node,
+        container,
+        attempt,
+        lines: lines.map(({ time, stream, text }) => ({ time, stream, text })),
+      })),
+    ),
+  };
+}

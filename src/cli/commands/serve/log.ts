@@ -1,0 +1,92 @@
+import { write } from 'node:fs';
+import { setTimeout as later } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import type { Served } from '../../../publish/serve/server.ts';
+import { pause } from '../../../util/concurrency.ts';
+import { systemErrorCode, systemErrorReason } from '../../../util/errors.ts';
+
+/** Maximum number of characters that wait to be written; further lines are dropped. */
+const MOST_WAITING = 4 * 1024 * 1024;
+/** Milliseconds until the next attempt if a pipe is full. */
+const FULL_PIPE = 50;
+/** Maximum milliseconds to wait for the rest at exit. */
+const LAST_WAIT = 1000;
+
+/**
+ * Writes a log without blocking the server: if the reader is slow or gone, or the disk is full, lines are dropped.
+ * `process.stdout` would fail, block or buffer without limit.
+ * @param onTrouble called with the reason when lines are dropped; again only after a successful write
+ */
+export function logWriter(descriptor: number, onTrouble: (why: string) => void) {
+  let waiting = '';
+  let writing: Promise<void> | undefined;
+  let isLosing = false;
+  const lose = (why: string) => {
+    if (!isLosing) onTrouble(why);
+    isLosing = true;
+  };
+  // lines that arrive during a write are written together
+  const writeWaiting = async () => {
+    while (waiting) {
+      const lines = Buffer.from(waiting);
+      waiting = '';
+      try {
+        await writeAll(descriptor, lines);
+        isLosing = false;
+      } catch (error) {
+        lose(systemErrorReason(error));
+      }
+    }
+    writing = undefined;
+  };
+  return {
+    write(text: string) {
+      if (waiting.length + text.length > MOST_WAITING) return lose('the reader is too slow');
+      waiting += text;
+      writing ??= writeWaiting();
+    },
+    /** Waits until everything is written, for at most a second. */
+    async end() {
+      const limit = new AbortController();
+      await Promise.race([writing, pause(LAST_WAIT, limit.signal)]);
+      limit.abort();
+    },
+  };
+}
+
+const writeSome = promisify(write);
+
+async function writeAll(descriptor: number, content: Buffer): Promise<void> {
+  let rest = content;
+  while (rest.length) {
+    try {
+      const { bytesWritten } = await writeSome(descriptor, rest, 0, rest.length, null);
+      rest = rest.subarray(bytesWritten);
+    } catch (error) {
+      if (systemErrorCode(error) !== 'EAGAIN') throw error;
+      await later(FULL_PIPE, undefined, { ref: false });
+    }
+  }
+}
+
+/** A line of the access log, without tokens. */
+export const accessLine = (format: 'text' | 'json', served: Served): string =>
+  `${(format === 'json' ? jsonLine : textLine)(served)}\n`;
+
+function textLine({ at, from, method, url, answer: { status, node, revision, body }, milliseconds }: Served): string {
+  const time = new Date(at).toISOString();
+  const what = revision === undefined ? '-' : revision.slice(0, 12);
+  return `${time} ${from} ${node ?? '-'} ${plain(method)} ${plain(url)} ${status} ${body.length} ${what} ${milliseconds.toFixed(1)}ms`;
+}
+
+function jsonLine({ at, from, method, url, answer: { status, node, revision, body }, milliseconds }: Served): string {
+  const [time, path, bytes] = [new Date(at).toISOString(), plain(url), body.length];
+  const duration = Math.round(milliseconds * 10) / 10;
+  return JSON.stringify({ time, from, node, method, path, status, bytes, revision, milliseconds: duration });
+}
+
+/** Makes a string from a client a single, short word, and removes queries, which may contain a token. */
+function plain(text: string): string {
+  const shown = text.replace(/\?.*$/s, '?…').replace(/[^\x21-\x7e…]/g, '?');
+  return shown.length > 200 ? `${shown.slice(0, 199)}…` : shown;
+}

@@ -1,0 +1,206 @@
+import { statSync } from 'node:fs';
+import { createServer } from 'node:http';
+import { join, resolve } from 'node:path';
+import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/addresses.ts';
+import { openCopies } from '../../../pki/age/keys.ts';
+import { SEALED } from '../../../pki/store.ts';
+import { type ServeMetrics, serveMetrics } from '../../../publish/serve/metrics.ts';
+import { INDEX, KEY, publishedIndex } from '../../../publish/serve/published.ts';
+import { answer, listen, type PodServer, type ServeState, startServer } from '../../../publish/serve/server.ts';
+import { loadTls, type Reading, watchServeDirectory } from '../../../publish/serve/snapshot.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { ownProgram } from '../../entry/started-as.ts';
+import { atMostEvery, type Io, outlivingStreams, processIo } from '../../io.ts';
+import { unlocking } from '../../unlock.ts';
+import { accessLine, logWriter } from './log.ts';
+import { serveUnit } from './unit.ts';
+
+/** Milliseconds for pending responses when the server stops. */
+const GRACE = 10_000;
+
+/** `serve`: serves each node its list of static pods until a signal stops it. */
+export async function serve(options: ServeOptions): Promise<number> {
+  const io = processIo(options);
+  if (options.unit) return printUnit(options, io);
+  // keep serving kubelets even if the log cannot be written
+  return outlivingStreams(() => serveUntilStopped(options, io));
+}
+
+async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number> {
+  const dir = servedDir(options);
+  const metricsPlace = metricsAt(options);
+  const index = publishedIndex(dir);
+  const place = listenAt(options, index?.endpoint);
+  const sealing = unlocking(io, { show: (path) => path });
+  // decrypts the key of the server, if it is encrypted
+  const openKey = () => openCopies(resolve(dir, '../pki'), [join(dir, KEY + SEALED)], sealing);
+  await openKey();
+  const writer = logWriter(1, (why) => io.warn(`dropping lines of the access log: ${why}`));
+  // kubelets that do not trust our certificate are not in the access log, but any client can cause failures
+  const isDue = atMostEvery(60_000);
+  const metrics = serveMetrics(new Date());
+  let server: PodServer | undefined;
+  const reading = watchServeDirectory(dir, (state) => {
+    onEvent(io, dir, state);
+    if (state.kind === 'whole') server?.use(state.snapshot.tls);
+  });
+  // decrypts a renewed key before the server needs it
+  const renewals = setInterval(() => void openKey().catch(() => {}), 1000).unref();
+  // after an error, do not wait for pending responses
+  let grace = 0;
+  try {
+    server = await startServer({
+      ...place,
+      state: reading.state,
+      pollSeconds: index?.pollSeconds ?? 20,
+      onServed: (served) => {
+        metrics.count(served);
+        if (!options.quiet) writer.write(accessLine(options.log, served));
+      },
+      onRefused: (from, why) => {
+        metrics.countRefused();
+        if (isDue('')) io.warn(`TLS handshake with ${from} failed: ${why}`);
+      },
+    });
+    const tls = reading.last()?.tls ?? loadTls(dir);
+    if (tls) server.use(tls);
+    const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, reading, server));
+    io.note(`listening on ${formatHostPort(server.at)}`);
+    await untilStopped(reading);
+    io.note('stopping; a second signal exits immediately');
+    closeMetrics?.();
+    grace = GRACE;
+  } finally {
+    await server?.close(grace);
+    reading.stop();
+    clearInterval(renewals);
+    await writer.end();
+  }
+  return 0;
+}
+
+function onEvent(io: Io, dir: string, state: ServeState): void {
+  if (state.kind === 'doubt') {
+    io.warn(`responding with 503: ${dir}: ${state.why}`);
+    return;
+  }
+  const { index, revision, nodes } = state.snapshot;
+  const lists = [...nodes.values()].filter(({ list }) => list).length;
+  io.note(`serving ${index.cluster}, revision ${revision.slice(0, 12)}: ${lists} of ${nodes.size} nodes get pods`);
+}
+
+/** @returns a function that stops it */
+async function serveMetricsAt(io: Io, place: HostPort, metrics: ServeMetrics, reading: Reading, server: PodServer) {
+  const http = createServer((request, response) => {
+    if (request.url === '/metrics') {
+      response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
+      response.end(metrics.text(reading, server.connections()));
+      return;
+    }
+    const url = request.url === '/healthz' ? '/healthz' : '/';
+    const { status, headers, body } = answer(reading.state(), { method: 'GET', url, authorization: undefined });
+    response.writeHead(status, headers).end(body);
+  });
+  const at = await listen(http, place, 'choose a different address with --metrics, or use --metrics off');
+  io.note(`metrics on http://${formatHostPort(at)}/metrics`);
+  return () => {
+    http.close();
+    http.closeAllConnections();
+  };
+}
+
+/** SIGHUP checks for new files immediately. */
+function untilStopped({ look }: Reading): Promise<void> {
+  return new Promise((stopped) => {
+    process.on('SIGHUP', look);
+    for (const signal of ['SIGTERM', 'SIGINT'] as const) {
+      process.once(signal, () => {
+        process.once(signal, () => process.exit(1));
+        stopped();
+      });
+    }
+  });
+}
+
+function printUnit(options: ServeOptions, io: Io): number {
+  const dir = servedDir(options);
+  const at = listenAt(options, publishedIndex(dir)?.endpoint);
+  metricsAt(options);
+  const words = [
+    'serve',
+    ...(options.from === undefined ? ['--dir', resolve(options.dir ?? '.')] : ['--from', resolve(options.from)]),
+    ...(options.listen === undefined ? [] : ['--listen', options.listen]),
+    ...['--metrics', options.metrics],
+    ...(options.log === 'text' ? [] : ['--log', options.log]),
+    ...(options.quiet ? ['--quiet'] : []),
+  ];
+  const unit = serveUnit({
+    argv: [...ownProgram(), ...words],
+    dir,
+    clusterDir: options.from === undefined ? resolve(options.dir ?? '.') : undefined,
+    owner: statSync(dir),
+    isPrivileged: at.port > 0 && at.port < 1024,
+  });
+  io.out(unit.trimEnd());
+  io.note('save this as /etc/systemd/system/bootstrap-serve.service, then run `systemctl daemon-reload` and');
+  io.note('`systemctl enable --now bootstrap-serve`');
+  return 0;
+}
+
+interface ServeOptions {
+  /** The cluster directory; default: the current directory. */
+  readonly dir?: string;
+  readonly from?: string;
+  readonly listen?: string;
+  readonly metrics: string;
+  readonly unit?: boolean;
+  readonly log: 'text' | 'json';
+  readonly quiet?: boolean;
+  readonly color?: boolean;
+}
+
+/** The absolute path of the directory to serve. @throws BootstrapError `usage` if nothing was published there */
+function servedDir({ dir, from }: ServeOptions): string {
+  const path = from === undefined ? resolve(dir ?? '.', 'serve') : resolve(from);
+  if (statSync(path, { throwIfNoEntry: false })?.isDirectory()) return path;
+  throw new BootstrapError('usage', `${path}: directory not found`, {
+    hint:
+      from === undefined
+        ? '`bootstrap apply` creates it if a pod has `via: http`; select the cluster directory with --dir'
+        : 'copy serve/ from the cluster directory to it',
+  });
+}
+
+/**
+ * The address to listen on: --listen, or the port that the nodes connect to.
+ * @param endpoint from the published index; undefined if that cannot be read
+ * @throws BootstrapError `usage` if the address is invalid
+ */
+function listenAt({ listen }: ServeOptions, endpoint: string | undefined): HostPort {
+  if (listen === undefined) {
+    if (endpoint === undefined) {
+      throw new BootstrapError('usage', `the port is unknown, because ${INDEX} cannot be read`, {
+        hint: 'set it, for example with --listen 8443',
+      });
+    }
+    const known = parseEndpoint(endpoint, 0);
+    return { host: '', port: 'host' in known ? known.port : 0 };
+  }
+  return placeOf('--listen', listen);
+}
+
+/** The address for metrics; undefined if disabled. @throws BootstrapError `usage` */
+const metricsAt = ({ metrics }: ServeOptions): HostPort | undefined =>
+  metrics === 'off' ? undefined : placeOf('--metrics', metrics);
+
+/** Parses `host:port`, or a port for all addresses; port 0 selects an unused one. */
+function placeOf(option: string, text: string): HostPort {
+  const [, host = '', port = ''] = /^(?:(.*):)?(\d{1,5})$/.exec(text) ?? [];
+  const number = Number(port);
+  // an endpoint cannot have port 0, so only the host is checked as one
+  const read = host ? parseEndpoint(`${host}:1`, 1) : { host: '', port: 1 };
+  if (port && number <= 65535 && 'host' in read) return { host: read.host, port: number };
+  throw new BootstrapError('usage', `${option} ${text}: must be host:port or a port`, {
+    hint: 'for example 10.0.0.5:8443, [fd00::5]:8443 or 8443',
+  });
+}

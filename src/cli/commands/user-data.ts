@@ -1,0 +1,375 @@
+import { randomBytes } from 'node:crypto';
+import { existsSync, readFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { withApiOnly } from '../../operation/connections.ts';
+import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import { load } from '../../operation/load-cluster.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
+import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
+import type { Compress, Format } from '../../publish/user-data/encode.ts';
+import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
+import { type Own, readOwn } from '../../publish/user-data/merge.ts';
+import {
+  type Handed,
+  KEPT_ON_THE_MACHINE,
+  PROVIDERS,
+  type Provider,
+  type ProviderName,
+} from '../../publish/user-data/providers.ts';
+import { checkUrl } from '../../publish/user-data/seal.ts';
+import { type UserData, type UserDataSettings, userDataOf } from '../../publish/user-data/user-data.ts';
+import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
+import { PKI } from '../../render/layout.ts';
+import { type CreatedToken, extendToken } from '../../rollout/token.ts';
+import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError, type Fault, systemErrorReason, warning } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { grouped, listed } from '../../util/text.ts';
+import type { CommonOptions } from '../command-parts.ts';
+import type { Data } from '../io.ts';
+import { parseTime, reportFaults, table, wrap } from '../output/format.ts';
+import { noteRendered } from '../output/render-text.ts';
+import { withRun } from '../run.ts';
+import { keyProgress, type OpenedCluster, openCluster, withLock, workspace } from '../workspace.ts';
+
+const TO_STDOUT = '-';
+
+/** `user-data`: renders all files like `apply`, and writes user-data for the first boot of each machine. */
+export async function userData(given: UserDataOptions): Promise<number> {
+  const settings = settingsOf(given, given.merge === undefined ? undefined : readOwnFile(given.merge));
+  const { workers: group } = given;
+  const options = group === undefined ? given : withGroup(given, group);
+  const opened = await openCluster(options);
+  const { io, space, loaded, cluster } = opened;
+  const chosen = chosenNodes(cluster, options.node);
+  if (settings.secrets.kind === 'fetch') checkUrl(settings.secrets.url, [...chosen]);
+  const isPiped = options.out === TO_STDOUT;
+  if (isPiped && chosen.size > 1) {
+    throw new BootstrapError('usage', `--out -: only works with one node, not ${chosen.size}`, {
+      hint: `add --node ${[...chosen][0]}`,
+    });
+  }
+  if (!isPiped && !group && settings.secrets.kind !== 'none' && isEncrypted(join(space.dir, 'pki'))) {
+    const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';
+    throw new BootstrapError('refused', what, {
+      hint: `use a pipe: \`--node ${[...chosen][0]} --out -\`; or leave the keys out with --secrets none`,
+    });
+  }
+  const scripts = readInstallScripts(space.packageDir);
+  const out = options.out === undefined ? join(space.dir, 'user-data') : resolve(options.out);
+  const work = async () => {
+    const rendered = await renderClusterDirectory(space, loaded, { onKey: keyProgress(io), dryRun: !!group });
+    io.progress('');
+    if (!group) noteRendered(io, rendered);
+    const token = group === undefined ? undefined : await tokenFor(group, options, opened, rendered);
+    const made: UserData[] = [];
+    const { generations } = rendered.trust;
+    for (const node of allNodes(cluster).filter(({ name }) => chosen.has(name))) {
+      const bundle = rendered.bundles.find((each) => each.node === node.name);
+      const own = bundle && token ? withToken(bundle, token.token) : bundle;
+      if (own) made.push(await userDataOf(cluster, node, own, { ...settings, generations }, scripts));
+    }
+    const written = isPiped ? [] : await writeUserData(made, out, options, opened);
+    const files = rendered.bundles.filter(({ node }) => chosen.has(node)).flatMap((bundle) => bundle.files);
+    return {
+      made,
+      written,
+      warnings: [...rendered.warnings],
+      holds: {
+        controlPlane: cluster.nodes.some(({ name }) => chosen.has(name)),
+        secrets: files.some(({ sensitive }) => sensitive),
+        authority: files.some(({ path }) => path === `${PKI}/ca.key`),
+        token,
+        added: new Set(made.flatMap(({ added }) => added)),
+      },
+    };
+  };
+  const { made, written, warnings, holds } = await withLock(space.dir, 'bootstrap user-data', io, work);
+  warnings.push(
+    ...unsupportedSettings(cluster, settings.format, settings.provider),
+    ...tooLargeFor(made, settings),
+    ...olderFiles(written, out, space),
+  );
+  reportFaults([...loaded.warnings, ...warnings, ...(settings.own?.warnings ?? [])], io);
+  if (isPiped) io.document(made[0]?.document.content ?? Buffer.alloc(0));
+  else io.result(userDataData(written, settings, holds.token), () => userDataText(written, settings));
+  for (const line of adviceText(written, settings, holds, io.columns)) io.note(line);
+  return 0;
+}
+
+/** Adds a worker for the group to the cluster file, only for this run. */
+function withGroup(options: UserDataOptions, group: string): UserDataOptions {
+  const { cluster } = load(workspace(options), options);
+  return { ...options, node: [group], set: [groupEntry(cluster, group), ...(options.set ?? [])] };
+}
+
+/** The bootstrap token for the workers of a group. */
+function tokenFor(
+  group: string,
+  { ttl = '7d' }: UserDataOptions,
+  { io, cluster }: OpenedCluster,
+  rendered: RenderedDirectory,
+): Promise<CreatedToken> {
+  const options = { ttl: parseTime('--ttl', ttl) / 1000, now: new Date(), random: randomBytes };
+  return withRun(io, { command: 'bootstrap user-data' }, (run) =>
+    withApiOnly(run, cluster, rendered, (api) => extendToken(api, `workers ${group}`, options)),
+  );
+}
+
+/** What the user-data does not do, and the alternative. */
+const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: string]>> = {
+  backup: ['install the timer of spec.etcd.backup', 'snapshots start after the first `bootstrap apply` over SSH'],
+  packages: ['install spec.packages', 'the image must have containerd and the kubelet'],
+  containerd: ['configure containerd', 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin'],
+  metadata: ['block pods from the metadata service', 'pods can read its keys'],
+};
+
+function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Fault[] {
+  const nodes = grouped(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
+  const fix = secrets.kind === 'inline' ? 'use --secrets fetch' : 'make it smaller';
+  return [...nodes].map(([addition, names]) => {
+    const [what, otherwise] = LEFT_OUT[addition];
+    const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
+    return warning(message, `${fix}; otherwise ${otherwise}`);
+  });
+}
+
+/** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
+function olderFiles(written: readonly Written[], out: string, { show }: OpenedCluster['space']): readonly Fault[] {
+  const older = written.flatMap(({ made: { node, document } }) =>
+    ['yaml', 'mime']
+      .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
+      .filter((extension) => /^(?:yaml|mime)/.test(document.extension) && extension !== document.extension)
+      .map((extension) => join(out, `${node}.${extension}`))
+      .filter((path) => existsSync(path)),
+  );
+  return older.length
+    ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
+    : [];
+}
+
+/** @throws BootstrapError `usage` if it cannot be read */
+function readOwnFile(file: string): Own {
+  try {
+    return readOwn(file, readFileSync(file));
+  } catch (error) {
+    if (error instanceof BootstrapError) throw error;
+    throw new BootstrapError('usage', `--merge ${file}: ${systemErrorReason(error)}`);
+  }
+}
+
+/** Options as parsed by commander, which checks the choices. */
+interface UserDataOptions extends CommonOptions {
+  readonly format: Format;
+  readonly provider: ProviderName;
+  readonly compress: Compress;
+  readonly secrets: 'inline' | 'none' | 'fetch';
+  readonly url?: string;
+  readonly merge?: string;
+  readonly iso?: boolean;
+  readonly allowMetadata?: boolean;
+  readonly out?: string;
+  /** The name of a group of workers. */
+  readonly workers?: string;
+  readonly ttl?: string;
+}
+
+/** @throws BootstrapError `usage` if options cannot be used together */
+function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSettings {
+  const { format, provider, compress, secrets, url, iso, out, workers, ttl } = options;
+  const refuse = (message: string, hint: string): never => {
+    throw new BootstrapError('usage', message, { hint });
+  };
+  if (secrets === 'fetch' && url === undefined)
+    refuse(
+      '--secrets fetch needs --url',
+      'add --url https://…/, the address to which you will upload the encrypted files',
+    );
+  if (secrets !== 'fetch' && url !== undefined)
+    refuse(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
+  if (secrets === 'fetch' && out === '-')
+    refuse('--out - cannot be used with --secrets fetch, which creates two files for each node', 'choose a directory');
+  if (own && format !== 'cloud-config')
+    refuse(`--merge only works with --format cloud-config, not ${format}`, 'remove one of them');
+  if (format === 'tar' && provider !== 'none')
+    refuse(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
+  if (iso && provider !== 'nocloud') refuse('--iso only works with --provider nocloud', 'add --provider nocloud');
+  if (iso && out === '-') refuse('--out - cannot be used with --iso', 'choose a directory');
+  if (iso && format !== 'cloud-config')
+    refuse(`--iso only works with --format cloud-config, not ${format}`, 'remove one of them');
+  if (ttl !== undefined && workers === undefined) refuse('--ttl only works with --workers', 'remove it');
+  if (workers !== undefined && secrets !== 'inline')
+    refuse(`--workers cannot be used with --secrets ${secrets}`, 'remove --secrets: the user-data contains no keys');
+  if (workers !== undefined && provider === 'nocloud')
+    refuse('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
+  return {
+    isGroup: workers !== undefined,
+    allowsMetadata: options.allowMetadata,
+    format,
+    provider,
+    compress,
+    secrets: secrets === 'fetch' ? { kind: 'fetch', url: url ?? '' } : { kind: secrets },
+    own,
+  };
+}
+
+/** The user-data of one node, and its files with paths for the user. */
+interface Written {
+  readonly made: UserData;
+  readonly file: string;
+  readonly metaData: string | undefined;
+  readonly iso: string | undefined;
+  readonly upload: string | undefined;
+}
+
+/**
+ * Writes the files atomically, readable only by the owner because they contain keys.
+ * @param out created if it does not exist, with a .gitignore
+ * @throws BootstrapError with the file that cannot be written
+ */
+async function writeUserData(
+  all: readonly UserData[],
+  out: string,
+  { provider, format, iso }: UserDataOptions,
+  { cluster, space: { show } }: OpenedCluster,
+): Promise<readonly Written[]> {
+  const isNew = !existsSync(out);
+  await makeDirectory(out, 0o700);
+  if (isNew) await keepFolderOutOfGit(out);
+  removeStaleTemps(out);
+  const files: AtomicFile[] = [];
+  const add = (path: string, content: Buffer | string, mode = 0o600): string => {
+    files.push({ path: join(out, path), content, mode });
+    return show(join(out, path));
+  };
+  const isSeed = provider === 'nocloud' && format === 'cloud-config';
+  const written: Written[] = [];
+  for (const made of all) {
+    const { node, document, upload, hostname = node } = made;
+    if (isSeed && !existsSync(join(out, node))) await makeDirectory(join(out, node), 0o700);
+    written.push({
+      made,
+      file: add(isSeed ? `${node}/user-data` : `${node}.${document.extension}`, document.content),
+      metaData: isSeed ? add(`${node}/meta-data`, metaData(instanceId(cluster.name, node), hostname)) : undefined,
+      iso: iso ? show(join(out, `${node}.iso`)) : undefined,
+      upload: upload && add(upload.name, upload.sealed.content),
+    });
+  }
+  // in an existing folder, only exclude these files from git
+  const images = iso ? all.map(({ node }) => join(out, `${node}.iso`)) : [];
+  await keepOutOfGit(out, ...files.map(({ path }) => path), ...images);
+  await writeFilesAtomic(files, { durable: false });
+  for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
+  return written;
+}
+
+/** A table of the files with their size and the limit of the provider. */
+function userDataText(written: readonly Written[], settings: UserDataSettings): string {
+  const { limit } = PROVIDERS[settings.provider];
+  const rows = written.map(({ made: { node, document }, file, iso }) => {
+    const bytes = document.counted;
+    const used = limit === undefined ? [] : [String(limit), `${Math.round((bytes / limit) * 100)} %`];
+    return [node, String(bytes), ...used, iso ?? file];
+  });
+  return table(['NODE', 'BYTES', ...(limit === undefined ? [] : ['LIMIT', 'USED']), 'FILE'], rows);
+}
+
+/** The result for `-o json`, without file contents, URLs or keys. */
+function userDataData(
+  written: readonly Written[],
+  { format, provider, secrets }: UserDataSettings,
+  token: CreatedToken | undefined,
+): Data {
+  const { limit } = PROVIDERS[provider];
+  return {
+    format,
+    provider,
+    secrets: secrets.kind,
+    ...(token && { token: { id: token.id, expires: token.expires } }),
+    nodes: written.map(({ made: { node, document, upload }, file, metaData, iso, ...files }) => ({
+      node,
+      file,
+      metaData,
+      iso,
+      form: document.form,
+      bytes: document.counted,
+      limit,
+      upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },
+    })),
+  };
+}
+
+interface Contents {
+  /** User-data of at least one control-plane node. */
+  readonly controlPlane: boolean;
+  readonly secrets: boolean;
+  /** The key of the cluster CA. */
+  readonly authority: boolean;
+  /** With which any number of workers can join. */
+  readonly token: CreatedToken | undefined;
+  readonly added: ReadonlySet<Addition>;
+}
+
+function adviceText(written: readonly Written[], settings: UserDataSettings, holds: Contents, columns: number) {
+  const provider = PROVIDERS[settings.provider];
+  const say = (first: string, text: string) => wrap(text, columns, first, 2);
+  const lines: string[] = [];
+  if (holds.token) {
+    const { id, expires } = holds.token;
+    const until = expires === undefined ? 'until you delete it' : `until ${expires}`;
+    const text = `The user-data contains the bootstrap token ${id}, with which machines can join the cluster ${until}. To extend it, run this command again: the user-data stays the same.`;
+    lines.push(...say('', text));
+  } else if (settings.secrets.kind === 'inline' && holds.secrets) {
+    const kept = settings.format === 'cloud-config' ? ` ${KEPT_ON_THE_MACHINE}` : '';
+    lines.push(`The user-data contains private keys${holds.authority ? ', including the key of the cluster CA' : ''}.`);
+    if (settings.format !== 'tar')
+      lines.push(
+        ...say('  ', `${provider.readBy}${kept}`),
+        ...say('  ', `${provider.narrow ?? ''} --secrets fetch or --secrets none leaves the keys out.`.trim()),
+      );
+  }
+  if (holds.added.has('packages')) lines.push('The machines install containerd and the kubelet at first boot.');
+  if (holds.added.has('backup')) lines.push('Control-plane nodes take the scheduled snapshots of spec.etcd.backup.');
+  if (holds.added.has('metadata'))
+    lines.push(
+      ...say(
+        '',
+        'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.',
+      ),
+    );
+  if (settings.secrets.kind === 'none')
+    lines.push(
+      ...say('', 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.'),
+    );
+  const [first] = written;
+  if (!first) return lines;
+  const uploads = written.flatMap(({ made, upload }) => {
+    const { origin, pathname } = new URL(made.upload?.url ?? 'https://none');
+    return upload === undefined ? [] : [`upload ${upload} to ${origin}${pathname}`];
+  });
+  const objects =
+    'bootstrap apply --objects, when all machines are running: creates RBAC objects, CoreDNS and kube-proxy';
+  const next = [
+    ...uploads,
+    ...(settings.secrets.kind === 'fetch' ? ['delete the uploaded files when all machines are running'] : []),
+    handOver({ file: first.iso ?? first.file, form: first.made.document.form, format: settings.format }, provider),
+    settings.secrets.kind === 'none'
+      ? 'bootstrap apply, when all machines are running'
+      : holds.controlPlane
+        ? objects
+        : holds.token
+          ? 'kubectl get nodes, when the machines are running'
+          : 'bootstrap status, when all machines are running',
+  ];
+  return [...lines, '', 'Next', ...next.flatMap((text) => say('  ', text))];
+}
+
+/** A tar file is not passed to the provider, but unpacked in an image or by an installer. */
+function handOver(handed: Handed, provider: Provider): string {
+  if (handed.format !== 'tar') return provider.handOver(handed);
+  return `tar -xpf ${shellQuoted(handed.file)} -C / on the machine, as root, then systemctl enable --now kubelet`;
+}

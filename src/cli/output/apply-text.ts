@@ -1,0 +1,62 @@
+import { join } from 'node:path';
+import { podNetworkHint } from '../../health/network/probe.ts';
+import { allPlans } from '../../rollout/plan/has-changes.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { count, grouped, listed } from '../../util/text.ts';
+import type { Applied } from '../../workflows/apply/apply.ts';
+import type { Data } from '../io.ts';
+import type { OpenedCluster } from '../workspace.ts';
+import { machinesIn } from './format.ts';
+
+/** The result of `apply`, and the next steps for a new cluster. */
+export function appliedText(
+  { plan, revisions, objects, lacksPodNetwork }: Applied,
+  { io: { quiet, clusterFlags }, space, cluster }: OpenedCluster,
+): string {
+  const nodes = [...revisions];
+  const others = plan.parts.flatMap(({ done = [] }) => done);
+  if (!nodes.length && !objects.length && !others.length) {
+    const machines = machinesIn(plan.nodes.length, plan.workers.length, ' and ');
+    return `nothing to do: ${machines} ${allPlans(plan).length === 1 ? 'matches' : 'match'} the cluster file`;
+  }
+  const done = [
+    ...(nodes.length ? [revisionsText(nodes)] : []),
+    ...others,
+    ...(objects.length ? [`${count(objects.length, 'API object')} applied`] : []),
+  ].join('; ');
+  if (quiet || plan.mode !== 'first-boot') return done;
+  return [
+    `The control plane of ${cluster.name} is running: ${done}`,
+    '',
+    'Next',
+    ...(lacksPodNetwork
+      ? [
+          '  Install a pod network: without it, the nodes are NotReady and only static pods start:',
+          `    ${podNetworkHint(cluster.networking)}`,
+        ]
+      : []),
+    `  List the nodes:    kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'admin.conf')))} get nodes`,
+    `  Check its health:  bootstrap status${clusterFlags}`,
+    `  Add a worker:      bootstrap nodes add w1=ADDRESS --role worker${clusterFlags}`,
+  ].join('\n');
+}
+
+/** `cp1, cp2 and cp3 are at revision 2, w1 is at revision 7`. */
+export function revisionsText(revisions: readonly (readonly [node: string, revision: number])[]): string {
+  return [...grouped(revisions.map(([node, revision]) => [revision, node]))]
+    .map(([revision, nodes]) => `${listed(nodes)} ${nodes.length === 1 ? 'is' : 'are'} at revision ${revision}`)
+    .join(', ');
+}
+
+export function appliedData({ plan, revisions, objects, unreached }: Applied): { readonly [key: string]: Data } {
+  return {
+    mode: plan.mode,
+    nodes: allPlans(plan).map(({ node, currentRevision }) => ({
+      node,
+      revision: revisions.get(node) ?? currentRevision,
+      changed: revisions.has(node),
+    })),
+    objects,
+    unreached: [...unreached.keys()],
+  };
+}

@@ -1,0 +1,160 @@
+import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
+import type { Verdict } from '../../render/audit.ts';
+import type { Located } from '../../util/errors.ts';
+import { count, listed } from '../../util/text.ts';
+import type { AuditFinding } from '../../workflows/audit.ts';
+import type { TextOptions } from '../io.ts';
+import { packageVersion } from '../workspace.ts';
+import { wrap } from './format.ts';
+
+/** A finding with the setting that causes it, and how to fix it. */
+export interface AuditLine extends AuditFinding {
+  /** The setting that causes the result; '' if there is none. */
+  readonly reason: string;
+  /** Where that setting is written, if it is in a file. */
+  readonly at: Located | undefined;
+  readonly remedy: string;
+}
+
+const PAINT = { pass: 'green', fail: 'red', warn: 'yellow', review: 'dim', none: 'dim' } as const;
+
+/** Worst first. A check with different results on different nodes is counted once, with its worst result. */
+const VERDICTS: readonly (readonly [Verdict, string])[] = [
+  ['fail', 'failed'],
+  ['warn', 'with warnings'],
+  ['review', 'to check manually'],
+  ['pass', 'passed'],
+  ['none', 'not applicable'],
+];
+
+/** All checks that do not pass; with `verbose` all checks. @param nodes how many nodes were checked */
+export function auditText(
+  lines: readonly AuditLine[],
+  nodes: number,
+  profiles: readonly string[],
+  io: TextOptions,
+): string {
+  const { columns, color, verbose } = io;
+  const shown = lines.filter(({ verdict }) => verbose || verdict === 'fail' || verdict === 'warn');
+  // failures last, where they stay visible in the terminal
+  const order = [
+    ...shown.filter(({ verdict }) => verdict !== 'fail'),
+    ...shown.filter(({ verdict }) => verdict === 'fail'),
+  ];
+  const blocks = order.map((line) => {
+    const { check, verdict, found, wanted, reason, remedy } = line;
+    // node names are only shown if the result differs between nodes
+    const isSame = lines.filter((other) => other.check === check).length === 1;
+    const where = isSame ? '' : `${listed(line.nodes)}: `;
+    const [first = '', ...more] = wrap(
+      `${where}${subjectOf(line)}`,
+      columns,
+      `${verdict.padEnd(6)}  ${check.id.padEnd(6)}  `,
+    );
+    const rows = [
+      ['found', found],
+      ['desired', wanted?.found ?? ''],
+      ['because', reason],
+      ['to pass', verdict === 'pass' || verdict === 'none' ? '' : remedy],
+    ] as const;
+    return [
+      `${color[PAINT[verdict]](verdict)}${first.slice(verdict.length)}`,
+      ...more,
+      ...rows.flatMap(([label, text]) =>
+        text ? wrap(spaced(text), io, `        ${label.padEnd(8)}`).map(color.dim) : [],
+      ),
+    ].join('\n');
+  });
+  const more = profiles.includes('hardened') ? [] : [...profiles, 'hardened'];
+  return [
+    ...blocks,
+    ...(blocks.length ? [''] : []),
+    ...wrap(`${CIS_BENCHMARK}, ${count(nodes, 'node')}: ${summary(lines)}`, columns),
+    ...(more.length && lines.some(({ verdict }) => verdict === 'fail')
+      ? wrap(`\`bootstrap audit --profile ${more.join(',')}\` shows the result with the profile hardened`, io)
+      : []),
+  ].join('\n');
+}
+
+/** Adds spaces to comma-separated flag values, so that long ones can be wrapped. */
+const spaced = (text: string) => text.replaceAll(/,(?=\S)/g, ', ');
+
+const subjectOf = ({ check: { on, subject } }: AuditLine) =>
+  on === 'node' || on === 'control-plane' ? subject : `${on}: ${subject}`;
+
+/** `64 passed, 11 failed`: counts each check once, with its worst result. */
+function summary(lines: readonly AuditLine[]): string {
+  const worst = CIS_CHECKS.flatMap((check) => {
+    const found = new Set(lines.filter((line) => line.check === check).map(({ verdict }) => verdict));
+    return VERDICTS.find(([verdict]) => found.has(verdict))?.[0] ?? [];
+  });
+  const parts = VERDICTS.flatMap(([verdict, text]) => {
+    const number = worst.filter((each) => each === verdict).length;
+    return number ? [`${number} ${text}`] : [];
+  });
+  return parts.join(', ');
+}
+
+/** JUnit XML for CI systems: a suite for each node, a case for each check. */
+export function junitText(lines: readonly AuditLine[]): string {
+  const names = [...new Set(lines.flatMap(({ nodes }) => nodes))];
+  const suites = names.flatMap((node) => {
+    const cases = lines.filter(({ nodes }) => nodes.includes(node));
+    const number = (verdicts: readonly Verdict[]) => cases.filter(({ verdict }) => verdicts.includes(verdict)).length;
+    const skipped = number(['warn', 'review', 'none']);
+    return [
+      `  <testsuite name="${xml(node)}" tests="${cases.length}" failures="${number(['fail'])}" errors="0" skipped="${skipped}">`,
+      ...cases.map((line) => `    ${caseOf(line)}`),
+      '  </testsuite>',
+    ];
+  });
+  return [
+    '<?xml version="1.0" encoding="UTF-8"?>',
+    `<testsuites name="${CIS_BENCHMARK}">`,
+    ...suites,
+    '</testsuites>',
+  ].join('\n');
+}
+
+function caseOf(line: AuditLine): string {
+  const { check, verdict, found, reason, remedy } = line;
+  const head = `<testcase classname="${check.on}" name="${xml(`${check.id} ${check.subject}`)}"`;
+  if (verdict === 'pass') return `${head}/>`;
+  if (verdict !== 'fail') return `${head}><skipped message="${xml(found)}"/></testcase>`;
+  const text = [reason, remedy].filter(Boolean).join('\n');
+  return `${head}><failure message="${xml(found)}">${xml(text)}</failure></testcase>`;
+}
+
+const ENTITIES: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&quot;' };
+
+const xml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[char] ?? char);
+
+/**
+ * SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it.
+ * @param clusterFile location of results that no file of the user causes
+ * @param builtin folder of the built-in profiles
+ */
+export function sarifText(lines: readonly AuditLine[], clusterFile: string, builtin: string): string {
+  const results = lines.flatMap(({ check, verdict, found, nodes, at, remedy }) => {
+    if (verdict !== 'fail' && verdict !== 'warn') return [];
+    const written = at && 'place' in at.origin ? at.origin.place : undefined;
+    const isOwn = written && !written.file.startsWith(`${builtin}/`);
+    const place = isOwn ? written : { file: clusterFile, line: 1, column: 1 };
+    const region = { startLine: place.line, startColumn: place.column };
+    return [
+      {
+        ruleId: check.id,
+        level: verdict === 'fail' ? 'error' : 'warning',
+        message: { text: `${check.subject}: on ${listed(nodes)}, ${found}. To pass: ${remedy}` },
+        locations: [{ physicalLocation: { artifactLocation: { uri: encodeURI(place.file) }, region } }],
+      },
+    ];
+  });
+  const driver = {
+    name: 'bootstrap audit',
+    version: packageVersion(),
+    rules: CIS_CHECKS.map(({ id, subject }) => ({ id, shortDescription: { text: subject } })),
+  };
+  const $schema = 'https://json.schemastore.org/sarif-2.1.0.json';
+  return JSON.stringify({ $schema, version: '2.1.0', runs: [{ tool: { driver }, results }] }, null, 2);
+}

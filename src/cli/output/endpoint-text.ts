@@ -1,0 +1,73 @@
+import type { EndpointReport, FormerUse } from '../../health/endpoints/report.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { count, listed } from '../../util/text.ts';
+import type { TextOptions } from '../io.ts';
+import { printable, wrap } from './format.ts';
+
+const LABEL = 'endpoint ';
+const BELOW = ' '.repeat(LABEL.length);
+
+/**
+ * Old endpoints that are still in the certificates, their clients, and what to do about them.
+ * @param managed workers in the cluster file: `apply` configures their endpoint
+ */
+export function endpointLines(
+  report: EndpointReport | undefined,
+  managed: readonly string[],
+  io: TextOptions,
+): readonly string[] {
+  if (!report) return [];
+  const say = (label: string) => (text: string) => wrap(printable(text), io, label);
+  const gone = report.gone.map(
+    ({ name, controlPlane }) =>
+      `${name} is removed from the certificates of ${listed(controlPlane, 6)}${report.isBlind ? '' : '; no known kubelet uses it'}`,
+  );
+  const former = report.former.map(
+    (each) => `${each.endpoint} stays in the certificates (current: ${report.current}): ${usersOf(each)}`,
+  );
+  if (!former.length) return gone.flatMap(say(LABEL));
+  const workers = new Set(report.former.flatMap((each) => each.workers));
+  const others = [...workers].filter((node) => !managed.includes(node));
+  return [
+    ...former.flatMap(say(LABEL)),
+    ...unseenText(report).flatMap(say(BELOW)),
+    ...(others.length ? remedy(others, report.current, io.columns) : []),
+    ...say(BELOW)(dropAdvice(report.former)),
+    ...gone.flatMap(say(LABEL)),
+  ];
+}
+
+function usersOf({ workers, objects }: FormerUse): string {
+  const users = [...workers, ...objects];
+  if (!users.length) return 'no known client uses it';
+  return `${listed(users, 6)} ${users.length > 1 ? 'use' : 'uses'} it`;
+}
+
+function unseenText({ unseen, unasked, isBlind }: EndpointReport): readonly string[] {
+  const silent = unseen.map(({ node, why }) => `${node} (${why})`);
+  return [
+    ...(isBlind ? ['no API server responds, so its clients are unknown'] : []),
+    ...(silent.length ? [`${listed(silent, 6)} cannot be checked, and may use it`] : []),
+    ...(unasked
+      ? [`${count(unasked, 'worker')} that joined later ${unasked > 1 ? 'have' : 'has'} not been checked yet`]
+      : []),
+  ];
+}
+
+/** The commands change a worker only if it can connect to the new endpoint. They are not wrapped, so that users can copy them. */
+function remedy(workers: readonly string[], current: string, columns: number): readonly string[] {
+  const names = workers.length > 1 ? 'these workers' : workers.join();
+  return [
+    ...wrap(`To switch ${names} to ${current} without restarting pods:`, columns, BELOW),
+    `    new=https://${current}`,
+    `    for node in ${printable(workers.map(shellQuoted).join(' '))}; do ssh root@$node "`,
+    '      curl -sSo /dev/null --cacert /etc/kubernetes/pki/ca.crt $new/readyz &&',
+    "      sed -i 's|server: .*|server: $new|' /etc/kubernetes/kubelet.conf &&",
+    '      systemctl restart kubelet"; done',
+  ];
+}
+
+function dropAdvice([first, ...more]: readonly FormerUse[]): string {
+  const which = first && !more.length ? first.endpoint : 'HOST:PORT';
+  return `Keep its DNS name and load balancer. Users' kubeconfigs and other clients cannot be checked: when no client uses it any longer, remove it with \`bootstrap apply --drop-endpoint ${which}\`.`;
+}

@@ -1,0 +1,251 @@
+import { isAbsolute, join, relative, resolve } from 'node:path';
+import { parseDuration } from '../../kubernetes/duration.ts';
+import {
+  BootstrapError,
+  describeFault,
+  describeOrigin,
+  type Fault,
+  type Located,
+  uniqueFaults,
+} from '../../util/errors.ts';
+import type { Json } from '../../util/json.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { count } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
+import type { CommonOptions } from '../command-parts.ts';
+import type { Io, TextOptions } from '../io.ts';
+
+/** A table with aligned columns; the last column is not padded or limited. @param paint colours a cell that has its width */
+export function table(
+  header: readonly string[],
+  rows: readonly (readonly string[])[],
+  paint = (cell: string, _column: number, _row: number): string => cell,
+): string {
+  const widths = header.map((_, i) => Math.max(...[header, ...rows].map((row) => (row[i] ?? '').length)));
+  return [header, ...rows]
+    .map((row, number) =>
+      row
+        .map((cell, i) => paint(i === row.length - 1 ? cell : cell.padEnd(widths[i] ?? 0), i, number))
+        .join('  ')
+        .trimEnd(),
+    )
+    .join('\n');
+}
+
+export function list(rows: readonly (readonly string[])[]): string {
+  const [first = []] = rows;
+  return table(
+    first.map(() => ''),
+    rows,
+  ).replace(/^\s*\n/, '');
+}
+
+/** `3 control-plane nodes, 2 workers` */
+export function machinesIn(controlPlane: number, workers: number, separator = ', '): string {
+  return [
+    ...(controlPlane || !workers ? [count(controlPlane, 'control-plane node')] : []),
+    ...(workers ? [count(workers, 'worker')] : []),
+  ].join(separator);
+}
+
+/** Commands without a cluster directory, and help. */
+const ANYWHERE = /^bootstrap (?:completion|config schema|help)\b| --help\b/;
+
+/**
+ * Adds the options that select this cluster to every `bootstrap …` in backticks, so that copied commands work.
+ * @param flags ` --dir prod`; '' if none are needed
+ */
+export function withClusterFlags(text: string, flags = ''): string {
+  if (!flags) return text;
+  return text.replaceAll(/`((?:[^`]* && )?(bootstrap [^`]+))`/g, (quoted, line: string, command: string) => {
+    if (ANYWHERE.test(command) || / (?:--dir|-d|--file|-f)\b/.test(command)) return quoted;
+    // the argument of the command may be the same file as the cluster file option
+    const isTaken = (file: string) => command.split(' ').includes(file);
+    return `\`${line}${flags.replace(/ --file (\S+)/, (option, file) => (isTaken(file) ? '' : option))}\``;
+  });
+}
+
+/** The start of a list of commands without backticks. */
+const LISTED = /^next\b/im;
+
+/**
+ * Replaces `bootstrap` in suggested commands by the way it was started.
+ * @param program `bootstrap` if that is on the PATH, otherwise for example `node dist/bootstrap.cjs`
+ */
+export function advisedAs(text: string, program: string): string {
+  if (program === 'bootstrap') return text;
+  const quoted = text.replaceAll(/`[^`\n]+`/g, (command) =>
+    command.replaceAll(/(?<=^`|&& |\| |sudo )bootstrap (?=[a-z-])/g, () => `${program} `),
+  );
+  const list = LISTED.exec(quoted)?.index ?? quoted.length;
+  const listed = quoted.slice(list).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
+  return quoted.slice(0, list) + listed;
+}
+
+/** A path for messages: relative to the current directory if that is short. */
+export function shownPath(path: string): string {
+  const short = relative(process.cwd(), path) || '.';
+  return isAbsolute(short) || short.split('/').filter((part) => part === '..').length > 2 ? path : short;
+}
+
+/** The options that select the cluster of a command line, for commands in messages: ` --dir prod`, or nothing. */
+export function clusterFlagsOf({ dir = '.', file }: Pick<CommonOptions, 'dir' | 'file'>): string {
+  const [root, clusterFile] = [resolve(dir), file === undefined ? undefined : resolve(file)];
+  return [
+    ...(root === process.cwd() ? [] : ['--dir', shellQuoted(shownPath(root))]),
+    ...(clusterFile === undefined || clusterFile === join(root, 'cluster.yaml')
+      ? []
+      : ['--file', shellQuoted(shownPath(clusterFile))]),
+  ]
+    .map((word) => ` ${word}`)
+    .join('');
+}
+
+/** Parses a time option: `10m`, `720h` or `30d`. @returns milliseconds. @throws BootstrapError `usage` */
+export function parseTime(option: string, text: string): number {
+  const days = /^(\d{1,5})d$/.exec(text)?.[1];
+  const ms = days === undefined ? parseDuration(text) : Number(days) * 864e5;
+  if (ms !== undefined && ms >= 0) return ms;
+  throw new BootstrapError('usage', `${option} ${text}: not a time such as 10m, 720h or 30d`);
+}
+
+/** A command in backticks counts as one word, so that it can be copied. */
+const WORDS = /(?:`[^`]*`|[^ `]|`)+/g;
+
+/**
+ * Wraps a text at spaces; longer words are cut. No-break spaces keep words together, and are printed as normal spaces.
+ * @param to maximum width; or an output, to which the commands in the text are adapted ({@link withClusterFlags})
+ * @param first text before the first line
+ * @param indent number of spaces before all other lines
+ */
+export function wrap(
+  text: string,
+  to: number | Pick<TextOptions, 'columns' | 'clusterFlags'>,
+  first = '',
+  indent = first.length,
+): readonly string[] {
+  if (typeof to === 'object') return wrap(withClusterFlags(text, to.clusterFlags), to.columns, first, indent);
+  const columns = to;
+  const lines: string[] = [];
+  let line = first;
+  let start = first.length;
+  const end = () => {
+    lines.push(line.trimEnd());
+    line = ' '.repeat(indent);
+    start = indent;
+  };
+  const words = (text.match(WORDS) ?? []).flatMap((word) =>
+    word.length > columns - indent ? word.split(' ') : [word],
+  );
+  for (const word of words) {
+    if (line.length > start && line.length + 1 + word.length > columns) end();
+    let rest = line.length > start ? ` ${word}` : word;
+    for (let room = columns - line.length; rest.length > room && room > 0; room = columns - line.length) {
+      line += rest.slice(0, room);
+      rest = rest.slice(room);
+      end();
+    }
+    line += rest;
+  }
+  if (line.length > start || !lines.length) end();
+  return lines.map((each) => each.replaceAll('\u00a0', ' '));
+}
+
+/** A problem that begins with its coloured severity. @param width of the column with the severity */
+export function severityLines(
+  severity: 'error' | 'warning',
+  text: string,
+  { columns, color }: TextOptions,
+  width: number,
+): readonly string[] {
+  const [first = '', ...more] = wrap(text, columns, severity.padEnd(width));
+  const paint = severity === 'error' ? color.red : color.yellow;
+  return [`${paint(severity)}${first.slice(severity.length)}`, ...more];
+}
+
+/**
+ * Escapes control characters in text from other sources that could move the cursor, change colours or reverse the
+ * writing direction. Line breaks and tabs are kept.
+ */
+export function printable(text: string): string {
+  return text.replace(
+    /[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069]/g,
+    (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, '0')}`,
+  );
+}
+
+export function paintedDiff(lines: readonly string[], color: TextOptions['color']): readonly string[] {
+  return lines.map((line) => {
+    if (line.startsWith('+')) return color.green(line);
+    if (line.startsWith('-')) return color.red(line);
+    return line.startsWith('@@') ? color.cyan(line) : line;
+  });
+}
+
+export function reportFaults(faults: readonly Fault[], io: Io): void {
+  for (const fault of uniqueFaults(faults)) {
+    const line = describeFault(fault);
+    io.err(
+      fault.severity === 'warning' ? `${io.color.yellow('warning:')} ${line}` : `${io.color.red('error:')} ${line}`,
+    );
+  }
+}
+
+/** Prints an error for the user. Internal errors ask the user to report them. */
+export function reportError(error: unknown, io: Io, verbose: boolean): void {
+  if (error instanceof BootstrapError) {
+    // without a prefix, like compilers, so that editors can find the place
+    for (const fault of uniqueFaults(error.faults)) {
+      io.err(fault.severity === 'warning' ? `${describeFault(fault)} (warning)` : describeFault(fault));
+    }
+    io.err(`${io.color.red('error:')} ${error.message}`);
+    const hint = withSlowHint(error.message, error.hint);
+    if (hint) io.err(`  ${hint}`);
+    return;
+  }
+  const { name, message, stack } = error instanceof Error ? error : new Error(String(error));
+  io.err(`${io.color.red('internal error:')} ${name}: ${message}`);
+  io.err(
+    verbose
+      ? (stack ?? '')
+      : '  This is a bug in bootstrap. Run the command again with --verbose, and report the output.',
+  );
+}
+
+/** Prints the error as data for `-o json` and `-o yaml`, so that scripts always find data on stdout. */
+export function reportErrorData(error: unknown, io: Io): void {
+  if (!io.isData) return;
+  const { code, message, faults, ...known } =
+    error instanceof BootstrapError ? error : new BootstrapError('internal', String(error));
+  const hint = withSlowHint(message, known.hint);
+  const data: Json = { code, message, ...(hint && { hint }), faults: uniqueFaults(faults).map(faultData) };
+  io.result({ error: data }, () => '');
+}
+
+export function placeData({ path, origin }: Located): { readonly [key: string]: Json } {
+  return { ...(path && { path }), ...('place' in origin ? { ...origin.place } : { source: describeOrigin(origin) }) };
+}
+
+export function faultData(fault: Fault): { readonly [key: string]: Json } {
+  return {
+    severity: fault.severity,
+    message: fault.message,
+    ...(fault.hint && { hint: fault.hint }),
+    ...(fault.at && placeData(fault.at)),
+  };
+}
+
+/** The user pressed Ctrl-C or declined. */
+export class Interrupted extends Error {
+  override readonly name = 'Interrupted';
+  /** The exit status that shells use for the signal. */
+  readonly status: number;
+  readonly hint: string | undefined;
+
+  /** @param status default: the one for SIGINT */
+  constructor(message: string, { status = 130, hint }: { readonly status?: number; readonly hint?: string } = {}) {
+    super(message);
+    this.status = status;
+    this.hint = hint;
+  }
+}

@@ -1,0 +1,287 @@
+import { posix } from 'node:path';
+import { octal } from '../../health/drift.ts';
+import { type CertificateFacts, hostIn } from '../../pki/facts.ts';
+import { day, daysLeft } from '../../pki/life.ts';
+import { nodeChanges } from '../../rollout/plan/has-changes.ts';
+import { fingerprint } from '../../rollout/plan/plan-data.ts';
+import type { CertificatesChange, FileChange, NodePlan, PodChange } from '../../rollout/plan/types.ts';
+import { count, grouped, isoTime } from '../../util/text.ts';
+import type { TextOptions } from '../io.ts';
+import { paintedDiff, wrap } from './format.ts';
+
+export const MARK = { create: '+', change: '~', remove: '-' } as const;
+const PAINT = { create: 'green', change: 'yellow', remove: 'red' } as const;
+/** If a node has more new files, they are counted instead of listed. */
+const FEW = 8;
+
+/**
+ * A section for each node, or for several nodes with the same changes.
+ * @param isThroughApi the plan was made through the API, so revisions are unknown
+ */
+export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, io: TextOptions): readonly string[] {
+  const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...sameness(node, io.verbose)]);
+  const groups = grouped(nodes.map((node) => [keyOf(node), node]));
+  const shown = new Map<string, string>();
+  return [...groups.values()].map((group) => section(group, isThroughApi, shown, io).join('\n'));
+}
+
+/** Everything that the section of a node shows, to find nodes with the same changes. */
+function sameness(plan: NodePlan, verbose = false): readonly unknown[] {
+  const { changes, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished } = plan;
+  // the content of new files that are only counted may differ: certificates contain the node name
+  const counted = folds(plan, verbose) ? isNew : () => false;
+  const files = changes.map((change) => (counted(change) ? change.path : fileText(change, pods, verbose).key));
+  return [files, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished];
+}
+
+function revisionText(plan: NodePlan, isThroughApi: boolean): string {
+  const { currentRevision, changes } = plan;
+  if (isThroughApi && !nodeChanges(plan)) return 'nothing to change';
+  if (isThroughApi && !changes.every(isNew)) return 'changes';
+  if (currentRevision === undefined) return 'first revision';
+  return `revision ${currentRevision}${nodeChanges(plan) ? ' → new' : ', nothing to change'}`;
+}
+
+function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<string, string>, io: TextOptions) {
+  const [plan] = group;
+  if (!plan) return [];
+  const { color, columns } = io;
+  const names = group.map(({ node }) => node).join(', ');
+  const say = (text: string) => wrap(text, columns, '  ', 6);
+  const warn = (text: string) =>
+    wrap(text, columns, '  ! ').map((line) => line.replace('  !', `  ${color.yellow('!')}`));
+  return [
+    `${color.bold(names)}  ${revisionText(plan, isThroughApi)}`,
+    ...unfinishedText(plan).flatMap(warn),
+    ...plan.drift.flatMap(({ path, detail }) => warn(driftText(plan, path, detail))),
+    ...strayTexts(plan).flatMap(warn),
+    ...fileLines(group, plan, shown, io),
+    ...restartTexts(plan).flatMap(say),
+  ];
+}
+
+function unfinishedText({ unfinished }: NodePlan): readonly string[] {
+  if (!unfinished) return [];
+  const { revision, state } = unfinished;
+  const how =
+    state === 'placed'
+      ? 'is installed but not confirmed'
+      : state === 'placing'
+        ? 'is only partly installed, because the installation was interrupted'
+        : 'was interrupted before it was installed';
+  return [`revision ${revision} ${how}; apply resolves this`];
+}
+
+function driftText({ changes, currentRevision }: NodePlan, path: string, detail: string): string {
+  const isSetRight = changes.some((change) => change.path === path && change.after);
+  return `changed since revision ${currentRevision}: ${path} ${detail}${isSetRight ? '; apply restores it' : ''}`;
+}
+
+function strayTexts({ strays, clashes }: NodePlan): readonly string[] {
+  return strays.map((path) => {
+    const clash = clashes.find((each) => each.path === path);
+    if (!clash) return `the kubelet runs ${path}, which was not installed by bootstrap`;
+    const { pod, ours, wins } = clash;
+    return `${path} declares the same pod ${pod} as ${ours}: the kubelet runs the one from ${wins ? path : `${ours}, until that file changes`}; remove ${path}`;
+  });
+}
+
+function fileLines(group: readonly NodePlan[], plan: NodePlan, shown: Map<string, string>, io: TextOptions) {
+  const { changes } = plan;
+  const isFolded = folds(plan, io.verbose);
+  const listed = isFolded ? changes.filter((change) => !isNew(change)) : changes;
+  return [
+    ...(isFolded ? foldedLines(changes.filter(isNew), group.length > 1, io.color) : []),
+    ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
+  ];
+}
+
+const isNew = ({ kind }: FileChange): boolean => kind === 'create';
+
+/** Whether new files are counted instead of listed. */
+const folds = ({ changes }: NodePlan, verbose = false): boolean => !verbose && changes.filter(isNew).length > FEW;
+
+function foldedLines(changes: readonly FileChange[], onEach: boolean, color: TextOptions['color']): readonly string[] {
+  const counts = new Map<string, number>();
+  for (const { path } of changes) counts.set(posix.dirname(path), (counts.get(posix.dirname(path)) ?? 0) + 1);
+  const rows = [...counts].sort(([a], [b]) => (a < b ? -1 : 1));
+  const width = Math.max(...rows.map(([, number]) => String(number).length));
+  return [
+    `  ${color.green('+')} ${count(changes.length, 'file')}${onEach ? ' on each' : ''}`,
+    ...rows.map(([directory, number]) => `      ${String(number).padStart(width)}  ${directory}`),
+  ];
+}
+
+function oneFile(
+  group: readonly NodePlan[],
+  { node, pods }: NodePlan,
+  change: FileChange,
+  shown: Map<string, string>,
+  { color, columns, verbose = false }: TextOptions,
+): readonly string[] {
+  const text = fileText(change, pods, verbose);
+  const prints = text.opaque ? fingerprintWords(change.path, group) : [];
+  const first = text.below.length ? shown.get(text.key) : undefined;
+  if (text.below.length && first === undefined) shown.set(text.key, node);
+  const [subject, ...rest] = text.words;
+  const print = prints.length === 1 ? ` ${prints[0]}` : prints.length ? ', different on each node' : '';
+  const words = [
+    ...(subject === undefined ? [] : [`${subject}${print}`]),
+    ...rest,
+    ...(first === undefined ? [] : [`as on ${first}`]),
+  ].join('; ');
+  const path = `  ${MARK[change.kind]} ${change.path}`;
+  const fits = path.length + 2 + words.length <= columns;
+  const marked = path.replace(/^ {2}./, `  ${color[PAINT[change.kind]](MARK[change.kind])}`);
+  return [
+    words && fits ? `${marked}  ${words}` : marked,
+    ...(words && !fits ? wrap(words, columns, '      ') : []),
+    ...(prints.length > 1 && verbose ? prints.map((line) => `      ${line}`) : []),
+    ...(first === undefined ? paintedDiff(text.below, color).map((line) => `      ${line}`) : []),
+  ];
+}
+
+export const PODS_DO = { start: 'starts', restart: 'restarts', stop: 'stops' } as const;
+const KUBELET_DOES = { restart: 'restarts', reload: 'restarts', start: 'starts' } as const;
+
+/** What starts, restarts and stops, and why. */
+function restartTexts(plan: NodePlan): readonly string[] {
+  const { pods, kubelet, kubeletWhy, currentRevision, changes, recorded } = plan;
+  if (!nodeChanges(plan)) return [];
+  const isFresh = ({ kind }: PodChange) => currentRevision === undefined && kind === 'start';
+  const fresh = pods.filter(isFresh).map(({ pod }) => pod);
+  const lines = [
+    ...(fresh.length
+      ? [`starts ${[...(kubelet === 'start' ? ['the kubelet'] : []), ...fresh].join(', ')}`]
+      : kubelet === 'none'
+        ? []
+        : [`kubelet ${KUBELET_DOES[kubelet]}: ${kubeletWhy.join('; ')}`]),
+    ...pods.filter((pod) => !isFresh(pod)).map(podText),
+  ];
+  if (lines.length) return lines;
+  if (!changes.length) return recorded ? [] : ['all files are up to date; a new revision records this'];
+  const reloaded = changes.filter(
+    ({ kind, effect, rewritten }) => rewritten && kind === 'change' && effect.kind === 'none',
+  );
+  return [
+    reloaded.length
+      ? `nothing restarts: ${count(reloaded.length, 'file')} reloaded by ${reloaded.length === 1 ? 'its' : 'their'} readers`
+      : 'nothing restarts',
+  ];
+}
+
+function podText({ pod, kind, why, shutdownDelay }: PodChange): string {
+  const delay = `; before that, it serves requests for ${shutdownDelay} s, until load balancers have stopped using it`;
+  return `${pod} ${PODS_DO[kind]}: ${why.join('; ')}${shutdownDelay ? delay : ''}`;
+}
+
+/** The text about a file, without its path. */
+function fileText(change: FileChange, pods: readonly PodChange[], verbose: boolean) {
+  const content = contentWords(change);
+  /** On the same line as the path. */
+  const words = [...content, ...stateWords(change), ...laterWords(change, pods)];
+  /** A diff or a certificate, in the lines below. */
+  const below = belowOf(change, verbose);
+  const compared = below.filter((line) => /^[+-]/.test(line));
+  /** The content cannot be shown; its fingerprint follows the first word. */
+  const opaque = content[0] === SECRET || content[0] === OPAQUE;
+  /** Equal for the same change on two nodes, which is then shown only once. */
+  const key = JSON.stringify([change.kind, change.path, words, change.certificates ? [] : compared]);
+  return { words, opaque, below, key };
+}
+
+const SECRET = 'secret';
+const OPAQUE = 'content';
+
+function contentWords({ kind, sensitive, rewritten, diff, certificates }: FileChange): readonly string[] {
+  if (!rewritten || kind === 'remove') return [];
+  if (sensitive) return [SECRET];
+  if (certificates) return [certificateWords(certificates)];
+  if (kind === 'create') return [];
+  if (diff === '') return ['only the digest of the files that it reads'];
+  return diff === undefined ? [OPAQUE] : [];
+}
+
+function stateWords({ before, after }: FileChange): readonly string[] {
+  if (!before || !after) return [];
+  return [
+    ...(before.mode === after.mode ? [] : [`mode ${octal(before.mode)} → ${octal(after.mode)}`]),
+    ...(before.owner === after.owner ? [] : [`owner ${before.owner} → ${after.owner}`]),
+  ];
+}
+
+/** If a manually changed file is restored, the digest does not change, so the pods that read it are not restarted. */
+function laterWords({ kind, effect, rewritten }: FileChange, pods: readonly PodChange[]): readonly string[] {
+  if (!rewritten || kind !== 'change' || effect.kind !== 'pods') return [];
+  const later = effect.pods.filter((pod) => !pods.some((change) => change.pod === pod));
+  if (!later.length) return [];
+  return [
+    later.length === 1 ? `${later[0]} reads it at its next start` : `${later.join(', ')} read it at their next start`,
+  ];
+}
+
+function belowOf({ kind, diff, certificates }: FileChange, verbose: boolean): readonly string[] {
+  if (certificates) return verbose ? certificateLines(certificates) : [];
+  return diff && (kind === 'change' || verbose) ? diff.trimEnd().split('\n') : [];
+}
+
+/** Fingerprints of a file on some nodes: one if all have the same, otherwise one for each node. */
+function fingerprintWords(path: string, nodes: readonly NodePlan[]): readonly string[] {
+  const each = nodes.flatMap(({ node, changes }) => {
+    const change = changes.find((one) => one.path === path);
+    return change?.rewritten ? [{ node, words: fingerprints(change) }] : [];
+  });
+  const different = [...new Set(each.map(({ words }) => words))];
+  return different.length < 2 ? different : each.map(({ node, words }) => `${node} ${words}`);
+}
+
+function fingerprints({ before, after }: FileChange): string {
+  return [before, after].flatMap((state) => (state ? [fingerprint(state.sha256) || 'no file'] : [])).join(' → ');
+}
+
+function certificateWords({ before, after, at }: CertificatesChange): string {
+  const [old, now] = [before[0], after[0]];
+  if (old && now && before.length === 1 && after.length === 1) return changeWords(old, now, at);
+  const summary = (each: CertificateFacts) => `${each.subject}, valid to ${validity(each, at)}`;
+  const among = (list: readonly CertificateFacts[], each: CertificateFacts) =>
+    list.some(({ fingerprint }) => fingerprint === each.fingerprint);
+  if (!before.length || !after.length) return [...before, ...after].map(summary).join('; ');
+  const added = after.filter((each) => !among(before, each)).map((each) => `+ ${summary(each)}`);
+  const gone = before.filter((each) => !among(after, each)).map((each) => `- ${summary(each)}`);
+  return [...added, ...gone].join('; ') || 'the same certificates in a different order';
+}
+
+function certificateLines({ before, after, at }: CertificatesChange): readonly string[] {
+  const lines = (mark: string, { subject, sans, issuer, notAfter, fingerprint }: CertificateFacts) => [
+    `${mark} ${subject}`,
+    ...(sans.length ? [`${mark}   for ${sans.map(hostIn).join(', ')}`] : []),
+    `${mark}   issued by ${issuer}`,
+    `${mark}   valid to ${isoTime(notAfter)} (${daysInWords(notAfter, at)})`,
+    `${mark}   SHA-256 ${fingerprint}`,
+  ];
+  return [...before.flatMap((each) => lines('-', each)), ...after.flatMap((each) => lines('+', each))];
+}
+
+function changeWords(old: CertificateFacts, now: CertificateFacts, at: number): string {
+  const added = now.sans.filter((name) => !old.sans.includes(name));
+  const gone = old.sans.filter((name) => !now.sans.includes(name));
+  const names = [...added.map((name) => `+${hostIn(name)}`), ...gone.map((name) => `-${hostIn(name)}`)];
+  const words = [
+    ...(old.subject === now.subject ? [] : [`${old.subject} → ${now.subject}`]),
+    ...(names.length ? [`names ${names.join(' ')}`] : []),
+    ...(old.issuer === now.issuer ? [] : [`issued by ${now.issuer}, previously by ${old.issuer}`]),
+    // compare days only: the certificates of the nodes are issued one after another
+    ...(day(old.notAfter) === day(now.notAfter)
+      ? []
+      : [`valid to ${validity(now, at)}, previously to ${validity(old, at)}`]),
+  ];
+  return words.join('; ') || 'renewed, with a new key or serial number';
+}
+
+const validity = ({ notAfter }: CertificateFacts, at: number): string =>
+  `${day(notAfter)} (${daysInWords(notAfter, at)})`;
+
+function daysInWords(notAfter: number, at: number): string {
+  const left = count(Math.abs(daysLeft(notAfter, at)), 'day');
+  return notAfter > at ? left : `expired ${left} ago`;
+}

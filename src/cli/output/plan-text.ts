@@ -1,0 +1,197 @@
+import { certificateName } from '../../health/certificates/inventory.ts';
+import { staleDirectoryHint, staleDirectoryLines } from '../../health/generations.ts';
+import { allPlans, nodeChanges, planChanges } from '../../rollout/plan/has-changes.ts';
+import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
+import { count, grouped } from '../../util/text.ts';
+import type { TextOptions } from '../io.ts';
+import { endpointLines } from './endpoint-text.ts';
+import { wrap } from './format.ts';
+import { nodeSections, PODS_DO } from './plan-nodes-text.ts';
+
+/** A plan as text: changes and restarts on each node, their order, and the effect on the etcd quorum. */
+export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yaml'): string {
+  const { columns, color, quiet } = io;
+  const last = wrap(lastLine(plan, clusterFile), columns).join('\n');
+  if (quiet) return last;
+  // without changes, list only the nodes with unmanaged or manually changed files
+  const told = planChanges(plan)
+    ? allPlans(plan)
+    : allPlans(plan).filter(({ strays, drift }) => strays.length || drift.length);
+  const label = (name: string, text: string) => wrap(text, columns, name.padEnd(9));
+  const managed = plan.workers.map(({ node }) => node);
+  const endpoints = endpointLines(endpointsAfter(plan), managed, io);
+  // if no API server responds and no control-plane node changes, the objects are not applied
+  const waiting = plan.nodes.some(nodeChanges) ? ['objects  all are applied when the API server responds'] : [];
+  const rows = planChanges(plan)
+    ? [
+        ...expiredLines(plan).flatMap((text) => label('expired', text)),
+        ...[...orderText(plan), ...workerOrderText(plan)].flatMap((text) => label('order', text)),
+        ...[...memberLines(plan), ...quorumText(plan)].flatMap((text) => label('etcd', text)),
+        ...plan.parts.flatMap((part) => part.rows.flatMap((text) => label(part.label, text))),
+        ...plan.unknown.flatMap((text) => label('unknown', text)),
+        ...[...plan.warnings, ...noWayBack(plan)].flatMap((text) => label('warning', text)),
+        ...(plan.objects ? objectLines(plan.objects, color) : waiting),
+        ...endpoints,
+      ]
+    : endpoints;
+  const unseen = (plan.unseen ?? []).flatMap((text) => label('unknown', text));
+  const below = [...rows, ...unseen];
+  return [...nodeSections(told, plan.unseen !== undefined, io), ...(below.length ? [below.join('\n')] : []), last].join(
+    '\n\n',
+  );
+}
+
+/** If the cluster directory is out of date, that is more important than the changes. */
+function lastLine(plan: Plan, clusterFile: string): string {
+  if (plan.outdated)
+    return `${staleDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${staleDirectoryHint(plan.outdated)}`;
+  return planChanges(plan) ? summary(plan) : nothing(plan, clusterFile);
+}
+
+/** Leaves out objects that the plan itself switches to the new endpoint. */
+function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
+  if (!endpoints) return undefined;
+  const changed = new Set(objects?.map(({ object }) => object));
+  const former = endpoints.former.map((each) => ({
+    ...each,
+    objects: each.objects.filter((one) => !changed.has(one)),
+  }));
+  return { ...endpoints, former };
+}
+
+function nothing(plan: Plan, clusterFile: string): string {
+  const nodes = allPlans(plan);
+  if (plan.unseen) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
+  const byRevision = [...grouped(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
+  const [only, ...more] = byRevision;
+  const are = more.length
+    ? byRevision.map(([revision, names]) => `${names.join(', ')} at revision ${revision}`).join('; ')
+    : `${count(nodes.length, 'node')} ${nodes.length === 1 ? 'is' : 'are'} at revision ${only?.[0]}`;
+  return `nothing to do: ${are}, which matches ${clusterFile}`;
+}
+
+/** Expired certificates, with nodes that have the same ones in one line. */
+function expiredLines({ expired }: Plan): readonly string[] {
+  const texts = [...expired].map(([node, { certificates, kubelet }]) => {
+    const names = certificates.map(({ path }) => certificateName(path));
+    const own = kubelet === 'own' ? ['the client certificate that the kubelet requested'] : [];
+    return [[...names, ...own].sort().join(', '), node] as const;
+  });
+  return [...grouped(texts)].map(([text, nodes]) => `certificates of ${nodes.join(', ')}: ${text}`);
+}
+
+function orderText({ mode, nodes, leader, unwell, unseen }: Plan): readonly string[] {
+  const changed = nodes.filter(nodeChanges).map(({ node }) => node);
+  // the order depends on the etcd leader, which is not visible through the API
+  if (!changed.length || unseen) return [];
+  if (mode === 'first-boot') return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (new cluster)`] : [];
+  if (mode === 'cold-start') {
+    return [`in parallel: ${changed.join(', ')} (no component responds, so there is no quorum to protect)`];
+  }
+  if (mode === 'renewal') {
+    const why = 'etcd members with new certificates cannot connect to members with expired ones';
+    return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (${why})`] : [];
+  }
+  const names = changed.map((node) => {
+    const fault = unwell.get(node);
+    return fault === undefined ? node : `${node} (${fault})`;
+  });
+  if (changed.length === 1 && !unwell.has(changed[0] ?? '')) return [];
+  const isLast = changed.length > 1 && changed.at(-1) === leader;
+  return [`${changed.length > 1 ? 'one at a time: ' : ''}${names.join(', ')}${isLast ? ' (etcd leader last)' : ''}`];
+}
+
+/** Workers are updated after the control-plane nodes: first one as a test, then a few at a time. */
+function workerOrderText({ nodes, workers, unseen }: Plan): readonly string[] {
+  const [first, ...others] = workers.filter(nodeChanges).map(({ node }) => node);
+  if (first === undefined || unseen) return [];
+  const after = nodes.some(nodeChanges) ? 'after the control-plane nodes ' : '';
+  if (!others.length) return after ? [`${after}${first}`] : [];
+  return [`${after}${first}, then a few at a time: ${others.join(', ')}`];
+}
+
+/** `cp4 joins (not an etcd member yet): 4 members, 3 needed, 4 up`. */
+function memberLines({ members }: Plan): readonly string[] {
+  return members.map(
+    ({ kind, name, why, voters, needed, up }) =>
+      `${name} ${kind} (${why}): ${count(voters, 'member')}, ${needed} needed, ${up} up`,
+  );
+}
+
+function noWayBack({ leaves }: Plan): readonly string[] {
+  return leaves === undefined
+    ? []
+    : [`afterwards, only restoring an etcd snapshot can undo the upgrade from ${leaves.from}`];
+}
+
+function quorumText(plan: Plan): readonly string[] {
+  const { mode, nodes, quorum, members: changes } = plan;
+  const { members, needed, before, during } = quorum;
+  if (!members) return [];
+  // the membership changes contain the same numbers, unless other members restart
+  if (changes.length && !nodes.some(({ pods }) => pods.some(({ pod, kind }) => pod === 'etcd' && kind === 'restart')))
+    return [];
+  const numbers = `${count(members, 'member')}, ${needed} needed`;
+  if (mode === 'first-boot') return [members > 1 ? `${numbers}; they start in parallel` : 'one member starts'];
+  if (mode === 'cold-start') return [`${numbers}, none healthy now`];
+  if (mode === 'renewal') return [`${numbers}, ${before || 'none'} healthy now; none restarts`];
+  if (!nodes.some(({ pods }) => pods.some(({ pod }) => pod === 'etcd'))) {
+    return [`${numbers}, ${before} healthy, none restarts`];
+  }
+  if (members === 1) return ['one member: the API is unavailable while it restarts'];
+  if (during >= needed) return [`${numbers}, always at least ${during} healthy`];
+  return [`${numbers}, ${before} healthy now; with only ${during} during a restart, etcd would lose its quorum`];
+}
+
+/** `3 nodes change; restarts: kube-apiserver on each; nothing else stops`. */
+function summary(plan: Plan): string {
+  const { objects, members, parts: others } = plan;
+  const changed = allPlans(plan).filter(nodeChanges);
+  const files = changed.reduce((sum, { changes }) => sum + changes.length, 0);
+  const parts = [
+    changed.length
+      ? `${count(changed.length, 'node')} ${changed.length === 1 ? 'changes' : 'change'}${files ? ` (${count(files, 'file')})` : ''}`
+      : plan.unseen
+        ? 'no changes on nodes according to the API'
+        : 'no node changes',
+    ...happenings(changed),
+    ...members.map(({ kind, name }) =>
+      kind === 'moves' ? `${name} gets a new etcd peer URL` : `${name} ${kind} etcd`,
+    ),
+    ...others.flatMap((part) => part.summary),
+    ...(objects?.length ? [`${count(objects.length, 'API object')} to apply`] : []),
+  ];
+  return parts.join('; ');
+}
+
+function happenings(nodes: readonly NodePlan[]): readonly string[] {
+  const found = nodes.flatMap(({ node, kubelet, pods }) => [
+    ...(kubelet === 'none' ? [] : [{ kind: kubelet === 'start' ? 'start' : 'restart', what: 'kubelet', node }]),
+    ...pods.map(({ pod, kind }) => ({ kind, what: pod, node })),
+  ]);
+  const where = (names: readonly string[]) =>
+    nodes.length > 1 && names.length === nodes.length ? 'on each' : `on ${names.join(', ')}`;
+  const texts = (['start', 'restart', 'stop'] as const).flatMap((kind) => {
+    const changes = found.flatMap((each) => (each.kind === kind ? [[each.what, each.node] as const] : []));
+    const byPlace = grouped([...grouped(changes)].map(([what, names]) => [where(names), what]));
+    const list = [...byPlace].map(([place, whats]) => `${whats.join(', ')} ${place}`).join('; ');
+    return list ? [`${PODS_DO[kind]}: ${list}`] : [];
+  });
+  if (!nodes.length) return [];
+  if (found.some(({ kind }) => kind !== 'start')) return [...texts, 'nothing else stops'];
+  return [...texts, ...(texts.length ? ['nothing stops'] : ['nothing restarts'])];
+}
+
+/** API objects to create, change or delete, with the changed fields. */
+export function objectLines(objects: readonly ObjectChange[], color: TextOptions['color']): readonly string[] {
+  if (!objects.length) return [];
+  return [
+    'objects',
+    ...objects.map(({ kind, object, fields }) => {
+      const mark = { create: color.green('+'), change: color.yellow('~'), delete: color.red('-') }[kind];
+      const what = kind === 'change' && fields.length ? `: ${fields.join(', ')}` : '';
+      const restarts = fields.some((field) => field.startsWith('spec.template.'));
+      return `  ${mark} ${object}${what}${restarts ? '; its pods are replaced in a rolling update' : ''}`;
+    }),
+  ];
+}

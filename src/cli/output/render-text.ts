@@ -1,0 +1,108 @@
+import { loadUnifiedDiff } from '../../config/unified-diff.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { type CertificateFacts, factsIn } from '../../pki/facts.ts';
+import type { DirectoryChange } from '../../publish/directory.ts';
+import type { JsonMap } from '../../util/json.ts';
+import { count, grouped, isoTime } from '../../util/text.ts';
+import type { Io } from '../io.ts';
+import { paintedDiff } from './format.ts';
+import { MARK } from './plan-nodes-text.ts';
+
+export function renderedData({ pki, imported, nodes, kubeconfigs }: RenderedDirectory): JsonMap {
+  return {
+    imported,
+    certificates: pki.map(({ kind, path, reasons }) => ({ kind, path, reasons })),
+    files: nodes.changes.map(({ kind, path, edited }) => ({ kind, path: `nodes/${path}`, edited })),
+    kubeconfigs,
+    strays: nodes.strays.map((path) => `nodes/${path}`),
+    unchanged: nodes.unchanged,
+  };
+}
+
+const nodeOf = ({ path }: DirectoryChange): string => path.split('/')[0] ?? '';
+
+/** Nodes with only new files, and removed nodes: one line each instead of forty. */
+function wholeNodes({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
+  const lines = new Map<string, string>();
+  const size = new Map(placed.map(({ node, files }) => [node, files.length]));
+  for (const [node, kinds] of grouped(nodes.changes.map((change) => [nodeOf(change), change.kind]))) {
+    const files = (kind: DirectoryChange['kind']) => kinds.filter((each) => each === kind).length;
+    if (!size.has(node))
+      lines.set(node, `  - nodes/${node}: ${count(files('remove'), 'file')} ${dryRun ? 'to remove' : 'removed'}`);
+    else if (files('create') === size.get(node))
+      lines.set(node, `  + nodes/${node}: ${count(files('create'), 'file')}`);
+  }
+  return lines;
+}
+
+/** The result as text: a line for each certificate, with the reasons, and each file. */
+export function renderedLines(
+  rendered: RenderedDirectory,
+  { dryRun, summary }: { readonly dryRun: boolean; readonly summary: boolean },
+): readonly string[] {
+  const { changes, strays, unchanged } = rendered.nodes;
+  const lines: string[] = [];
+  for (const path of rendered.imported) lines.push(`${dryRun ? 'would import' : 'imported'} ${path}`);
+  for (const { kind, path, reasons } of summary ? [] : rendered.pki) {
+    const verb = kind === 'created' ? (dryRun ? 'would issue' : 'issued') : dryRun ? 'would renew' : 'renewed';
+    lines.push(`${verb} ${path}${reasons.length ? `: ${reasons.join('; ')}` : ''}`);
+  }
+  const whole = wholeNodes(rendered, dryRun);
+  for (const change of changes) {
+    if (whole.has(nodeOf(change))) continue;
+    lines.push(`  ${MARK[change.kind]} nodes/${change.path}${change.edited ? ' (had been edited manually)' : ''}`);
+  }
+  lines.push(...whole.values());
+  for (const path of rendered.kubeconfigs) lines.push(`  ~ ${path}`);
+  for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
+  const total = changes.length + rendered.kubeconfigs.length;
+  const verb = dryRun ? 'would change' : 'changed';
+  lines.push(
+    total
+      ? `${count(total, 'file')} ${verb}, ${unchanged} unchanged`
+      : `nothing to change (${count(unchanged, 'file')})`,
+  );
+  return lines;
+}
+
+/** Lists the files that changed in the cluster directory, if any. */
+export function noteRendered(io: Io, rendered: RenderedDirectory): void {
+  const isChanged = rendered.pki.length || rendered.nodes.changes.length || rendered.kubeconfigs.length;
+  if (isChanged) for (const line of renderedLines(rendered, { dryRun: false, summary: false })) io.note(line);
+}
+
+/** The changes of each file as unified diffs, without the contents of secret files. */
+export async function renderedDiff({ nodes, bundles }: RenderedDirectory, color: Io['color']): Promise<string> {
+  const diff = await loadUnifiedDiff();
+  const members = new Set(bundles.map((bundle) => bundle.node));
+  const blocks = nodes.changes
+    .filter((change) => members.has(nodeOf(change)))
+    .map(({ path, before, after, sensitive }) => {
+      if (sensitive) return `--- nodes/${path}\n(secret: not shown)`;
+      const text = (content: Buffer | undefined) => certificateText(content?.toString() ?? '');
+      const names = { path: `nodes/${path}`, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
+      return diff(text(before), text(after), names) ?? `--- nodes/${path}\n(too long or too different for a diff)`;
+    });
+  return paintedDiff(
+    blocks.flatMap((block) => block.split('\n')),
+    color,
+  ).join('\n');
+}
+
+const BLOCKS = /^(-----BEGIN CERTIFICATE-----\n[^-]+-----END CERTIFICATE-----\n?)+$/;
+
+/** Replaces PEM certificates by a readable description, so that diffs are useful. */
+function certificateText(text: string): string {
+  return BLOCKS.test(text) ? factsIn(text).map(lines).join('\n') || text : text;
+}
+
+function lines({ subject, issuer, sans, notBefore, notAfter, serial }: CertificateFacts): string {
+  return [
+    `certificate ${subject}`,
+    `  issued by ${issuer}`,
+    ...sans.map((name) => `  for ${name}`),
+    `  from ${isoTime(notBefore)} to ${isoTime(notAfter)}`,
+    `  serial number ${serial}`,
+    '',
+  ].join('\n');
+}

@@ -1,0 +1,46 @@
+import { readManifest } from '../../kubernetes/manifest.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
+import { below, type JsonMap } from '../../util/json.ts';
+import { type ManifestPod, manifestPod, nameOnNode } from '../manifest.ts';
+import type { ManifestText } from '../process.ts';
+
+export function manifestsOf({ files }: Bundle): readonly ManifestText[] {
+  return files.flatMap(({ path, content, effect }) =>
+    effect.kind === 'manifest' ? [{ path, text: content.toString() }] : [],
+  );
+}
+
+/** The pods declared in a bundle's manifests. */
+export function desiredPods({ node, files }: Bundle): readonly DesiredPod[] {
+  return files.flatMap(({ content, effect }) => {
+    if (effect.kind !== 'manifest') return [];
+    const { pod, digest, containers } = manifestPod(readManifest(content));
+    return [{ component: effect.pod, name: nameOnNode(pod ?? effect.pod, node), digest, containers }];
+  });
+}
+
+export function kubeletConfigIn({ files }: Bundle): JsonMap | undefined {
+  const file = files.find(({ path }) => path === KUBELET_CONFIG);
+  return file && readManifest(file.content);
+}
+
+/** The loopback port of the kubelet's health endpoint; undefined if the bundle does not set it, or it is disabled. */
+export function kubeletHealthPort(bundle: Bundle): number | undefined {
+  const config = kubeletConfigIn(bundle);
+  // a flag takes precedence over the file
+  if (!config || bundle.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz')))
+    return;
+  const address = below(config, 'healthzBindAddress');
+  if (address !== undefined && !['', '127.0.0.1', '0.0.0.0', '::'].includes(String(address))) return;
+  const port = below(config, 'healthzPort') ?? PORTS.kubeletHealth;
+  return typeof port === 'number' && port > 0 ? port : undefined;
+}
+
+/** A pod that must run on a node when its bundle is installed. */
+export interface DesiredPod extends Omit<ManifestPod, 'pod'> {
+  /** A control-plane component, or the name of a user's pod: `default/static-web`. */
+  readonly component: string;
+  /** Including the node name, as in the container runtime and the API: `etcd-cp1`, `default/static-web-cp1`. */
+  readonly name: string;
+}

@@ -1,0 +1,202 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
+import { readManifest } from '../../kubernetes/manifest.ts';
+import type { NodeAgent } from '../../machines/agent.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
+import { MANIFESTS, type ServedNode } from '../../render/layout.ts';
+import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
+import { manifestFile, podNameOf, stoppedFile } from '../../render/static-pods/static-pod.ts';
+import type { Located } from '../../util/errors.ts';
+import { errorText } from '../../util/errors.ts';
+import { type JsonMap, textAt, textsAt } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { oneLine } from '../../util/text.ts';
+import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from '../manifest.ts';
+import { isReached, type NodeState, type NodesReached, type ReachedNode, readNode, readNodes } from '../node-state.ts';
+import { type MirrorPod, mirrorPodOf } from './mirror-pod.ts';
+import { KUBELET_LINES } from './problems.ts';
+import type { Wanted } from './state.ts';
+import { judgePod, type PodVerdict } from './verdict.ts';
+
+/** The observed state of the user's pods. Whatever could not be checked is marked as unknown. */
+export interface ObservedPods {
+  /** The selected nodes, in the order of the cluster file. */
+  readonly nodes: readonly NodeState[];
+  readonly mirrors: MirrorsSeen;
+  /** What `bootstrap serve` publishes from this cluster directory: node → pod → digest; undefined if nothing was published. */
+  readonly published: ReadonlyMap<string, ReadonlyMap<string, string>> | undefined;
+}
+
+export type MirrorsSeen =
+  /** The cluster has no control-plane nodes. */
+  | { readonly kind: 'none' }
+  | { readonly kind: 'silent'; readonly why: string }
+  /** By pod name with the node name appended, e.g. `default/web-cp1`. */
+  | { readonly kind: 'seen'; readonly pods: ReadonlyMap<string, MirrorSeen> };
+
+export interface MirrorSeen extends MirrorPod {
+  readonly labels: Readonly<Record<string, string>>;
+}
+
+/** One of the user's pods on one node, according to the cluster file. */
+export interface DeclaredPod {
+  readonly node: string;
+  readonly namespace: string;
+  /** Without the `-<node>` that the kubelet adds. */
+  readonly name: string;
+  /** `default/static-web`; in kube-system only the name. */
+  readonly podName: string;
+  readonly via: StaticPodSource['via'];
+  readonly isStopped: boolean;
+  readonly at: Located;
+  /** The file that it was read from; undefined if it is defined in the cluster file itself. */
+  readonly source: string | undefined;
+  /** The manifest for the kubelet, with digests. If the pod is not delivered to any kubelet, without them. */
+  readonly manifest: JsonMap;
+  /** The digest in the manifest; undefined if the pod is not delivered to any kubelet. */
+  readonly digest: string | undefined;
+  /** Its file on the node, also if the pod is stopped, with the SHA-256 (hex); undefined for a pod by URL. */
+  readonly file: { readonly path: string; readonly sha256: string } | undefined;
+}
+
+/**
+ * The user's pods on all nodes, in the order of the cluster file.
+ * @param bundles the desired files
+ * @param served the desired pods by URL
+ */
+export function declaredPods(
+  cluster: Cluster,
+  bundles: readonly Bundle[],
+  served: readonly ServedNode[],
+): readonly DeclaredPod[] {
+  return allNodes(cluster).flatMap((node) => {
+    const bundle = bundles.find((each) => each.node === node.name);
+    const byUrl = served.find((each) => each.node === node.name)?.pods ?? [];
+    return node.staticPods.flatMap(({ source, isStopped }) =>
+      podsOfSource(source).map((pod): DeclaredPod => {
+        const { namespace, name } = pod;
+        const path = isStopped ? stoppedFile(pod) : manifestFile(pod);
+        const content = source.via === 'file' ? bundle?.files.find((file) => file.path === path)?.content : undefined;
+        const podName = podNameOf(namespace, name);
+        const given = content ? readManifest(content) : byUrl.find((one) => podNameIn(one) === podName);
+        return {
+          node: node.name,
+          namespace,
+          name,
+          podName,
+          via: source.via,
+          isStopped,
+          at: source.at,
+          source: source.from.kind === 'file' ? source.from.file : undefined,
+          manifest: given ?? pod.manifest,
+          digest: given && manifestPod(given).digest,
+          file: source.via === 'file' ? { path, sha256: content ? sha256(content) : '' } : undefined,
+        };
+      }),
+    );
+  });
+}
+
+/** SHA-256 of the current file on a node, and of the same file in the last revision; undefined if it does not exist there. */
+export function fileOn({ contact: { facts } }: ReachedNode, path: string) {
+  return {
+    there: facts.files.get(path)?.sha256 || undefined,
+    applied: facts.index.find((entry) => entry.path === path)?.sha256,
+  };
+}
+
+export interface ObservePodsInput extends NodesReached {
+  /** Names of the nodes to check, in the order of the cluster file. */
+  readonly nodes: readonly string[];
+  /** Undefined if the cluster has no control-plane nodes; `why` if no kube-apiserver responds. */
+  readonly api: ApiClient | { readonly why: string } | undefined;
+  readonly wanted: Wanted;
+  readonly published: ObservedPods['published'];
+}
+
+const POD_LINES = 20;
+
+/** Observes the user's pods on some nodes without changing anything. Throws only if interrupted. */
+export async function observePods(look: ObservePodsInput): Promise<ObservedPods> {
+  const { nodes, reached, published, wanted } = look;
+  const [mirrors, seen] = await Promise.all([
+    lookAtMirrors(look),
+    readNodes(nodes, look, (node) => {
+      const mine = wanted.declared.filter((pod) => pod.node === node.name && pod.via === 'file');
+      return readNode(node, {
+        paths: mine.flatMap((pod) => [manifestFile(pod), stoppedFile(pod)]),
+        contents: ({ manifests }) => manifests.map((file) => `${MANIFESTS}/${file}`),
+        runtime: true,
+      });
+    }),
+  ]);
+  const said = await Promise.all(
+    seen.map(async (state) => {
+      const agent = reached.find(({ name }) => name === state.node)?.agent;
+      return agent && isReached(state) ? { ...state, logs: await logsOf(agent, state, wanted, mirrors) } : state;
+    }),
+  );
+  return { nodes: said, mirrors, published };
+}
+
+async function lookAtMirrors({ api, nodes, signal }: ObservePodsInput): Promise<MirrorsSeen> {
+  if (!api) return { kind: 'none' };
+  if ('why' in api) return { kind: 'silent', why: api.why };
+  try {
+    const lists = await Promise.all(
+      nodes.map((node) => {
+        const query = { fieldSelector: `spec.nodeName=${node.toLowerCase()}` };
+        return api.list('/api/v1/pods', { query, signal });
+      }),
+    );
+    return { kind: 'seen', pods: new Map(lists.flat().flatMap(mirrorEntry)) };
+  } catch (error) {
+    signal.throwIfAborted();
+    return { kind: 'silent', why: oneLine(errorText(error)) };
+  }
+}
+
+function mirrorEntry(pod: JsonMap): readonly (readonly [string, MirrorSeen])[] {
+  const mirror = mirrorPodOf(pod);
+  if (mirror.annotations['kubernetes.io/config.mirror'] === undefined) return [];
+  const name = podNameOf(textAt(pod, 'metadata', 'namespace'), textAt(pod, 'metadata', 'name'));
+  return [[name, { ...mirror, labels: textsAt(pod, 'metadata', 'labels') }]];
+}
+
+/** Errors and log lines of pods that do not run correctly; empty if all do, or if the node cannot be read. */
+async function logsOf(agent: NodeAgent, state: ReachedNode, wanted: Wanted, mirrors: MirrorsSeen) {
+  const { node, manifests } = state;
+  const ours = new Set(wanted.manifests.get(node)?.values());
+  const mine = new Map(wanted.declared.filter((pod) => pod.node === node).map((pod) => [pod.podName, pod]));
+  const pods = new Set([
+    ...[...mine.values()].filter(({ isStopped }) => !isStopped).map(({ podName }) => podName),
+    ...manifests.flatMap(({ pod }) => (pod !== undefined && !ours.has(pod) ? [pod] : [])),
+  ]);
+  const runs = [...pods].map((pod) => {
+    const manifest = manifests.find((each) => each.pod === pod) ?? manifestPod(mine.get(pod)?.manifest);
+    return { pod, state: runOf(pod, state, manifest).state };
+  });
+  const isUnseen = (pod: string) => mirrors.kind === 'seen' && !mirrors.pods.has(nameOnNode(pod, node));
+  if (runs.every((run) => ['running', 'unknown'].includes(run.state) && !isUnseen(run.pod)))
+    return new Map<string, string>();
+  const ended = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
+  return Promise.all([
+    agent.logs('kubelet', KUBELET_LINES).then((text) => ['kubelet', text] as const),
+    ...ended.map(async (pod) => [pod, await agent.logs(pod, POD_LINES)] as const),
+  ])
+    .then((logs) => new Map(logs))
+    .catch(() => new Map<string, string>());
+}
+
+/** The state of a pod in the container runtime. @param wanted its desired digest and containers, if known */
+export function runOf(
+  podName: string,
+  { node, runtime, contact }: NodeState,
+  wanted: Omit<ManifestPod, 'pod'> = { digest: undefined, containers: [] },
+  via?: DeclaredPod['via'],
+): PodVerdict {
+  return judgePod(
+    { ...wanted, name: nameOnNode(podName, node) },
+    { runtime, via, ...(contact.kind === 'reached' && { now: contact.facts.clock }) },
+  );
+}

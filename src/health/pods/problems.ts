@@ -1,0 +1,169 @@
+import type { NodeAgent } from '../../machines/agent.ts';
+import { type ContainerEnd, type RuntimePods, runtimeWords } from '../../machines/runtime-pods.ts';
+import { parsePodName } from '../../render/static-pods/static-pod.ts';
+import { parseJson, textAt } from '../../util/json.ts';
+import { oneLine } from '../../util/text.ts';
+import { digestIn } from '../manifest.ts';
+import type { DesiredPod } from './desired.ts';
+import { instancesOf, judgePod, type PodVerdict } from './verdict.ts';
+
+/** Number of lines of the kubelet's log that are searched. */
+export const KUBELET_LINES = 500;
+
+/** Milliseconds. The kubelet retries a failing pod about every ten seconds, and logs the reason each time. */
+const RECENTLY = 60_000;
+
+/**
+ * Why pods do not run, according to the container runtime: an image that cannot be pulled, a sandbox that cannot be created, a
+ * container that ran out of memory. The API may not have this information, and the logs may be those of older pods.
+ * @returns by pod name; pods without known errors are left out
+ * @throws BootstrapError if the node cannot be queried
+ */
+export async function podStartErrors(
+  agent: Pick<NodeAgent, 'logs' | 'ends'>,
+  pods: readonly Omit<DesiredPod, 'component'>[],
+  runtime: RuntimePods,
+): Promise<ReadonlyMap<string, string>> {
+  const seen = pods.map((pod) => ({ name: pod.name, verdict: judgePod(pod, { runtime }), digest: pod.digest }));
+  const lacking = seen.filter(({ verdict }) => verdict.isOld || verdict.state !== 'running' || verdict.restarts > 0);
+  if (!lacking.length) return new Map();
+  const started = lacking.flatMap(({ verdict: { pod, isOld } }) => (pod?.containers.length && !isOld ? [pod.uid] : []));
+  const [log, ends] = await Promise.all([agent.logs('kubelet', KUBELET_LINES), agent.ends(started)]);
+  return new Map(
+    lacking.flatMap(({ name, verdict, digest }) => {
+      const current = verdict.isOld ? undefined : verdict.pod?.uid;
+      const others = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
+      const isMeant = (line: string) => {
+        const uid = / podUID="([^"]*)"/.exec(line)?.[1];
+        return (
+          isOfStart(line) && (current === undefined ? !others.some((other) => other.uid === uid) : uid === current)
+        );
+      };
+      const end = ends.find(({ uid }) => uid === current);
+      const said =
+        (end && endInWords(end)) ||
+        (verdict.state === 'running' && !verdict.isOld ? '' : lastKubeletError(log, name, isMeant));
+      return said ? [[name, said] as const] : [];
+    }),
+  );
+}
+
+/**
+ * Whether the log files for a pod are its own: until it has a container, the newest ones belong to an older pod of the same
+ * name.
+ */
+export function hasOwnLog({ state, isOld, pod }: PodVerdict): boolean {
+  return state === 'unknown' || (!isOld && pod !== undefined && pod.containers.length > 0);
+}
+
+/** Reasons without information: the cause is in the container's log. */
+const PLAIN = new Set(['', 'Error', 'Completed']);
+
+function endInWords({ reason, exitCode, message }: ContainerEnd): string {
+  if (PLAIN.has(reason)) return '';
+  return oneLine(message ? `${reason}: ${message}` : `${reason} (exit status ${exitCode})`);
+}
+
+/** klog: `E1221 15:08:08.109045   22071 pod_workers.go:1324] …`. */
+const TIME = /^[IWEF](\d\d)(\d\d) (\d\d):(\d\d):(\d\d)/;
+
+/** Whether a line of the kubelet's log explains why it cannot start a pod. */
+export function isOfStart(line: string): boolean {
+  // lines about the back-off contain no reason
+  return line.includes(' pod_workers.go:') && !line.includes(' with CrashLoopBackOff: ');
+}
+
+/**
+ * The last recent error of the kubelet about a pod, in the words of the container runtime if it quotes them; '' if there is
+ * none.
+ * @param log last lines of the kubelet's log
+ * @param podName including the node name: `etcd-cp1`
+ * @param isMeant selects the relevant lines
+ */
+export function lastKubeletError(
+  log: string,
+  podName: string,
+  isMeant: (line: string) => boolean = () => true,
+): string {
+  const { namespace, name } = parsePodName(podName);
+  const mark = ` pod="${namespace}/${name}"`;
+  const lines = log.split('\n');
+  const now = Math.max(...lines.map(timeIn));
+  const line = lines.findLast(
+    (each) => /^[EW]/.test(each) && each.includes(mark) && now - timeIn(each) <= RECENTLY && isMeant(each),
+  );
+  return line === undefined ? '' : oneLine(reasonIn(read(line).text));
+}
+
+/** Only for comparisons: klog prints no year. */
+function timeIn(line: string): number {
+  const time = TIME.exec(line);
+  const [month = 0, day = 0, ...clock] = (time ?? []).slice(1).map(Number);
+  const [hours = 0, minutes = 0, seconds = 0] = clock;
+  return time ? Date.UTC(2000, month - 1, day, hours, minutes, seconds) : Number.NEGATIVE_INFINITY;
+}
+
+/** `failed to "StartContainer" for "etcd" with ErrImagePull: "rpc error: …"` (pkg/kubelet/container, SyncError). */
+function reasonIn(message: string): string {
+  const [, reason, quoted] =
+    /failed to "\w+" for "(?:[^"\\]|\\.)*" with (\w+): ("(?:[^"\\]|\\.)*")/.exec(message) ?? [];
+  if (reason === undefined || quoted === undefined) return message.replace(/^Error syncing pod, skipping: /, '');
+  return `${reason}: ${runtimeWords(unquoted(quoted))}`;
+}
+
+/** klog: `E1123 15:08:08.109045   22071 run.go:72] "command failed" err="…"`. */
+const KLOG = /^([IWEF])\d{4} [\d:.]+\s+\d+ [^\]\s]+\] (.*)$/;
+
+/** CoreDNS: `[FATAL] plugin/loop: Loop (127.0.0.1:55953 -> :53) detected for zone "."`. */
+const COREDNS = /^\[([A-Z]+)\] (.+?)(, see https:.*)?$/;
+
+interface Line {
+  readonly text: string;
+  readonly bad: boolean;
+}
+
+/**
+ * The line of a log that explains why its process exited: the last error, or else the last line.
+ * @returns '' for an empty log
+ */
+export function lastMessage(log: string): string {
+  const lines = log
+    .split('\n')
+    .filter((line) => line.trim() !== '')
+    .map(read);
+  const found = lines.findLast((line) => line.bad) ?? lines.at(-1);
+  return oneLine(found?.text ?? '');
+}
+
+/** The message in a line of a log, without time, source and other fields. */
+function read(line: string): Line {
+  const klog = KLOG.exec(line);
+  if (klog) return { text: structured(klog[2] ?? ''), bad: klog[1] === 'E' || klog[1] === 'F' };
+  const entry = etcdEntry(line);
+  if (entry) return entry;
+  const [, level = '', text = ''] = COREDNS.exec(line) ?? [];
+  if (text) return { text, bad: level === 'ERROR' || level === 'FATAL' };
+  return { text: line, bad: /^(Error|error|panic|fatal|F\d{4})\b/.test(line.trimStart()) };
+}
+
+/** `"command failed" err="…"` becomes `command failed: …`; other fields are omitted. */
+function structured(text: string): string {
+  const [, message] = /^("(?:[^"\\]|\\.)*")(?= \w+=|$)/.exec(text) ?? [];
+  if (message === undefined) return text;
+  const [, error] = / err=("(?:[^"\\]|\\.)*")/.exec(text) ?? [];
+  return [message, ...(error === undefined ? [] : [error])].map(unquoted).join(': ');
+}
+
+/** Go's quoting is similar to JSON; if it differs, the text is not changed. */
+const unquoted = (text: string): string => String(parseJson(text) ?? text);
+
+/** etcd writes one JSON object per line. */
+function etcdEntry(line: string): Line | undefined {
+  const entry = line.startsWith('{') ? parseJson(line) : undefined;
+  const [message, error, level] = ['msg', 'error', 'level'].map((key) => textAt(entry, key));
+  if (!message) return undefined;
+  return {
+    text: [message, error].filter(Boolean).join(': '),
+    bad: ['error', 'fatal', 'panic', 'dpanic'].includes(level ?? ''),
+  };
+}

@@ -1,0 +1,422 @@
+import type { RuntimePod } from '../../machines/runtime-pods.ts';
+import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
+import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
+import { count, grouped, listed, oneLine } from '../../util/text.ts';
+import { digestIn, manifestPod, nameOnNode } from '../manifest.ts';
+import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
+import { type DeclaredPod, fileOn, type MirrorSeen, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
+import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
+import { instancesOf, type PodVerdict } from './verdict.ts';
+
+export interface Wanted {
+  readonly declared: readonly DeclaredPod[];
+  /** Node → path → pod of every manifest that the node should have, including those of the control plane. */
+  readonly manifests: ReadonlyMap<string, ReadonlyMap<string, string>>;
+}
+
+/**
+ * Compares the user's pods in the cluster file, the manifests of the nodes, the running containers and the mirror pods.
+ * Pure; anything may be missing in what was observed.
+ */
+export function comparePods(wanted: Wanted, seen: ObservedPods): PodComparison {
+  const found = seen.nodes.flatMap((state) => {
+    const declared = wanted.declared.filter(({ node }) => node === state.node);
+    const pods = isReached(state)
+      ? [
+          ...declared.map((pod) => ofDeclared(pod, state, seen)),
+          ...ofOthers(declared, wanted.manifests.get(state.node) ?? new Map(), state, seen),
+        ]
+      : unreachable(declared, state, seen);
+    return pods.map((pod) => ({ ...pod, node: state.node }));
+  });
+  const rows = found.flatMap(({ row }) => row ?? []);
+  return {
+    rows,
+    problems: found.flatMap(({ node, pod, problems }) => problems.map((problem) => ({ ...problem, node, pod }))),
+    notes: [
+      ...(rows.length ? notObserved(seen) : []),
+      ...seen.nodes
+        .filter(({ contact }) => contact.kind === 'reached' && contact.facts.transaction !== undefined)
+        .map(({ node }) => `${node}: a revision is being installed, or is not confirmed yet`),
+    ],
+  };
+}
+
+/** A pod of a node, or a file that is not the pod's own, with its problems. */
+interface Compared {
+  readonly row?: PodRow;
+  readonly pod: string | undefined;
+  readonly problems: readonly Problem[];
+}
+
+type Problem = Omit<PodProblem, 'node' | 'pod'>;
+
+function notObserved({ nodes, mirrors }: ObservedPods): readonly string[] {
+  const without = nodes.filter((node) => isReached(node) && node.runtime?.source !== 'crictl');
+  const howKnown = ({ runtime }: NodeState) =>
+    runtime?.source === 'cgroup' ? 'known by their cgroups only' : 'unknown';
+  const known = grouped(without.map((state) => [howKnown(state), state.node]));
+  const why = without.flatMap(({ runtime }) => runtime?.problem ?? [])[0];
+  const reason = why === undefined ? 'crictl is not installed' : `crictl reports "${why}"`;
+  return [
+    ...[...known].map(([how, names]) => `running pods of ${listed(names)} are ${how}: ${reason}`),
+    ...(mirrors.kind === 'silent' ? [`mirror pods are unknown: ${mirrors.why}`] : []),
+  ];
+}
+
+function unreachable(declared: readonly DeclaredPod[], seen: NodeState, all: ObservedPods): readonly Compared[] {
+  const { node, contact } = seen;
+  const { why, hint = 'its pods continue to run; try again later' } =
+    contact.kind === 'unreachable' ? contact : { why: 'only the API was queried', hint: undefined };
+  const problem: Problem = { code: 'unreachable', what: `cannot connect: ${oneLine(why)}`, todo: hint };
+  const pods = declared.map((pod): Compared => {
+    const run = runOf(pod.podName, seen);
+    const mirror = mirrorOf(pod.podName, run, node, all.mirrors);
+    const row = {
+      node,
+      pod: pod.podName,
+      declared: pod,
+      source: 'unknown',
+      path: pod.file?.path,
+      run,
+      mirror,
+    } as const;
+    return { row, pod: pod.podName, problems: [] };
+  });
+  return [{ pod: undefined, problems: [problem] }, ...pods];
+}
+
+const apply = (node: string) => `\`bootstrap apply --node ${node}\``;
+const notApplied = (what: string, node: string): Problem => ({ code: 'not-applied', what, todo: apply(node) });
+const journal = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
+
+interface Source {
+  readonly state: SourceState;
+  /** The kubelet has the manifest, from its directory or the URL. */
+  readonly isGiven: boolean;
+  /** Of that manifest. */
+  readonly digest?: string | undefined;
+}
+
+function ofDeclared(declared: DeclaredPod, seen: ReachedNode, all: ObservedPods): Compared {
+  const { podName, via } = declared;
+  const source = via === 'http' ? sourceByUrl(declared, seen, all.published) : sourceByFile(declared, seen);
+  const instances = instancesOf(seen.runtime, nameOnNode(podName, seen.node));
+  const isOwn = instances.some(({ configSource }) => configSource === undefined || configSource === via);
+  const files = seen.manifests.filter(({ pod }) => pod === podName);
+  const containers = files[0]?.containers.length ? files[0].containers : manifestPod(declared.manifest).containers;
+  const run = runOf(podName, seen, { digest: source.digest, containers }, isOwn ? via : undefined);
+  const others = files
+    .map(({ path }) => path)
+    .filter((path) => path !== declared.file?.path && fileOn(seen, path).applied === undefined)
+    .filter(() => files.length > 1 || via === 'http');
+  const sources = new Set(instances.filter(({ ready }) => ready).map(({ configSource }) => configSource));
+  const twice: readonly Problem[] = others.length
+    ? others.map((path) => otherFile(path, seen.node))
+    : sources.has('file') && sources.has('http')
+      ? [{ code: 'two-sources', what: 'runs twice, from a file and from the URL', todo: apply(seen.node) }]
+      : [];
+  const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
+  const problems = [...sourceProblem(declared, source, seen.node), ...twice];
+  return compared({ pod: podName, declared, source, path, run, problems }, seen, all);
+}
+
+function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
+  const active = manifestFile(pod);
+  const isActive = fileOn(seen, active).there !== undefined;
+  const digest = seen.manifests.find(({ path }) => path === active)?.digest;
+  if (pod.isStopped && isActive)
+    return { state: fileOn(seen, active).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
+  const { there, applied } = fileOn(seen, pod.file?.path ?? active);
+  const given = { isGiven: isActive, digest };
+  if (there === undefined) {
+    if (!pod.isStopped && fileOn(seen, stoppedFile(pod)).applied !== undefined) return { state: 'stopped', ...given };
+    return { state: applied === undefined ? 'not applied' : 'missing', ...given };
+  }
+  if (there === pod.file?.sha256) return { state: pod.isStopped ? 'stopped' : 'in place', ...given };
+  return { state: there === applied ? 'older' : 'edited', ...given };
+}
+
+function sourceByUrl(pod: DeclaredPod, seen: ReachedNode, published: ObservedPods['published']): Source {
+  const digest = published?.get(seen.node)?.get(pod.podName);
+  const isServed = digest !== undefined && polls(seen);
+  if (pod.isStopped) return isServed ? { state: 'left', isGiven: true, digest } : { state: 'stopped', isGiven: false };
+  const file = manifestFile(pod);
+  if (fileOn(seen, file).applied !== undefined)
+    return { state: 'older', isGiven: true, digest: seen.manifests.find(({ path }) => path === file)?.digest };
+  if (!isServed) return { state: 'not applied', isGiven: false };
+  return { state: digest === pod.digest ? 'by URL' : 'older', isGiven: true, digest };
+}
+
+/** Nodes have the CA of the server only if their kubelet polls it. */
+function polls({ contact }: ReachedNode): boolean {
+  return contact.facts.index.some(({ path }) => path.startsWith(`${POD_SERVER_CA}/`));
+}
+
+function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: string): readonly Problem[] {
+  if (state === 'not applied') return [notApplied('is declared, but not applied yet', node)];
+  if (state === 'older') return [notApplied('has an older manifest; the current one is not applied yet', node)];
+  if (state === 'left' || (state === 'stopped' && !isStopped)) {
+    const change = isStopped ? 'stopped' : 'started';
+    return [notApplied(`is ${change} in the cluster file, but that is not applied yet`, node)];
+  }
+  if (state !== 'edited' && state !== 'missing') return [];
+  const what = `its file on the node was ${state === 'edited' ? 'changed' : 'removed'} manually`;
+  return [{ code: 'edited', what, todo: `${apply(node)} restores it; to keep the change, edit the cluster file` }];
+}
+
+function otherFile(path: string, node: string): Problem {
+  const what = `another file declares it too: ${path}`;
+  return { code: 'two-sources', what, todo: `remove it on ${node}` };
+}
+
+/** Pods and manifests on a node that the cluster file does not declare. */
+function ofOthers(
+  declared: readonly DeclaredPod[],
+  wanted: ReadonlyMap<string, string>,
+  seen: ReachedNode,
+  all: ObservedPods,
+): readonly Compared[] {
+  const { node } = seen;
+  const own = new Set(declared.map(({ podName }) => podName));
+  const known = new Set([...wanted.keys(), ...declared.map(manifestFile)]);
+  const taken = new Set([...own, ...wanted.values()]);
+  const files = seen.manifests.filter(({ path, pod }) => !known.has(path) && !(pod !== undefined && own.has(pod)));
+  const removed = notApplied('is no longer in the cluster file, but that is not applied yet', node);
+  const strays = files.map((file): Compared => {
+    const { path, pod, digest, containers } = file;
+    if (pod === undefined) {
+      const what = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
+      return { pod, problems: [{ code: 'undeclared', what, todo: `remove it on ${node}` }] };
+    }
+    // of several files with the same pod, the kubelet uses the last one
+    if (taken.has(pod) || files.findLast((each) => each.pod === pod) !== file)
+      return { pod, problems: [otherFile(path, node)] };
+    const isOurs = fileOn(seen, path).applied !== undefined;
+    const what = `is not in the cluster file: unmanaged file ${path}`;
+    const todo = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
+    const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
+    const problems = [isOurs ? removed : ({ code: 'undeclared', what, todo } as const)];
+    return compared({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen, all);
+  });
+  for (const { pod } of files) if (pod !== undefined) taken.add(pod);
+  const isNew = (pod: string) => !taken.has(pod) && taken.add(pod);
+  const stopped = seen.contact.facts.index
+    .map(({ path }) => path)
+    .filter((path) => path.startsWith(`${STOPPED_PODS}/`) && fileOn(seen, path).there && isNew(podOfFile(path)))
+    .map((path) => {
+      const pod = podOfFile(path);
+      const source: Source = { state: 'left', isGiven: false };
+      return compared({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen, all);
+    });
+  const suffix = nameOnNode('', node);
+  const withoutFile = (seen.runtime?.pods ?? [])
+    .filter((pod) => isStatic(pod) && pod.ready && pod.name.endsWith(suffix))
+    .map((pod) => ({ ...pod, podName: podNameOf(pod.namespace, pod.name.slice(0, -suffix.length)) }))
+    .filter(({ podName }) => isNew(podName))
+    .map(({ podName: pod, configSource, annotations }) => {
+      const digest = digestIn(annotations);
+      const run = runOf(pod, seen, { digest, containers: [] });
+      if (configSource !== 'http')
+        return compared({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen, all);
+      const isServed = all.published?.get(node)?.has(pod) === true && polls(seen);
+      const what = 'runs from a URL, but is not in the cluster file';
+      const todo = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
+      const problems = [isServed ? removed : ({ code: 'undeclared', what, todo } as const)];
+      const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
+      return compared({ pod, source, run, problems }, seen, all);
+    });
+  return [...strays, ...stopped, ...withoutFile];
+}
+
+/** The UID of a static pod is a hash of its manifest; UIDs of the API contain dashes. */
+function isStatic({ configSource, uid }: RuntimePod): boolean {
+  return configSource === undefined ? /^[0-9a-f]{32}$/.test(uid) : configSource !== 'api';
+}
+
+function compared(
+  { pod, declared, source, path, run, problems }: Comparison,
+  seen: ReachedNode,
+  { mirrors }: ObservedPods,
+): Compared {
+  const mirror = mirrorOf(pod, run, seen.node, mirrors);
+  const running = runProblem(pod, declared?.via === 'http', source, run, seen, mirrors.kind);
+  const shown = declared && mirrorProblem(pod, mirror, run, seen, running !== undefined);
+  return {
+    row: { node: seen.node, pod, declared, source: source.state, path, run, mirror },
+    pod,
+    problems: [...problems, ...(running ? [running] : []), ...(shown ? [shown] : [])],
+  };
+}
+
+interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
+  readonly declared?: DeclaredPod;
+  readonly source: Source;
+  readonly path?: string | undefined;
+  readonly problems: readonly Problem[];
+}
+
+/** Why the running pod is not what the kubelet is given. */
+function runProblem(
+  podName: string,
+  isByUrl: boolean,
+  { isGiven, digest }: Source,
+  run: PodVerdict,
+  seen: ReachedNode,
+  mirrors: MirrorsSeen['kind'],
+): Problem | undefined {
+  const { node, logs } = seen;
+  const { active } = seen.contact.facts.kubelet;
+  const isStopped = active !== 'active' && active !== 'unknown';
+  const reason = isStopped ? `: the kubelet is ${active}` : '';
+  // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
+  const todo = isStopped
+    ? `\`systemctl status kubelet\` on ${node} shows why; start it there`
+    : mirrors === 'silent' && run.state !== 'absent'
+      ? 'a kubelet removes pods only after it has connected to the API once; restore that first'
+      : isByUrl
+        ? `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`
+        : `the kubelet needs up to 20 s; after that ${journal(node)}`;
+  if (!isGiven)
+    return run.pod?.ready && run.state !== 'absent'
+      ? { code: 'still-running', what: `still runs${reason}`, todo }
+      : undefined;
+  const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
+  const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
+  if (run.state === 'absent')
+    return { code: 'not-running', what: `does not run${reason || quoted(error)}`, todo: error ? journal(node) : todo };
+  if (run.isOld) {
+    const [wanted = 'unknown', is = 'unknown'] = [digest, digestIn(run.pod?.annotations)].map((each) =>
+      each?.slice(0, 8),
+    );
+    return { code: 'older', what: `runs revision ${is}, but should run ${wanted}${reason}`, todo };
+  }
+  if (run.state === 'exited') {
+    const container = run.lacking.find(({ state }) => state === 'exited');
+    const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
+    const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
+    return { code: 'not-running', what, todo: `see \`bootstrap pods logs ${podName} --node ${node}\`` };
+  }
+  if (run.state !== 'waiting' && run.state !== 'down') return undefined;
+  const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
+  const what =
+    run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
+  return { code: 'not-running', what: `${what}${quoted(error)}`, todo: journal(node) };
+}
+
+function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
+  if (mirrors.kind === 'none') return { kind: 'none' };
+  if (mirrors.kind === 'silent') return { kind: 'unknown' };
+  const pod = mirrors.pods.get(nameOnNode(podName, node));
+  if (!pod) return run.pod?.ready ? { kind: 'missing' } : { kind: 'none' };
+  // the kubelet uses its hash of the manifest as the UID of the pod
+  const isStale =
+    run.state !== 'unknown' && (!run.pod || (pod.configHash !== undefined && pod.configHash !== run.pod.uid));
+  return { kind: isStale ? 'stale' : 'seen', pod };
+}
+
+/** @param isExplained the running pod has a problem, so it cannot be Ready */
+function mirrorProblem(
+  podName: string,
+  mirror: MirrorState,
+  run: PodVerdict,
+  { node, logs }: ReachedNode,
+  isExplained: boolean,
+): Problem | undefined {
+  // the kubelet updates the API some seconds later
+  if (run.isYoung) return undefined;
+  if (mirror.kind === 'missing') {
+    const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node));
+    return { code: 'no-mirror', what: `runs, but has no mirror pod${error && `: "${error}"`}`, todo: journal(node) };
+  }
+  if (mirror.kind === 'stale') {
+    // the mirror pod is kept until the old pod has terminated
+    if (mirror.pod.isDeleted) return undefined;
+    const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
+    return { code: 'stale-mirror', what, todo: `the kubelet updates it within a minute; after that ${journal(node)}` };
+  }
+  if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
+  const { waitingReason, waitingMessage, phase } = mirror.pod;
+  if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;
+  const why = waitingReason
+    ? `: ${oneLine([waitingReason, waitingMessage].filter(Boolean).join(': '))}`
+    : run.state === 'running'
+      ? ': its containers run, but a readiness probe fails'
+      : '';
+  const todo = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
+  return { code: 'not-ready', what: `is not Ready${why}`, todo };
+}
+
+/** The state of the user's pods, and the differences from the cluster file. */
+export interface PodComparison {
+  /** Sorted by node; declared pods come first. */
+  readonly rows: readonly PodRow[];
+  /** In the order of the rows; problems of a node come before those of its pods. */
+  readonly problems: readonly PodProblem[];
+  /** What could not be checked, but is not a problem. */
+  readonly notes: readonly string[];
+}
+
+export interface PodRow {
+  readonly node: string;
+  /** `default/static-web`; in kube-system only the name. */
+  readonly pod: string;
+  /** Undefined if the cluster file does not declare it. */
+  readonly declared: DeclaredPod | undefined;
+  readonly source: SourceState;
+  /** Its file on the node, if there is or should be one. */
+  readonly path: string | undefined;
+  readonly run: PodVerdict;
+  readonly mirror: MirrorState;
+}
+
+/** Where the kubelet gets the pod from. */
+type SourceState =
+  /** As declared in the cluster file. */
+  | 'in place'
+  | 'by URL'
+  /** Stopped, as declared in the cluster file. */
+  | 'stopped'
+  /** The last applied or published version is older than the cluster file. */
+  | 'older'
+  /** The pod was removed from the cluster file, but that was not applied yet. */
+  | 'left'
+  | 'not applied'
+  /** Its file on the node was changed, deleted or restored manually. */
+  | 'edited'
+  | 'missing'
+  /** An unmanaged file, or a pod from another URL. */
+  | 'stray'
+  | 'unknown';
+
+type MirrorState =
+  /** There is no API, or no mirror pod is expected. */
+  | { readonly kind: 'none' }
+  | { readonly kind: 'unknown' }
+  | { readonly kind: 'missing' }
+  /** The mirror pod has an older manifest than the running pod. */
+  | { readonly kind: 'stale'; readonly pod: MirrorSeen }
+  | { readonly kind: 'seen'; readonly pod: MirrorSeen };
+
+type PodProblemCode =
+  | 'unreachable'
+  | 'not-applied'
+  | 'edited'
+  | 'older'
+  | 'not-running'
+  | 'not-ready'
+  | 'still-running'
+  | 'two-sources'
+  | 'no-mirror'
+  | 'stale-mirror'
+  | 'undeclared';
+
+export interface PodProblem {
+  readonly code: PodProblemCode;
+  readonly node: string;
+  /** Undefined for a problem of the node. */
+  readonly pod: string | undefined;
+  /** Text that follows the name of the pod: `runs an older manifest than the one in its file`. */
+  readonly what: string;
+  readonly todo: string;
+}

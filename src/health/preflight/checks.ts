@@ -1,0 +1,412 @@
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { FLEX_VOLUME } from '../../kubernetes/facts.ts';
+import { registryOf } from '../../kubernetes/manifest.ts';
+import { isVersion, releaseOf, skewOf } from '../../kubernetes/version.ts';
+import type { NodeImages } from '../../machines/agent.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
+import type { MachineReport } from '../../machines/preflight.ts';
+import type { OfflineBundle } from '../../offline/bundle.ts';
+import { KUBELET_KUBECONFIG } from '../../render/layout.ts';
+import { cgroupDriver, FLEX_VOLUME_HINT, needsWritableUsr, refusesSwap } from '../../render/machine-options.ts';
+import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
+import { below } from '../../util/json.ts';
+import { grouped, listed } from '../../util/text.ts';
+
+/** A problem of a machine that prevents a cluster from starting, or will cause trouble later. */
+export interface Finding {
+  readonly node: string;
+  readonly severity: 'error' | 'warning';
+  readonly what: string;
+  readonly hint: string;
+  /** How `preflight --fix` fixes it; undefined if it does not. */
+  readonly fix: 'swap' | 'settings' | 'runtime' | undefined;
+}
+
+/** Whether Kubernetes was never installed on the machine, by bootstrap or other tools. */
+export function isUnprovisioned({ current, transaction, manifests, files }: NodeFacts): boolean {
+  return current === undefined && !transaction && !manifests.length && !files.has(KUBELET_KUBECONFIG);
+}
+
+const MIB = 1024;
+const GIB = 1024 ** 2;
+/** The limits of kubeadm. */
+const MEMORY_KIB = 1700 * MIB;
+const PROCESSORS = 2;
+/** For images and logs of a control plane; the kubelet evicts pods below 10 % free space. */
+const DISK_KIB = 5 * GIB;
+/** etcd's recommendation for the 99th percentile, in microseconds (etcd.io/docs, "What does the etcd warning…"). */
+const SYNC = 10_000;
+const SKEW = 1000;
+/** Certificates are valid from five minutes before they are issued (src/pki/issue.ts), minus some time for the transfer. */
+export const CLOCK_LIMIT = 4 * 60_000;
+/** Disk space in bytes for revisions, and for etcd in its first minutes. */
+export const ROOM = 64 << 20;
+
+/** The problems of single machines, and of machines in combination; errors first. */
+export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly Finding[] {
+  const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
+  const machines = looks.flatMap((look): Machine[] => {
+    const node = nodes.get(look.node);
+    return node ? [{ ...look, ...reading(look), cluster, node }] : [];
+  });
+  const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
+  const found = [
+    ...machines.flatMap((machine) => {
+      const { node } = machine;
+      const own: Finding[] = [];
+      const say: Say = (severity, what, hint, fix) => void own.push({ node: node.name, severity, what, hint, fix });
+      const error: Report = (...finding) => say('error', ...finding);
+      const warn: Report = (...finding) => say('warning', ...finding);
+      const said = { ...machine, opening, say, error, warn };
+      for (const check of [ofPrograms, ofKernel, ofOthers, ofFirewalls, ofHardware]) check(said);
+      return own;
+    }),
+    ...shared(looks, 'machine-id', 'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`'),
+    ...shared(looks, 'mac', 'give each machine its own: in the same network, packets would arrive at the wrong one'),
+  ];
+  return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
+}
+
+/**
+ * The images that a machine lacks and cannot get.
+ * @param bundle with images that will be copied to it
+ */
+export function unavailableImages(
+  node: string,
+  { missing, unreachable, architecture }: NodeImages,
+  bundle: OfflineBundle | undefined,
+): readonly Finding[] {
+  const images = missing.filter((image) => !bundle?.has(image, architecture) && unreachable.has(registryOf(image)));
+  if (!images.length) return [];
+  const what = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
+  const hint = `copy the images for ${architecture} with a bundle, or to your own registry: docs/offline.md`;
+  return [{ node, severity: 'error', what, hint, fix: undefined }];
+}
+
+/** Combines the same problem of several machines, with all their names in `node`. */
+export function together(found: readonly Finding[]): readonly Finding[] {
+  const groups = grouped(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
+  return [...groups.values()].flatMap((same) =>
+    same.slice(0, 1).map((each) => ({ ...each, node: listed(same.map(({ node }) => node)) })),
+  );
+}
+
+/** A line for each problem with its solution, beginning with the names of its machines. */
+export function findingLines(found: readonly Finding[]): readonly string[] {
+  return together(found).map(
+    ({ node, what, hint, fix }) => `${node}: ${what}: ${hint}${fix ? ', or `bootstrap preflight --fix`' : ''}`,
+  );
+}
+
+type Report = (what: string, hint: string, fix?: Finding['fix']) => void;
+type Say = (severity: Finding['severity'], ...finding: Parameters<Report>) => void;
+
+interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reading> {
+  readonly cluster: Cluster;
+  readonly node: ClusterNode;
+}
+
+interface Said extends Machine {
+  /** Addresses of the machines whose firewall will be opened. */
+  readonly opening: ReadonlySet<string>;
+  readonly say: Say;
+  readonly error: Report;
+  readonly warn: Report;
+}
+
+/** The values in a machine's report, by keyword; '' if missing. */
+function reading({ lines }: MachineReport) {
+  const all = (word: string) => lines.get(word) ?? [];
+  return {
+    has: (word: string) => lines.has(word),
+    all,
+    value: (word: string, at = 0): string => all(word)[0]?.[at] ?? '',
+  };
+}
+
+/** Whether spec.packages will still install the kubelet or containerd, so that missing parts are not a problem. */
+function brings({ cluster: { packages }, node, value }: Machine): boolean {
+  if (!packages) return false;
+  return value('kubelet', 2) === '' || (node.kubelet.criSocket.includes('containerd') && value('runtime') === '');
+}
+
+/** Whether installing the packages will open the firewall of this machine. */
+const opensFirewalld = (machine: Machine): boolean =>
+  brings(machine) &&
+  machine.cluster.packages?.openFirewalld === true &&
+  machine.all('firewall').some(([name]) => name === 'firewalld');
+
+function ofPrograms(said: Said): void {
+  const { cluster, node, value, say, error } = said;
+  const { criSocket, installUnit } = node.kubelet;
+  const [containerd, why] = [value('runtime'), value('runtime', 1)];
+  const [unit, version] = [value('kubelet'), value('kubelet', 2)];
+  const isContainerd = criSocket.includes('containerd');
+  ofContainerd(said);
+  for (const [file, problem] of said.all('containerd-invalid'))
+    said.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
+  // spec.packages replaces it by the version that it sets
+  const wanted = (isContainerd && cluster.packages?.containerdVersion) || '';
+  const unsupported = unsupportedContainerd(
+    isVersion(containerd, wanted) ? containerd : wanted,
+    cluster.version,
+    cluster.bundle !== undefined,
+  );
+  if (unsupported) said.warn(unsupported.what, unsupported.hint);
+  if (why && (containerd || !isContainerd || why.includes('unknown service')))
+    error(`no container runtime responds at ${criSocket}: ${why}`, 'install or start it there, and enable the CRI');
+  else if (why && !cluster.packages)
+    error(
+      `no container runtime listens at ${criSocket}`,
+      'install containerd, or set spec.packages to let bootstrap install it',
+      'runtime',
+    );
+  if (cluster.packages) return;
+  if (unit === 'not-found' && !version)
+    error('kubelet not found', 'install it, or set spec.packages to let bootstrap install it');
+  else if (unit === 'not-found' && !installUnit)
+    error('kubelet.service not found', 'set spec.kubelet.installUnit to let bootstrap create it');
+  const release = releaseOf(version);
+  const skew = release && skewOf('kubelet', release, { major: 1, ...cluster.version });
+  if (skew)
+    say(
+      skew === 'too old' ? 'error' : 'warning',
+      `its kubelet ${version} is ${skew} for Kubernetes ${cluster.version.text}`,
+      `install ${cluster.version.text.slice(1)}`,
+    );
+}
+
+/** Settings that do not suit the kubelet or the pod network; installing packages adapts them as well. */
+function ofContainerd(said: Said): void {
+  const { cluster, node, has, all, value, say, error } = said;
+  if (!has('containerd') || brings(said)) return;
+  const [file = '', access, cri, systemdCgroup, finds, plugins, runtime = 'runc'] = all('containerd')[0] ?? [];
+  const needsPlugins = cluster.networking.plugin === 'flannel';
+  const isSystemd = cgroupDriver(node) !== 'cgroupfs';
+  const change = (severity: Finding['severity'], what: string, setting: string) => {
+    const create = access === 'missing' ? `\`containerd config default >${file}\`, ` : '';
+    const edit = `${create}${setting} in ${file}, then \`systemctl restart containerd\``;
+    const copy = `${file} is read-only: ${setting} in a copy, and start containerd with \`--config\` and its path`;
+    if (access === 'read-only') say(severity, what, copy);
+    else say(severity, what, edit, 'settings');
+  };
+  if (cri === 'off')
+    change(
+      'error',
+      'the CRI plugin of containerd is disabled, and the kubelet needs it',
+      'remove cri from disabled_plugins',
+    );
+  // containerd 2 tells the kubelet its driver (KEP 4033)
+  const isOld = value('runtime').startsWith('1.');
+  if (systemdCgroup && systemdCgroup !== String(isSystemd) && (isOld || isSystemd))
+    change(
+      isOld ? 'error' : 'warning',
+      isOld
+        ? `containerd and the kubelet use different cgroup drivers, so pods would be restarted again and again`
+        : 'containerd manages cgroups without systemd, which makes a node unstable if memory runs out',
+      `set SystemdCgroup = ${isSystemd} for ${runtime}`,
+    );
+  if (finds === 'no')
+    change(
+      needsPlugins ? 'error' : 'warning',
+      'containerd does not look for CNI plugins in /opt/cni/bin, where pod networks install them',
+      'add /opt/cni/bin to bin_dirs (bin_dir before containerd 2.1)',
+    );
+  if (needsPlugins && plugins === 'elsewhere')
+    error('its CNI plugins are in a directory that containerd does not read', 'copy them to /opt/cni/bin', 'settings');
+  if (needsPlugins && plugins === 'none')
+    error(
+      'it has no CNI plugins, and flannel needs bridge and portmap',
+      'install kubernetes-cni or containernetworking-plugins',
+    );
+}
+
+function ofKernel(said: Said): void {
+  const { cluster, node, value, has, say, error, warn } = said;
+  const { plugin, podSubnets, serviceSubnets } = cluster.networking;
+  if (has('swap') && refusesSwap(node) && brings(said))
+    warn(
+      'swap will be disabled permanently, because the kubelet does not start with it',
+      'to keep it, set spec.kubelet.config.failSwapOn to false',
+    );
+  else if (has('swap') && refusesSwap(node))
+    error(
+      'swap is enabled, so the kubelet does not start',
+      'run `swapoff -a` and remove it from /etc/fstab (or set spec.kubelet.config.failSwapOn to false)',
+      'swap',
+    );
+  // most pod networks configure both, as does the kubelet's unit for flannel, and the package installation
+  const seesTo = plugin === 'flannel' || brings(said);
+  if (value('forward') === '0' && !seesTo)
+    warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
+  const [release, dnf] = [value('no-bridge-filter'), value('no-bridge-filter', 1)];
+  if (release && (plugin === 'flannel' || !cluster.proxy.disabled) && !(dnf && brings(said)))
+    error(
+      `its kernel has no module br_netfilter, which Services need`,
+      dnf
+        ? `\`dnf install kernel-modules-extra-${release}\`, exactly this version`
+        : `install the package with the extra modules of kernel ${release} (Ubuntu: linux-modules-extra-${release})`,
+      dnf ? 'settings' : undefined,
+    );
+  else if (has('no-bridge-filter') && !seesTo)
+    warn('br_netfilter is not loaded, but most pod networks need it', '`modprobe br_netfilter`', 'settings');
+  // not fixed automatically: a machine that forwards may lose the route announced by its router
+  if (value('forward', 1) === '0' && [...podSubnets, ...serviceSubnets].some((subnet) => subnet.includes(':')))
+    warn('IPv6 forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv6.conf.all.forwarding=1`');
+  if (has('cgroup-v1') && below(node.kubelet.config, 'failCgroupV1') !== false)
+    say(
+      cluster.version.minor >= 35 ? 'error' : 'warning',
+      'it uses cgroup v1, which kubelets from 1.35 on do not support',
+      'boot it with systemd.unified_cgroup_hierarchy=1, or set spec.kubelet.config.failCgroupV1 to false',
+    );
+  if (has('no-memory-cgroup'))
+    error(
+      'its memory cgroup is disabled, so pods with a memory limit do not start',
+      'add `cgroup_enable=memory` to the kernel command line (Raspberry Pi OS: /boot/firmware/cmdline.txt), then reboot',
+    );
+  if (has('loopback-dns') && !cluster.dns.disabled && below(node.kubelet.config, 'resolvConf') === undefined)
+    error(
+      'all its name servers have loopback addresses, which pods and CoreDNS cannot reach',
+      'create a file with different name servers, and set spec.kubelet.config.resolvConf to its path',
+    );
+  const isPermitted = cluster.packages?.permissiveSelinux;
+  if (has('selinux') && isPermitted && brings(said))
+    warn(
+      'SELinux will be switched to permissive mode permanently',
+      'to keep it, remove spec.packages.permissiveSelinux',
+    );
+  else if (has('selinux'))
+    warn(
+      'SELinux is enforcing, and may deny pods access to files of their node',
+      'run `setenforce 0`, and set SELINUX=permissive in /etc/selinux/config',
+      isPermitted ? 'settings' : undefined,
+    );
+  if (has('read-only-usr') && needsWritableUsr(cluster, node))
+    error(`/usr is read-only, so kube-controller-manager cannot mount ${FLEX_VOLUME.path}`, FLEX_VOLUME_HINT);
+}
+
+/** Problems with earlier installations, other processes and the network. */
+function ofOthers({ cluster, node, value, has, all, say, error, warn, opening }: Said): void {
+  // a kubelet that was just installed may already be running
+  const isOwn = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
+  const taken = all('taken').flatMap(([port = '']) => (isOwn(port) ? [] : [port]));
+  if (taken.length) error(`port ${listed(taken, 9)} is already in use`, '`ss -ltnp` there shows by which process');
+  const { dataDir } = node.etcd;
+  if (has('etcd-data'))
+    warn(
+      `${dataDir} already contains data, which etcd will use`,
+      `keep it if it belongs to this cluster; if it belongs to a different one, run \`mv ${dataDir} ${dataDir}.old\``,
+    );
+  if (cluster.networking.plugin === 'flannel') {
+    const [first = ''] = all('network')
+      .map(([name = '']) => name)
+      .toSorted();
+    if (first && first < FLANNEL)
+      warn(
+        `pods would get the network of /etc/cni/net.d/${first}, which takes precedence over ${FLANNEL}`,
+        `\`rm /etc/cni/net.d/${first}\``,
+      );
+    if (has('bridge')) warn('there is a bridge cni0 of an earlier pod network', '`ip link delete cni0`');
+  }
+  for (const [name = ''] of all('unknown-name'))
+    error(`it cannot resolve ${name}, the name of the API endpoint`, 'add it to DNS or /etc/hosts');
+  const silent = grouped(all('silent').map(([host = '', port = '']) => [host, port]));
+  const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
+  for (const [host, unsorted] of silent) {
+    if (opening.has(host)) continue;
+    const ports = unsorted.toSorted((a, b) => Number(a) - Number(b));
+    const isForLogs = ports.every((port) => kubelets.has(port));
+    say(
+      isForLogs ? 'warning' : 'error',
+      `it cannot connect to ${host}, port ${listed(ports, 9)}${isForLogs ? ', which is needed for pod logs' : ''}: packets are dropped`,
+      'allow the connection in the firewall or security group',
+    );
+  }
+}
+
+/** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
+function ofFirewalls(said: Said): void {
+  const { cluster, node, all, warn } = said;
+  const { podSubnets } = cluster.networking;
+  const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
+  const ports = 'allow the ports in docs/network.md';
+  for (const [name, trusted = ''] of all('firewall')) {
+    if (name === 'ufw') {
+      const rules = subnets.flatMap((subnet) => [
+        `ufw allow from ${subnet}`,
+        `ufw route allow from ${subnet}`,
+        `ufw route allow to ${subnet}`,
+      ]);
+      warn('ufw is active, and may block pods', `run \`ufw disable\`; or ${ports}, and run \`${rules.join(' && ')}\``);
+      continue;
+    }
+    const blocked = subnets.filter((subnet) => !trusted.split(' ').includes(subnet));
+    const sources = blocked.map((subnet) => `--add-source=${subnet}`).join(' ');
+    const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
+    const opens = cluster.packages?.openFirewalld;
+    if (opensFirewalld(said))
+      warn(
+        `firewalld will trust the pods, and open ${listed(
+          inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, '')),
+          20,
+        )}`,
+        'to write the rules yourself, remove spec.packages.openFirewalld',
+      );
+    else if (blocked.length)
+      warn(
+        'firewalld is active, and may block traffic between pods even if all ports are open',
+        `run \`${trust}\`, and ${ports}; or run \`systemctl disable --now firewalld\``,
+        opens ? 'settings' : undefined,
+      );
+    else if (!opens) warn('firewalld is active', `it trusts the pods; also ${ports}`);
+  }
+}
+
+/** The configuration file of our flannel in the container runtime (templates/cluster/flannel.yaml.hbs). */
+const FLANNEL = '10-flannel.conflist';
+
+function ofHardware({ cluster, node, value, skew, uncertainty, say, error, warn }: Said): void {
+  const isLess = (word: string, limit: number) => value(word) !== '' && Number(value(word)) < limit;
+  const off = Math.abs(skew) - uncertainty;
+  if (off > SKEW)
+    say(
+      off > CLOCK_LIMIT ? 'error' : 'warning',
+      `its clock is ${Math.round(Math.abs(skew) / 1000)} s ${skew < 0 ? 'behind' : 'ahead of'} this machine's, but certificates and etcd need correct clocks`,
+      '`timedatectl set-ntp true`',
+    );
+  if (value('free', 1) === 'no')
+    error('/var/lib is not writable', '`findmnt -T /var/lib` shows whether its file system is read-only');
+  else if (isLess('free', DISK_KIB))
+    say(
+      isLess('free', ROOM / 1024) ? 'error' : 'warning',
+      `only ${Math.round(Number(value('free')) / MIB)} MiB are free in /var/lib`,
+      'it is needed for images, logs and etcd data',
+    );
+  if (node.role !== 'control-plane') return;
+  if (isLess('memory', MEMORY_KIB)) warn('it has less than 1700 MB of memory', 'a control plane needs more');
+  if (isLess('processors', PROCESSORS)) warn('it has one processor', 'a control plane needs two');
+  const sync = Number(value('sync'));
+  if (cluster.etcd.kind === 'local' && sync > SYNC)
+    warn(
+      `its disk takes ${Math.round(sync / 1000)} ms for a write that etcd waits for`,
+      'etcd needs less than 10 ms: give it its own disk, an SSD',
+    );
+}
+
+/** Values that must be unique to each machine; cloned machines share them. */
+function shared(looks: readonly MachineReport[], word: 'machine-id' | 'mac', hint: string): readonly Finding[] {
+  const found = looks.flatMap(({ node, lines }) => {
+    const values = new Set((lines.get(word) ?? []).flatMap(([value]) => value || []));
+    return [...values].map((value) => [value, node] as const);
+  });
+  return [...grouped(found)].flatMap(([value, [first = '', ...others]]) =>
+    others.map((node) => ({
+      node,
+      hint,
+      fix: undefined,
+      severity: 'warning',
+      what: `it has the same ${word === 'mac' ? 'MAC address' : 'machine id'} as ${first}, ${value}`,
+    })),
+  );
+}

@@ -1,0 +1,96 @@
+import { dirname } from 'node:path/posix';
+import { BootstrapError } from '../util/errors.ts';
+import { sha256 } from '../util/sha256.ts';
+import type { Bundle, BundleDirectory, BundleFile } from './node-files.ts';
+
+/** The name of the node script in a revision, which the node uses for automatic actions. */
+export const SCRIPT_FILE = 'node.sh';
+
+export interface IndexEntry {
+  readonly path: string;
+  readonly sha256: string;
+  readonly mode: number;
+  readonly owner: string;
+  /** The kind of its effect; `pods+kubelet` if both read it at startup. */
+  readonly effect: string;
+}
+
+/**
+ * The content of a revision in the format of the node script: a line for each directory, then one for each file in installation order.
+ * The tab-separated fields are: type (d, f, s for the script), SHA-256, mode (octal), owner, effect, path. The last line is `end`, to
+ * detect a truncated file.
+ * @param script undefined for the first revision of a node created with user-data
+ * @throws BootstrapError `refused` for a path that the format cannot represent
+ */
+export function revisionIndex(bundle: Bundle, script?: Buffer): string {
+  const lines = [
+    ...bundle.directories.map(({ path, mode, owner }) => ['d', '-', mode.toString(8), owner, '-', path]),
+    ...inPlacingOrder(bundle.files).map(({ path, content, sha256: known, mode, owner, effect }) => [
+      'f',
+      known ?? sha256(content),
+      mode.toString(8),
+      owner,
+      effectWord(effect),
+      path,
+    ]),
+    ...(script ? [['s', sha256(script), '700', '-', '-', SCRIPT_FILE]] : []),
+  ];
+  for (const line of lines) if (line[0] !== 's') checkLine(bundle.node, line);
+  return `${lines.map((line) => line.join('\t')).join('\n')}\nend\n`;
+}
+
+/**
+ * @param line fields to be separated by tabs, the path last
+ * @throws BootstrapError `refused` for a path that the format cannot represent
+ */
+export function checkLine(node: string, line: readonly string[]): void {
+  const path = line.at(-1) ?? '';
+  if (isFilePath(path) && !line.some((field) => /[\t\n\0]/.test(field))) return;
+  throw new BootstrapError('refused', `${node}: ${JSON.stringify(path)} is not a valid file path for a node`);
+}
+
+/** The part of an effect that is needed for a rollback to this revision. */
+export function effectWord(effect: BundleFile['effect']): string {
+  return effect.kind === 'pods' && effect.kubelet ? 'pods+kubelet' : effect.kind;
+}
+
+/**
+ * Parses a line of the index; undefined if it is not a file. Old revisions can contain the effect `seed`, for a file that was written
+ * only if it was missing: the kubelet's certificate.
+ */
+export function readIndexLine(line: string): IndexEntry | undefined {
+  const [type, hash = '', mode = '', owner = '', kind = '', path = ''] = line.split('\t');
+  if (type !== 'f' || kind === 'seed') return undefined;
+  return { path, sha256: hash, mode: Number.parseInt(mode, 8), owner, effect: kind };
+}
+
+/** Parses the line of a directory; undefined for all others. */
+export function readDirectoryLine(line: string): BundleDirectory | undefined {
+  const [type, , mode = '', owner = '', , path = ''] = line.split('\t');
+  return type === 'd' ? { path, mode: Number.parseInt(mode, 8), owner } : undefined;
+}
+
+/**
+ * Installation order: certificates and keys, kubeconfigs, other files, files of the kubelet, and manifests last, so that a restarted pod
+ * finds all its files. Sorted by directory, because node.sh renames all files of a directory together: certificates and keys must match
+ * at any time.
+ */
+export function inPlacingOrder(files: readonly BundleFile[]): readonly BundleFile[] {
+  const compare = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
+  return [...files].sort(
+    (a, b) => rank(a) - rank(b) || compare(dirname(a.path), dirname(b.path)) || compare(a.path, b.path),
+  );
+}
+
+function rank({ path, effect }: BundleFile): number {
+  if (effect.kind === 'manifest') return 4;
+  if (/\.(crt|key|pem|pub)$/.test(path)) return 0;
+  if (effect.kind === 'kubelet-unit') return 3;
+  if (/^\/etc\/kubernetes\/[^/]+\.conf$/.test(path)) return 1;
+  return effect.kind === 'kubelet' || path.startsWith('/var/lib/kubelet/') ? 3 : 2;
+}
+
+export function isFilePath(path: string): boolean {
+  const [root, ...names] = path.split('/');
+  return root === '' && names.length > 0 && !names.some((name) => name === '' || name === '.' || name === '..');
+}

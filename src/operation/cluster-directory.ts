@@ -1,0 +1,364 @@
+import { randomBytes } from 'node:crypto';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { allNodes, type Cluster } from '../config/cluster.ts';
+import { isFor, reachableBy } from '../health/endpoints/report.ts';
+import type { DirectoryTrust } from '../health/generations.ts';
+import type { HostPort } from '../kubernetes/addresses.ts';
+import type { Bundle } from '../node-files/node-files.ts';
+import { isEncrypted } from '../pki/age/keys.ts';
+import type { Renewal } from '../pki/assess.ts';
+import { ensureEncryption } from '../pki/encryption.ts';
+import { ENDPOINTS, type Endpoints, endpointsText, movedTo, readEndpoints } from '../pki/endpoints.ts';
+import { ensurePki, type PkiChange } from '../pki/ensure.ts';
+import { GENERATIONS, noteGeneration, trustOf } from '../pki/generation.ts';
+import { importPki, type PkiSource } from '../pki/import.ts';
+import { type Inventory, pkiInventory } from '../pki/inventory.ts';
+import { generateKey } from '../pki/keys.ts';
+import type { Pki } from '../pki/pki.ts';
+import { current, JOURNAL } from '../pki/rotation/journal.ts';
+import { readJournal } from '../pki/rotation/overlay.ts';
+import { subjectsText } from '../pki/rotation/phases.ts';
+import { inMemory, openPkiStore, type PkiFile, type PkiStore, readStored, SEALED } from '../pki/store.ts';
+import { type DirectoryPlan, planDirectory, wasRendered, writeDirectory } from '../publish/directory.ts';
+import { serverIn } from '../render/kubeconfig.ts';
+import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
+import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
+import { apiPlace, hasApi } from '../render/view/common.ts';
+import { withCertificates } from '../rollout/renewed-bundle.ts';
+import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../util/atomic-file.ts';
+import { BootstrapError, errorAt, type Fault, warningAt } from '../util/errors.ts';
+import { thisUser } from '../util/lock.ts';
+import { Secret } from '../util/secret.ts';
+import { listed } from '../util/text.ts';
+import { type CheckedCluster, refuseOutside, type Workspace } from './load-cluster.ts';
+
+export interface RenderDirectoryOptions {
+  /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
+  readonly renewBefore?: number | undefined;
+  /** Render in memory only. */
+  readonly dryRun?: boolean;
+  /** Certificates to renew although they are still valid. */
+  readonly renewal?: Renewal;
+  /** Allow the creation of CAs. */
+  readonly founding?: boolean;
+  /** Import the CAs and the service-account key from here first. */
+  readonly importFrom?: PkiSource | undefined;
+  /** The endpoints that clients use; default: those recorded in the cluster directory. */
+  readonly endpoints?: Endpoints | undefined;
+  /** For a dry run: certificates and keys to use instead of those in `pki/`. */
+  readonly certificates?: readonly PkiFile[];
+  /** Write only the files of these nodes; default all. */
+  readonly nodes?: ReadonlySet<string>;
+  /** Called with the number of generated keys: RSA keys take a while. */
+  readonly onKey?: ((made: number) => void) | undefined;
+}
+
+/** The rendered files, or with `dryRun` what would be written. */
+export interface RenderedDirectory {
+  readonly bundles: readonly Bundle[];
+  /** The same files as in `nodes/`: without secrets if the keys of the directory are encrypted. */
+  readonly placed: readonly Bundle[];
+  /** What `bootstrap serve` should publish. */
+  readonly served: readonly ServedNode[];
+  readonly pki: readonly PkiChange[];
+  /** Files in `pki/` that a dry run did not write, except for those that the nodes keep. */
+  readonly unsaved: readonly string[];
+  /** Certificates that are due for renewal, but whose CA key is external. */
+  readonly elsewhere: readonly string[];
+  /** All certificates and keys after this run. */
+  readonly identities: Pki;
+  /** The CAs and keys that the cluster trusts, with their history. */
+  readonly trust: DirectoryTrust;
+  readonly imported: readonly string[];
+  /** Information for the user about the imported files. */
+  readonly notes: readonly string[];
+  readonly nodes: DirectoryPlan;
+  /** Names of removed nodes whose certificates are still in the directory. */
+  readonly former: ReadonlySet<string>;
+  /** `admin.conf` and `super-admin.conf`, if they changed. */
+  readonly kubeconfigs: readonly string[];
+  readonly warnings: readonly Fault[];
+}
+
+/** A cluster directory with its checked cluster file and the result of rendering it. */
+export interface RenderedCluster {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly rendered: RenderedDirectory;
+}
+
+/**
+ * Generates certificates, the files in `nodes/` and the kubeconfigs of the cluster directory, in this order. Nothing is written
+ * before the complete cluster was checked. The caller must hold the lock of the directory.
+ * @param beforeWriting called when all checks have passed
+ * @throws BootstrapError with all errors in the cluster, or if a file cannot be read or written
+ */
+export async function renderClusterDirectory(
+  space: Workspace,
+  { cluster, context }: CheckedCluster,
+  options: RenderDirectoryOptions,
+  beforeWriting?: () => Promise<void>,
+): Promise<RenderedDirectory> {
+  const { dryRun = false, founding = false } = options;
+  const onDisk = openPkiStore(space.dir);
+  const endpoints = options.endpoints ?? knownEndpoints(space, cluster, onDisk, new Date());
+  const inventory = pkiInventory(cluster, endpoints);
+  if (options.renewBefore !== undefined && options.renewBefore >= inventory.certValidity) {
+    const message = '--renew-before is not shorter than certificates are valid (spec.pki.certValidity)';
+    const hint = 'every run would issue all of them again';
+    throw new BootstrapError('usage', message, { hint });
+  }
+  const unsaved = new Map<string, PkiFile>();
+  const given = new Map(options.certificates?.map((file) => [file.path, file]));
+  const store = dryRun ? inMemory(inMemory(onDisk, given), unsaved) : onDisk;
+  const importInto = async (target: PkiStore) =>
+    options.importFrom === undefined
+      ? undefined
+      : importPki(options.importFrom, inventory, target, { now: new Date() });
+  // first in memory: if the import fails, no cluster file may remain, because the next run would create new CAs for it
+  const trial = inMemory(onDisk);
+  await importInto(trial);
+  guardPki(space, cluster, inventory, trial, founding);
+  const root = join(space.dir, 'nodes');
+  refuseOutside(space, root);
+  const owns = wasRendered(root);
+  if (!dryRun) await beforeWriting?.();
+  const imported = await importInto(store);
+  // before any certificate is issued: certificates without a previous endpoint could already be copied to nodes
+  if (endpoints && !isDeepStrictEqual(endpoints, readEndpoints(store)))
+    await store.write([{ path: ENDPOINTS, content: endpointsText(endpoints) }]);
+  const ensured = await ensurePki(inventory, store, {
+    now: new Date(),
+    randomBytes,
+    generateKey: countedKeys(options.onKey),
+    renewBefore: options.renewBefore,
+    renewal: options.renewal,
+  });
+  const encryption = await ensureEncryption(cluster.encryption, readJournal(onDisk), store, randomBytes);
+  const identities: Pki = { ...ensured.pki, encryption, ...(endpoints && { endpoints }) };
+  const trust = trustOf(identities);
+  const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(cluster)]), {
+    since: new Date().toISOString(),
+    by: thisUser(),
+    what: whatHasChanged(onDisk),
+  });
+  const renderResult = renderCluster(cluster, identities, context);
+
+  const chosen = options.nodes ?? new Set(allNodes(cluster).map((node) => node.name));
+  const sealed = isEncrypted(onDisk.directory);
+  const placed = sealed ? renderResult.bundles.map(withoutSecrets) : renderResult.bundles;
+  const complete = planDirectory(root, placed, chosen, sealed ? secretPaths(renderResult.bundles) : undefined);
+  const ofChosen = placed.filter((bundle) => chosen.has(bundle.node));
+  const { bundles: toWrite, nodes } = context.onlyCertificates
+    ? planCertificates(root, ofChosen, complete)
+    : { bundles: ofChosen, nodes: complete };
+  const kubeconfigs = clusterKubeconfigs(cluster, identities, context, sealed ? space.dir : undefined);
+  const written = changedFiles(
+    kubeconfigs.map(({ name, content }) => ({ path: join(space.dir, name), content, mode: 0o600 })),
+  );
+  refuseForeign([
+    ...nodes.foreign.map((path) => space.show(join(root, path))),
+    ...(owns ? [] : written.filter(isForeign).map(({ path }) => space.show(path))),
+  ]);
+  if (!dryRun) {
+    removeStaleTemps(space.dir);
+    if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes);
+    await writeFilesAtomic(written, { durable: false });
+  }
+  const former = removedNodeNames(space, cluster);
+  return {
+    former,
+    bundles: renderResult.bundles,
+    placed,
+    served: renderResult.served,
+    pki: ensured.changes,
+    unsaved: [...unsaved.values()]
+      .filter(({ path }) => mustBeKept(onDisk, path))
+      .map(({ path, content }) => space.show(store.shown(sealed && content instanceof Secret ? path + SEALED : path))),
+    elsewhere: ensured.elsewhere,
+    identities,
+    trust: { generations, trust },
+    imported: imported?.written ?? [],
+    nodes,
+    kubeconfigs: written.map(({ path }) => space.show(path)),
+    notes: imported?.notes ?? [],
+    warnings: [...ensured.warnings, ...renderResult.warnings, ...leftBehind(space, former)],
+  };
+}
+
+/**
+ * Limits the changes in `nodes/` to the certificates and keys that are already there, and to the digests of pods that must restart for them.
+ * @param complete the changes for all files of these bundles
+ */
+function planCertificates(root: string, desired: readonly Bundle[], complete: DirectoryPlan) {
+  const changes = new Map(complete.changes.map((change) => [change.path, change]));
+  const bundles = desired.map((bundle): Bundle => {
+    const present = bundle.files.flatMap((file) => {
+      const change = changes.get(bundle.node + file.path);
+      if (!change) return [file];
+      return change.before ? [{ ...file, content: change.before }] : [];
+    });
+    const { files } = withCertificates({ ...bundle, files: present }, bundle);
+    return { ...bundle, files: files.filter((file) => !present.includes(file)) };
+  });
+  const plan = planDirectory(root, bundles, new Set(bundles.map(({ node }) => node)));
+  const renewed = plan.changes.filter(({ kind }) => kind === 'change');
+  return { bundles, nodes: { ...complete, changes: renewed, foreign: plan.foreign } };
+}
+
+/**
+ * False for files in `pki/` that can be read from the nodes, or issued again without any effect. The first certificates of a node must
+ * be kept: only nodes with a directory in `pki/nodes` are ever removed from the cluster.
+ */
+function mustBeKept({ directory }: PkiStore, path: string): boolean {
+  const [, node] = /^(nodes\/[^/]+)\/.+\.(?:crt|key)$/.exec(path) ?? [];
+  return node ? !existsSync(join(directory, node)) : path !== ENDPOINTS && !/^(super-)?admin\.(crt|key)$/.test(path);
+}
+
+/** Generates keys and reports how many it has generated. */
+export function countedKeys(onKey: RenderDirectoryOptions['onKey']): typeof generateKey {
+  let made = 0;
+  return async (algorithm) => {
+    const key = await generateKey(algorithm);
+    onKey?.(++made);
+    return key;
+  };
+}
+
+/** Part of a generation, because an old copy of the cluster directory would revert changes of the etcd membership. */
+export const rosterOf = ({ nodes }: Cluster): readonly string[] =>
+  nodes.map(({ name }) => `control-plane node ${name}`);
+
+const withoutSecrets = (bundle: Bundle): Bundle => ({
+  ...bundle,
+  files: bundle.files.filter(({ sensitive }) => !sensitive),
+});
+
+const secretPaths = (bundles: readonly Bundle[]): ReadonlySet<string> =>
+  new Set(bundles.flatMap(({ files }) => files.flatMap(({ path, sensitive }) => (sensitive ? [path] : []))));
+
+/** Why the trusted CAs and keys have changed since the last run. */
+function whatHasChanged(store: PkiStore): string {
+  const journal = readJournal(store);
+  if (journal) {
+    const { direction, subjects } = journal;
+    return `${direction === 'back' ? 'rollback of the ' : ''}rotation of ${subjectsText(subjects)}, phase ${current(journal).phase}`;
+  }
+  return store.read(GENERATIONS) ? 'CAs, keys or control-plane nodes were changed' : 'first noted';
+}
+
+/** Names of removed nodes whose certificates are still in the directory. */
+export function removedNodeNames({ dir }: Workspace, cluster: Cluster): ReadonlySet<string> {
+  const root = join(dir, 'pki/nodes');
+  const names = new Set(allNodes(cluster).map((node) => node.name));
+  const found = existsSync(root) ? readdirSync(root) : [];
+  return new Set(found.filter((name) => !names.has(name) && !name.startsWith('.')));
+}
+
+/** Keys of removed nodes are never deleted automatically, but the user is reminded of them. */
+function leftBehind(space: Workspace, former: ReadonlySet<string>): readonly Fault[] {
+  if (!former.size) return [];
+  const message = `${space.show(join(space.dir, 'pki/nodes'))} still contains keys of removed nodes: ${listed([...former], 5)}`;
+  return [warningAt(undefined, message, 'delete their directories once these machines are reset')];
+}
+
+/** Files whose content or mode differs on disk. */
+function changedFiles(files: readonly AtomicFile[]): readonly AtomicFile[] {
+  return files.filter(({ path, content, mode }) => {
+    const stat = statSync(path, { throwIfNoEntry: false });
+    return !stat || (stat.mode & 0o7777) !== mode || readFileSync(path, 'utf8') !== content.toString();
+  });
+}
+
+/** Whether this is a kubeconfig of another cluster, which has a different CA. */
+function isForeign({ path, content }: AtomicFile): boolean {
+  const authority = /certificate-authority-data: \S+/.exec(content.toString())?.[0] ?? '';
+  return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
+}
+
+/**
+ * The current and previous endpoints according to the cluster directory; undefined if the endpoint never changed. If the cluster
+ * file has just received a new endpoint, admin.conf still contains the previous one.
+ */
+function knownEndpoints({ dir }: Pick<Workspace, 'dir'>, cluster: Cluster, store: PkiStore, now: Date) {
+  const recorded = readEndpoints(store);
+  if (!hasApi(cluster) || !store.read('ca.crt')) return recorded;
+  const server = serverIn(readStored(join(dir, 'admin.conf'))?.text ?? '');
+  // the user may have edited admin.conf, for example to use a tunnel
+  const before = server && isServed(server, cluster, store) ? server : undefined;
+  const known = recorded ?? (before && { current: before, former: [] });
+  const next = known && movedTo(known, apiPlace(cluster), now);
+  return next === known ? recorded : next;
+}
+
+/** Whether the latest certificates are valid for this host. A copy of the directory may lack them. */
+function isServed({ host }: HostPort, { nodes: [node] }: Cluster, store: PkiStore): boolean {
+  const text = store.read(`nodes/${node?.name}/apiserver.crt`)?.text;
+  const names = text === undefined ? [] : reachableBy([{ path: API_SERVER_CERTIFICATE, text }]).names;
+  return !names.length || isFor(names, host);
+}
+
+/** All certificates and keys that `pki/` must contain, according to the cluster file and the recorded endpoints. */
+export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): Inventory =>
+  pkiInventory(cluster, knownEndpoints(space, cluster, openPkiStore(space.dir), new Date()));
+
+/**
+ * Prevents that new CAs are created after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
+ * keys.
+ * @param founding CAs may be created: only `init` does that
+ * @throws BootstrapError `refused`, or `usage` if there is no PKI yet and this command does not create one
+ */
+export function guardPki(
+  space: Workspace,
+  cluster: Cluster,
+  inventory: Inventory,
+  store: PkiStore,
+  founding: boolean,
+): void {
+  const nodes = join(space.dir, 'nodes');
+  const isRendered = wasRendered(nodes);
+  const all = [...inventory.authorities.map((authority) => authority.path), 'sa'];
+  // without control-plane nodes there is only one CA; the first control-plane node adds the others
+  const grows = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodes);
+  const roots = grows ? all.filter((path) => path === 'ca' || path === 'sa') : all;
+  const absent = roots.filter(
+    (path) => !store.read(`${path}.key`) && !store.read(`${path}.crt`) && !store.read(`${path}.pub`),
+  );
+  const copies = (file: string) =>
+    cluster.nodes.map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file)).filter((path) => existsSync(path));
+  if (absent.length && isRendered) {
+    const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
+    const saved = [...copies('ca.key'), ...copies('sa.key')].map(space.show);
+    const message = `${missing} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodes)} was rendered with it`;
+    const others = saved.length ? `; ${saved.join(', ')} contain some of its keys` : '';
+    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${others}. To create a new cluster here, remove nodes/ too`;
+    throw new BootstrapError('refused', message, { hint });
+  }
+  if (absent.length && !founding) {
+    const hint = '`bootstrap init` creates it, or imports it with `--pki DIR`';
+    throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
+  }
+  const [copy] = copies('ca.key');
+  // during a rotation to an external CA, the control-plane nodes may still have the key of the old one
+  if (store.read(JOURNAL)) return;
+  if (copy && store.read('ca.crt') && !store.read('ca.key')) {
+    const message = `${space.show(store.shown('ca.key'))} is missing, but ${space.show(copy)} is still there`;
+    const hint = 'copy it back; or, if the key should only be stored externally, remove it from nodes/ too';
+    throw new BootstrapError('refused', message, { hint });
+  }
+}
+
+/** Whether the rendered files include a current or previous control-plane node. */
+const holdsControlPlaneNode = (nodes: string): boolean =>
+  readdirSync(nodes).some((name) => existsSync(join(nodes, name, 'etc/kubernetes/pki/ca.crt')));
+
+/** @throws BootstrapError `refused` if files would be overwritten that bootstrap has not written */
+function refuseForeign(paths: readonly string[]): void {
+  if (!paths.length) return;
+  throw new BootstrapError('refused', 'files that bootstrap has not created are in the way', {
+    faults: paths.map((path) => errorAt(undefined, `${path} would be overwritten`)),
+    hint: 'move them away, or choose another directory with --dir',
+  });
+}

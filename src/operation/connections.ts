@@ -1,0 +1,328 @@
+import type { ApiClient } from '../clients/api-client.ts';
+import { retryFor } from '../clients/api-retry.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
+import { kubeletHealth } from '../health/component-health.ts';
+import { apiAt, reachApi } from '../health/endpoints/reach.ts';
+import { findApi } from '../health/find-api.ts';
+import {
+  findStaleDirectory,
+  readApiRecord,
+  readGenerationRecords,
+  rejectStaleDirectory,
+} from '../health/generations.ts';
+import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
+import { type NodeClient, openNodeClient } from '../health/node-client.ts';
+import type { HostPort } from '../kubernetes/addresses.ts';
+import { openAgent } from '../machines/open-agent.ts';
+import { openTransport } from '../machines/open-transport.ts';
+import { machinePackages } from '../machines/packages.ts';
+import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
+import { type ProbeTarget, probeFrom } from '../machines/probe.ts';
+import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
+import type { Reach, Transport } from '../machines/transport.ts';
+import { type Bundle, bundleDigest } from '../node-files/node-files.ts';
+import { apiPlace } from '../render/view/common.ts';
+import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { secondsText } from '../util/text.ts';
+import { scaled } from '../util/timeouts.ts';
+import { checkResult, waitFor, withoutNodeName } from '../util/wait.ts';
+import type { RenderedDirectory } from './cluster-directory.ts';
+import type { Workspace } from './load-cluster.ts';
+import type { Run } from './run.ts';
+
+export interface Connections {
+  /** In the order of the cluster file. */
+  readonly controlPlane: readonly ManagedNode[];
+  /** Worker nodes in the order of the cluster file. */
+  readonly workers: readonly WorkerNode[];
+  readonly nodeClients: ReadonlyMap<string, NodeClient>;
+  readonly observer: Observer;
+  /** The API at its endpoint, through a worker: for use without connected control-plane nodes. */
+  readonly apiThroughWorker: () => Promise<ApiClient>;
+  /**
+   * Functions that connect to a port of any node, in order of preference: from that machine itself, if it is connected, then from
+   * control-plane nodes.
+   */
+  readonly waysTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
+  readonly unreachable: ReadonlyMap<string, BootstrapError>;
+  /** Aborted if the user interrupts the run. */
+  readonly signal: AbortSignal;
+  /** Sets or removes the function that is called if the command fails, before the connections are closed. */
+  readonly onFailure: (report: FailureReport | undefined) => void;
+}
+
+export type FailureReport = (error: unknown) => Promise<void>;
+
+interface ConnectionsInput {
+  readonly space: Workspace;
+  readonly cluster: Cluster;
+  /** The desired files, and the certificates that bootstrap authenticates with. */
+  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities'>;
+  /** Nodes that must be reachable. Others are skipped if they are not. */
+  readonly needed: ReadonlySet<string>;
+  /** Machines to connect to; default: the control-plane nodes. */
+  readonly machines?: ReadonlySet<string>;
+}
+
+/**
+ * Connects to the control-plane nodes and other machines, and disconnects at the end.
+ * @throws BootstrapError `unreachable` with every needed node that is unreachable
+ */
+export async function withConnections<T>(
+  run: Pick<Run, 'signal' | 'step'>,
+  input: ConnectionsInput,
+  work: (connections: Connections) => Promise<T>,
+): Promise<T> {
+  const { signal } = run;
+  const { space, cluster, needed } = input;
+  const { bundles, identities } = input.rendered;
+  const names = cluster.nodes.map(({ name }) => name);
+  const { machines = new Set(names) } = input;
+  const scripts = { packageDir: space.packageDir, signal };
+  return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
+    const nodeClients = new Map<string, NodeClient>();
+    let through: Promise<ApiClient> | undefined;
+    let reportFailure: FailureReport | undefined;
+    try {
+      const reached = (nodes: readonly ClusterNode[]) =>
+        nodes.flatMap((node) => {
+          const transport = transports.get(node.name);
+          const bundle = bundles.find((each) => each.node === node.name);
+          if (!transport || !bundle || unreachable.has(node.name)) return [];
+          const found = {
+            name: node.name,
+            node,
+            bundle,
+            digest: bundleDigest(bundle),
+            transport,
+            agent: openAgent(transport, scripts),
+            packages: (cluster.packages ?? cluster.bundle) && machinePackages(transport, scripts),
+            look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
+            kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
+            monitor: transport.monitor.bind(transport),
+            probe: (targets: readonly ProbeTarget[], pods: readonly string[]) =>
+              probeFrom(transport, targets, scripts, pods),
+          };
+          return [found];
+        });
+      const controlPlane = reached(cluster.nodes).map(({ transport, ...node }): ManagedNode => {
+        nodeClients.set(node.name, openNodeClient(transport, identities, signal));
+        return node;
+      });
+      const workers = reached(cluster.workers).map(({ transport, ...node }): WorkerNode => {
+        const forward = transport.forward.bind(transport);
+        return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
+      });
+      return await work({
+        controlPlane,
+        workers,
+        nodeClients,
+        observer: liveObserver(nodeClients, names, cluster.etcd.kind === 'local'),
+        apiThroughWorker: async () => {
+          const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
+          if (!worker) throw new BootstrapError('unreachable', 'no connected machine can forward requests to the API');
+          through ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
+          return through;
+        },
+        waysTo: (node, { host, port }) => {
+          const own = unreachable.has(node) ? undefined : transports.get(node);
+          const [other] = nodeClients.values();
+          return [
+            ...(own ? [() => own.forward('127.0.0.1', port)] : []),
+            ...(other ? [() => other.reach({ address: host, port })] : []),
+          ];
+        },
+        unreachable,
+        signal,
+        onFailure: (report) => {
+          reportFailure = report;
+        },
+      });
+    } catch (error) {
+      await reportFailure?.(error);
+      throw error;
+    } finally {
+      await through?.then((api) => api.close()).catch(() => undefined);
+      for (const nodeClient of nodeClients.values()) nodeClient.close();
+    }
+  });
+}
+
+/**
+ * Like `withConnections`, but provides only the transports, by node name.
+ * @throws BootstrapError `unreachable` with every needed node that is unreachable
+ */
+export async function withTransports<T>(
+  { signal, step }: Pick<Run, 'signal' | 'step'>,
+  { cluster, machines, needed }: Required<Pick<ConnectionsInput, 'cluster' | 'needed' | 'machines'>>,
+  work: (transports: ReadonlyMap<string, Transport>, unreachable: ReadonlyMap<string, BootstrapError>) => Promise<T>,
+): Promise<T> {
+  const runDir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+  const transports = new Map(
+    allNodes(cluster)
+      .filter(({ name }) => machines.has(name))
+      .map((node) => [node.name, openTransport(node, runDir)] as const),
+  );
+  try {
+    const unreachable = new Map<string, BootstrapError>();
+    const connect = async (transport: Transport) => {
+      try {
+        await transport.connect(signal);
+      } catch (error) {
+        if (!(error instanceof BootstrapError)) throw error;
+        unreachable.set(transport.node, error);
+      }
+    };
+    await step(`connecting to ${[...transports.keys()].join(', ')}`, () =>
+      mapConcurrent([...transports.values()], connect, MACHINES_AT_ONCE),
+    );
+    const isWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
+    const missing = [...needed].flatMap((node) => unreachable.get(node) ?? []);
+    rejectUnreachable(missing, isWorker ? 'nodes' : 'control-plane nodes');
+    return await work(transports, unreachable);
+  } finally {
+    await Promise.all([...transports.values()].map((transport) => transport.close()));
+    removeRunDir(runDir);
+  }
+}
+
+/** The same connections with other desired bundles. */
+export function withBundles(connections: Connections, bundles: readonly Bundle[]): Connections {
+  const given = <T extends ManagedNode>(node: T): T => {
+    const bundle = bundles.find((each) => each.node === node.name) ?? node.bundle;
+    return { ...node, bundle, digest: bundleDigest(bundle) };
+  };
+  return { ...connections, controlPlane: connections.controlPlane.map(given), workers: connections.workers.map(given) };
+}
+
+/** @throws BootstrapError `unreachable` with these errors, if there are any */
+export function rejectUnreachable(errors: readonly BootstrapError[], what = 'nodes'): void {
+  const [first] = errors;
+  if (!first) return;
+  if (errors.length === 1) throw first;
+  // print a hint that applies to all nodes only once
+  const hint = errors.every((error) => error.hint === first.hint) ? first.hint : undefined;
+  const lines = errors.flatMap((error) => [
+    `  ${error.message}`,
+    ...(error.hint && !hint ? [`    ${error.hint}`] : []),
+  ]);
+  const message = [`${errors.length} ${what} cannot be reached`, ...lines].join('\n');
+  throw new BootstrapError('unreachable', message, hint === undefined ? {} : { hint });
+}
+
+/** @throws BootstrapError `refused` if one of these nodes has newer records than the cluster directory */
+export async function rejectStaleCopy(
+  { trust }: Pick<RenderedDirectory, 'trust'>,
+  nodes: readonly ManagedNode[],
+): Promise<void> {
+  const { witnesses } = await readGenerationRecords(nodes);
+  rejectStaleDirectory(findStaleDirectory(trust, [...witnesses.values()]));
+}
+
+/** Reads the manifests of all control-plane nodes again; errors of single nodes are ignored. */
+export async function refreshAll({ controlPlane, observer }: Connections): Promise<void> {
+  await Promise.all(controlPlane.map((node) => observer.refresh(node).catch(() => undefined)));
+}
+
+/** Seconds to wait for an API server to become ready again. */
+const API_SECONDS = 60;
+
+/**
+ * The API, through the first ready kube-apiserver.
+ * @param seconds how long to wait for one. By default, only if one was ready earlier in this run: then the failure is probably temporary.
+ * @throws BootstrapError `unreachable` if there is none; `failed` if interrupted
+ */
+export async function readyApi(connections: Connections, seconds?: number): Promise<ApiClient> {
+  const { nodeClients, workers, apiThroughWorker, signal } = connections;
+  if (!nodeClients.size && workers.length) return apiThroughWorker();
+  const first = await firstReady(connections);
+  if (first.ready) return first.ready.api();
+  const wasReady = [...nodeClients.values()].some((client) => client.wasApiReady());
+  const timeout = seconds ?? (wasReady ? scaled(API_SECONDS) : 0);
+  let found = first;
+  const look = async () => {
+    found = await firstReady(connections);
+    return checkResult(found.problems);
+  };
+  if (timeout) await waitFor(look, { seconds: timeout, signal });
+  const { ready, problems } = found;
+  if (ready) return ready.api();
+  const waited = timeout ? ` within ${secondsText(timeout)}` : '';
+  throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${problems.toSorted().join('; ')})`, {
+    hint: '`bootstrap status` shows more',
+  });
+}
+
+interface ApiSearch {
+  readonly ready?: NodeClient;
+  /** Empty if one is ready. */
+  readonly problems: readonly string[];
+}
+
+async function firstReady({ nodeClients, unreachable }: Connections): Promise<ApiSearch> {
+  const problems = [...unreachable].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
+  for (const [node, nodeClient] of nodeClients) {
+    const health = await nodeClient.health('kube-apiserver');
+    if (health.ok) return { ready: nodeClient, problems: [] };
+    problems.push(`${node}: ${health.seen}`);
+  }
+  return { problems };
+}
+
+/** The API servers of all connected control-plane nodes; without these, the endpoint through a worker. */
+export function apisOf({ nodeClients, workers, apiThroughWorker }: Connections): readonly Pick<NodeClient, 'api'>[] {
+  return nodeClients.size || !workers.length ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
+}
+
+/** The client of a control-plane node. @throws BootstrapError `unreachable` */
+export function clientOf({ nodeClients }: Pick<Connections, 'nodeClients'>, node: string): NodeClient {
+  const client = nodeClients.get(node);
+  if (client) return client;
+  throw new BootstrapError('unreachable', `${node} is unreachable`);
+}
+
+/** Like `readyApi`, but without waiting: undefined if no kube-apiserver is ready. */
+export async function anyApi(connections: Connections): Promise<ApiClient | undefined> {
+  await refreshAll(connections);
+  return readyApi(connections, 0).catch(() => undefined);
+}
+
+/** Provides the API of the cluster. @param input with `isChange`, a stale cluster directory is rejected */
+export function withApi<T>(
+  run: Pick<Run, 'signal' | 'step'>,
+  { rendered, isChange, ...input }: ApiInput,
+  work: (api: ApiClient) => Promise<T>,
+): Promise<T> {
+  return withConnections(run, { ...input, rendered, needed: new Set() }, async (connections) => {
+    await refreshAll(connections);
+    const api = await readyApi(connections);
+    if (isChange) rejectStaleDirectory(findStaleDirectory(rendered.trust, [await readApiRecord(api)]));
+    return work(api);
+  });
+}
+
+/**
+ * Provides the API of the cluster without SSH: at its endpoint, or at a control-plane node.
+ * @throws BootstrapError `unreachable` if no API server is ready, `refused` if the cluster directory is stale
+ */
+export async function withApiOnly<T>(
+  { signal }: Pick<Run, 'signal'>,
+  cluster: Cluster,
+  { identities, trust }: Pick<RenderedDirectory, 'identities' | 'trust'>,
+  work: (api: ApiClient) => Promise<T>,
+): Promise<T> {
+  const api = await findApi(cluster, identities, retryFor(0, signal), () => undefined);
+  try {
+    rejectStaleDirectory(findStaleDirectory(trust, [await readApiRecord(api)]));
+    return await work(api);
+  } finally {
+    api.close();
+  }
+}
+
+interface ApiInput extends Pick<ConnectionsInput, 'space' | 'cluster'> {
+  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
+  readonly isChange: boolean;
+}

@@ -1,0 +1,189 @@
+import { type ApiClient, isSuccess, messageOf } from '../clients/api-client.ts';
+import { GENERATIONS_PATH } from '../health/generations.ts';
+import { factsRequest, readReachable } from '../health/managed-node.ts';
+import { firstAnswer, type NodeClient } from '../health/node-client.ts';
+import { runProgram } from '../machines/run-program.ts';
+import { errorText } from '../util/errors.ts';
+import { isMap, type Json, type JsonMap, mapOf, parseJson, textAt, textsAt } from '../util/json.ts';
+import { thisUser } from '../util/lock.ts';
+import { log, loggedCommand } from '../util/log.ts';
+import { grouped, oneLine } from '../util/text.ts';
+import type { RenderedCluster } from './cluster-directory.ts';
+import { apisOf, type Connections, refreshAll, withConnections } from './connections.ts';
+import type { Workspace } from './load-cluster.ts';
+import { type ReaderInput, withReader } from './reader.ts';
+import type { Run } from './run.ts';
+
+/** What a change has done so far. */
+interface Changes {
+  /** Node name → its new revision. */
+  readonly revisions?: Readonly<Record<string, number>>;
+  /** Pods and kubelets. */
+  readonly restarted?: readonly string[];
+  /** Number of created or changed API objects. */
+  readonly objects?: number;
+}
+
+/** A change of the cluster, as stored in the API and printed with `-o json`. */
+export interface HistoryEntry extends Changes {
+  /** ISO 8601. */
+  readonly begun: string;
+  /** Undefined if the command was killed, or is still running. */
+  readonly ended?: string;
+  /** `ann@desk`. */
+  readonly by: string;
+  /** `nodes remove w1`; undefined if only the revisions of the nodes show the change. */
+  readonly command?: string;
+  /** The git commit of the cluster directory. */
+  readonly commit?: string;
+  /** The directory had changes that are not in this commit. */
+  readonly modified?: boolean;
+  readonly error?: string;
+}
+
+const PREFIX = 'change-';
+
+/** Number of changes that are kept. */
+const MOST = 50;
+
+interface RecordOptions {
+  readonly space: Pick<Workspace, 'dir'>;
+  /** Clients of the API; the first one that works is used. */
+  readonly apis: readonly Pick<NodeClient, 'api'>[];
+  /** Called at the end, also after a failure. */
+  readonly changes?: () => Changes;
+  /** Receives a function that records an error after all: the command may still fail in the checks that follow the change. */
+  readonly onFailure?: Connections['onFailure'];
+}
+
+/**
+ * Records in the API who changes the cluster, from which git commit, and with which result. Without an API that responds, the change
+ * is carried out anyway: then only the revisions of the nodes show it.
+ */
+export async function recorded<T>(
+  { space, apis, changes = () => ({}), onFailure }: RecordOptions,
+  work: () => Promise<T>,
+): Promise<T> {
+  const save = async (entry: HistoryEntry) => {
+    try {
+      await firstAnswer(apis, (api) => saveIn(api, entry));
+    } catch (error) {
+      log('info', `the change is not in the history: ${errorText(error)}`);
+    }
+  };
+  const begun = {
+    begun: new Date().toISOString(),
+    by: thisUser(),
+    command: loggedCommand(),
+    ...(await commitIn(space)),
+  };
+  const end = (error?: unknown) => {
+    const why = error === undefined ? {} : { error: oneLine(errorText(error), 300) };
+    return save({ ...begun, ended: new Date().toISOString(), ...changes(), ...why });
+  };
+  // an error from here on does not belong to an earlier change of this command
+  onFailure?.(undefined);
+  await save(begun);
+  const result = await work().catch(async (error: unknown) => {
+    await end(error);
+    throw error;
+  });
+  await end();
+  onFailure?.(end);
+  return result;
+}
+
+/** Each change is a separate field, so that commands that run at the same time do not overwrite each other's. */
+async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Promise<void> {
+  const patch = async (data: JsonMap) => {
+    const request = {
+      contentType: 'application/merge-patch+json',
+      query: { fieldManager: 'bootstrap-history' },
+      seconds: 5,
+    };
+    const answer = await api.request('PATCH', GENERATIONS_PATH, { ...request, body: { data } });
+    if (!isSuccess(answer)) throw new Error(messageOf(answer));
+    return answer.body;
+  };
+  const object = await patch({ [PREFIX + entry.begun.replaceAll(':', '.')]: JSON.stringify(entry) });
+  const names = Object.keys(textsAt(object, 'data')).filter((name) => name.startsWith(PREFIX));
+  const old = names.sort().slice(0, -MOST);
+  if (old.length) await patch(mapOf(old.map((name) => [name, null])));
+}
+
+/** The current commit, if the cluster directory is in a git repository. */
+async function commitIn({ dir }: Pick<Workspace, 'dir'>): Promise<Pick<HistoryEntry, 'commit' | 'modified'>> {
+  const words = ['git', '--no-optional-locks', '-C', dir, 'status', '--porcelain=v2', '--branch', '--', '.'];
+  const lines = (await runProgram(words)).stdout.toString().split('\n').filter(Boolean);
+  const commit = /^# branch\.oid ([0-9a-f]{40,64})$/.exec(lines[0] ?? '')?.[1];
+  return commit === undefined ? {} : { commit, modified: lines.some((line) => !line.startsWith('# ')) };
+}
+
+/** The recorded changes of a cluster, oldest first. @param object the ConfigMap `kube-system/bootstrap` */
+export function historyIn(object: Json | undefined): readonly HistoryEntry[] {
+  const fields = Object.entries(textsAt(object, 'data')).filter(([name]) => name.startsWith(PREFIX));
+  return fields
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .flatMap(([, text]) => {
+      const entry = parseJson(text);
+      return isMap(entry) && textAt(entry, 'begun') && textAt(entry, 'by') ? [entry as unknown as HistoryEntry] : [];
+    });
+}
+
+/** A revision on a node. */
+interface NodeRevision {
+  readonly node: string;
+  readonly number: number;
+  readonly at: string;
+  readonly by: string;
+}
+
+/** Adds the revisions that are in no recorded change, because the API did not respond, or an earlier version applied them. */
+export function withRevisions(
+  entries: readonly HistoryEntry[],
+  revisions: readonly NodeRevision[],
+): readonly HistoryEntry[] {
+  const isKnown = ({ node, number }: NodeRevision) => entries.some((entry) => entry.revisions?.[node] === number);
+  // one change installs them on one node after the other
+  const groups = grouped(
+    revisions
+      .filter((each) => !isKnown(each))
+      .map((each) => [`${each.number} ${each.by} ${each.at.slice(0, 13)}`, each]),
+  );
+  const others = [...groups.values()].flatMap((group): readonly HistoryEntry[] => {
+    const times = group.map(({ at }) => at).sort();
+    const [begun = '', ended = begun] = [times[0], times.at(-1)];
+    const [{ by = '' } = {}] = group;
+    return [{ begun, ended, by, revisions: Object.fromEntries(group.map(({ node, number }) => [node, number])) }];
+  });
+  return [...entries, ...others].sort((a, b) => Date.parse(a.begun) - Date.parse(b.begun));
+}
+
+/** The changes of a cluster in the API, for read-only access. */
+export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<readonly HistoryEntry[]> {
+  return withReader(run, input, async ({ api }) => historyIn(await api.get(GENERATIONS_PATH)));
+}
+
+/**
+ * The changes of a cluster, oldest first, from the API and from the revisions on its control-plane nodes.
+ * @returns also why the API is unavailable, and which nodes are unreachable
+ */
+export function readHistory(run: Run, { space, loaded: { cluster }, rendered }: RenderedCluster) {
+  return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
+    await refreshAll(connections);
+    const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));
+    const [object, { found, unreachable }] = await Promise.all([
+      inApi.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error)))),
+      readReachable(connections.controlPlane, async (node) => {
+        const { revisions } = await node.agent.facts(factsRequest(node));
+        return revisions.map(({ number, at, by }) => ({ node: node.name, number, at, by }));
+      }),
+    ]);
+    const isSilent = object instanceof Error;
+    return {
+      entries: withRevisions(isSilent ? [] : historyIn(object), found.flat()),
+      silent: isSilent ? object.message : undefined,
+      unreachable: [...connections.unreachable.keys(), ...unreachable.keys()],
+    };
+  });
+}

@@ -1,0 +1,308 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import type { Cluster, PackageSettings } from '../config/cluster.ts';
+import { commonDir, type GivenSources, OUTSIDE, pathBelow, TRUST_HINT } from '../config/contents.ts';
+import {
+  clusterFileError,
+  type InspectedCluster,
+  inspectCluster,
+  type LoadedCluster,
+  type LoadOptions,
+  loadCluster,
+} from '../config/load.ts';
+import { type ProfileFolder, profileNames } from '../config/profiles.ts';
+import { readBytes, readTextFile } from '../config/read-file.ts';
+import { loadCatalogue } from '../kubernetes/catalogue.ts';
+import { openOfflineBundle } from '../offline/bundle.ts';
+import { type Addon, addonWarnings, MAX_ADDON, readAddon } from '../render/cluster/addons.ts';
+import { asWarnings, type RenderContext } from '../render/context.ts';
+import { checkCluster } from '../render/render.ts';
+import { builtinTemplates } from '../render/template/builtin.ts';
+import { checkUserTemplates } from '../render/template/omissions.ts';
+import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
+import { withUserTemplates } from '../render/template/user.ts';
+import type { OwnAddons } from '../rollout/objects/addons.ts';
+import { BootstrapError, errorAt, errorText, type Fault, uniqueFaults, warningAt } from '../util/errors.ts';
+import { fileError } from '../util/file-error.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
+import { didYouMean } from '../util/text.ts';
+
+/** Command-line options that override the cluster file, or apply to `addons/`. */
+export interface ClusterOptions {
+  readonly profile?: readonly string[];
+  readonly set?: readonly string[];
+  /** Instead of `spec.bundle.file`. */
+  readonly bundle?: string;
+  /** Delete objects of addons that are no longer in any file of `addons/`. */
+  readonly prune?: boolean;
+}
+
+/** A cluster file that is not on disk yet. */
+interface NewClusterFile {
+  /** Without a byte-order mark, with LF line endings. */
+  readonly text: string;
+  /** Files that it refers to and that do not exist yet. */
+  readonly sources?: GivenSources | undefined;
+}
+
+/** A cluster without errors, and what is needed to render it. */
+export interface CheckedCluster extends OwnAddons {
+  readonly cluster: Cluster;
+  readonly context: RenderContext;
+  readonly warnings: readonly Fault[];
+}
+
+/** A bundle or template that cannot be used. The cluster is loaded without it. */
+interface BrokenPart {
+  readonly kind: 'bundle' | 'template' | 'common template';
+  /** Whether the files of the nodes would be different with it. */
+  readonly changesFiles: boolean;
+  readonly faults: readonly Fault[];
+  readonly error: unknown;
+}
+
+/** A cluster with all of its errors that can be found without rendering it. */
+export interface UncheckedCluster extends Omit<CheckedCluster, 'warnings'>, Omit<InspectedCluster, 'cluster'> {
+  readonly broken: readonly BrokenPart[];
+}
+
+/** Loads the cluster of this workspace. @throws BootstrapError with every error in the cluster file */
+export const load = (space: Workspace, options: ClusterOptions): LoadedCluster =>
+  withHint(space, () => loadCluster(loadOptions(space, options)));
+
+/**
+ * Loads the cluster and also checks what rendering it shows: flags, patches, files, ports.
+ * @param use `validate`: files that the cluster file does not install count as missing; `keep`: the command installs no settings, so
+ * errors in them are warnings
+ * @throws BootstrapError with all errors of both kinds
+ */
+export async function loadChecked(
+  space: Workspace,
+  options: ClusterOptions,
+  instead?: NewClusterFile,
+  use: 'validate' | 'install' | 'keep' = 'install',
+): Promise<CheckedCluster> {
+  const { faults, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
+  rejectBroken(broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'));
+  const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
+  const found = [
+    ...asWarnings(broken.flatMap((part) => part.faults)),
+    ...faults,
+    ...checkCluster(loaded.cluster, loaded.context),
+  ];
+  const all = uniqueFaults(
+    found.map((fault) => (use === 'validate' && fault.dependsOnNode ? { ...fault, severity: 'error' } : fault)),
+  );
+  if (all.some((fault) => fault.severity === 'error')) throw clusterFileError(space.show(space.clusterFile), all);
+  return { ...loaded, warnings: [...all, ...checkUserTemplates(loaded.cluster, loaded.context)] };
+}
+
+/** @throws BootstrapError with the error of the bundle, or with the errors in all templates */
+function rejectBroken(broken: readonly BrokenPart[]): void {
+  const bundle = broken.find(({ kind }) => kind === 'bundle');
+  if (bundle) throw bundle.error;
+  const faults = broken.flatMap((part) => part.faults);
+  if (faults.length) throw new BootstrapError('cluster-file', 'there are errors in the templates', { faults });
+}
+
+/** The faults that an error consists of. */
+export function faultsOf(error: unknown): readonly Fault[] {
+  if (!(error instanceof BootstrapError)) return [errorAt(undefined, errorText(error))];
+  return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
+}
+
+/** Loads a cluster despite its errors. @throws BootstrapError if it has no nodes */
+export async function loadUnchecked(
+  space: Workspace,
+  options: ClusterOptions,
+  instead?: NewClusterFile,
+): Promise<UncheckedCluster> {
+  const from = loadOptions(space, options, instead);
+  const { cluster, faults, omitted } = withHint(space, () => inspectCluster(from));
+  if (!cluster) throw clusterFileError(from.shown, faults);
+  const { templates, broken } = await loadTemplates(space);
+  let { packages } = cluster;
+  try {
+    if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
+    packages ??= bundledPackages(cluster);
+  } catch (error) {
+    broken.push({ kind: 'bundle', changesFiles: false, faults: faultsOf(error), error });
+  }
+  let addons: { readonly found: readonly Addon[] | undefined } | undefined;
+  const readOnce = () => {
+    addons ??= { found: addonsIn(space) };
+    return addons.found;
+  };
+  return {
+    cluster: { ...cluster, packages },
+    context: { catalogue: await loadCatalogue(cluster.version.minor), templates },
+    faults: [...unread(space), ...faults],
+    omitted,
+    broken,
+    addons: readOnce,
+    prunes: () => options.prune === true,
+  };
+}
+
+/** If the bundle has packages, `spec.packages` is not needed. */
+function bundledPackages({ bundle }: Pick<Cluster, 'bundle'>): PackageSettings | undefined {
+  if (!bundle || !existsSync(bundle.file) || !openOfflineBundle(bundle.file).platforms.size) return undefined;
+  const from = (name: string) => ({ kind: 'bundle', name }) as const;
+  const defaults = { containerdVersion: '', drain: true, openFirewalld: false, permissiveSelinux: false };
+  return { kubelet: from('kubelet'), containerd: from('containerd'), ...defaults };
+}
+
+function loadOptions(
+  { dir, clusterFile, show, profileFolders, trusted }: Workspace,
+  options: ClusterOptions,
+  instead?: NewClusterFile,
+): LoadOptions {
+  const bundle = options.bundle === undefined ? undefined : resolve(options.bundle);
+  return {
+    file: clusterFile,
+    shown: show(clusterFile),
+    profileFolders,
+    dir,
+    trusted,
+    ...(instead && { text: instead.text }),
+    ...(instead?.sources && { sources: instead.sources }),
+    ...(options.profile && { profiles: options.profile }),
+    sets: [...(options.set ?? []), ...(bundle === undefined ? [] : [`spec.bundle.file=${JSON.stringify(bundle)}`])],
+  };
+}
+
+/** Adds a hint to the error for a missing cluster file. */
+export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T {
+  try {
+    return read();
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || error.missingFile !== show(clusterFile)) throw error;
+    const other = otherSpelling(clusterFile);
+    const hint = existsSync(other)
+      ? `the cluster file is called cluster.yaml: \`mv ${shellQuoted(show(other))} ${shellQuoted(show(clusterFile))}\``
+      : '`bootstrap init` creates a cluster file; --dir and --file set its location';
+    throw new BootstrapError('usage', error.message, { hint });
+  }
+}
+
+const otherSpelling = (clusterFile: string) => clusterFile.replace(/\/cluster\.yaml$/, '/cluster.yml');
+
+/** Warns about `cluster.yml`, which is ignored: a user who edits it would not see any effect. */
+function unread({ clusterFile, show }: Workspace): readonly Fault[] {
+  const other = otherSpelling(clusterFile);
+  if (other === clusterFile || !existsSync(other)) return [];
+  const message = `${show(other)} is not read: the cluster file is ${show(clusterFile)}`;
+  return [warningAt(undefined, message, 'keep one of the two')];
+}
+
+/** Checks the profiles from the command line. @throws BootstrapError `usage` with the most similar name for an unknown one */
+export function checkProfileNames(names: readonly string[], folders: readonly ProfileFolder[]): void {
+  if (!names.length) return;
+  const known = profileNames(folders);
+  for (const name of names) {
+    if (known.includes(name)) continue;
+    throw new BootstrapError('usage', `profile ${JSON.stringify(name)} does not exist`, {
+      hint: didYouMean(name, known) ?? `profiles: ${known.join(', ')}`,
+    });
+  }
+}
+
+/** The directories of one run: the cluster directory and this package. */
+export interface Workspace {
+  readonly dir: string;
+  readonly clusterFile: string;
+  /** Formats a path for messages: relative to the working directory, unless that is longer. */
+  readonly show: (path: string) => string;
+  readonly profileFolders: readonly ProfileFolder[];
+  /** The root directory of the package, with `profiles/` and `templates/`. */
+  readonly packageDir: string;
+  /**
+   * If false, the cluster file may come from another person: it cannot read files outside of the cluster directory, start
+   * programs on this machine or change it, unless the user allows it on the command line or in the environment.
+   */
+  readonly trusted: boolean;
+}
+
+/** Loads the flags of the cluster's minor version, and the built-in and user-defined templates. */
+export async function renderContext(cluster: Cluster, space: Workspace): Promise<RenderContext> {
+  const { templates, broken } = await loadTemplates(space);
+  rejectBroken(broken);
+  return { catalogue: await loadCatalogue(cluster.version.minor), templates };
+}
+
+/** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
+export function refuseOutside(
+  { dir, show, trusted }: Workspace,
+  file: string,
+  code: 'refused' | 'cluster-file' = 'refused',
+): void {
+  if (!trusted && pathBelow(dir, file) === undefined)
+    throw new BootstrapError(code, `${show(file)} ${OUTSIDE}`, { hint: TRUST_HINT });
+}
+
+function addonsIn(space: Workspace): readonly Addon[] | undefined {
+  const files = filesIn(space, 'addons', /\.(ya?ml|json)$/);
+  for (const { path } of files) refuseOutside(space, path, 'cluster-file');
+  // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
+  if (!files.length) return undefined;
+  const faults: Fault[] = [];
+  const addons = files.flatMap(({ name, path, file }) => {
+    try {
+      return [readAddon(name, file, readBytes(path, file, MAX_ADDON))];
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      faults.push(...faultsOf(error));
+      return [];
+    }
+  });
+  if (!faults.length) return addons;
+  throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
+    faults,
+  });
+}
+
+/** Also reads `addons/`, for commands that do not apply them. @throws BootstrapError `cluster-file` with the errors in all files */
+export function withAddonWarnings(loaded: CheckedCluster): CheckedCluster {
+  return { ...loaded, warnings: [...loaded.warnings, ...addonWarnings(loaded.addons())] };
+}
+
+/** The built-in templates, replaced by those in `common/`, and these by the templates of the cluster. */
+async function loadTemplates(space: Workspace): Promise<{ templates: TemplateSet; broken: BrokenPart[] }> {
+  let templates = builtinTemplates();
+  const broken: BrokenPart[] = [];
+  for (const dir of [commonDir(space.dir) ?? [], space.dir].flat()) {
+    const kind = dir === space.dir ? 'template' : 'common template';
+    const skip = (error: unknown, changesFiles: boolean) =>
+      broken.push({ kind, changesFiles, faults: faultsOf(error), error });
+    const add = async (name: string, path: string, file: string) => {
+      refuseOutside({ ...space, dir }, path, 'cluster-file');
+      templates = await withUserTemplates(templates, [{ name, file, text: readTextFile(path, file) }]);
+    };
+    try {
+      for (const { name: fileName, path, file } of filesIn({ ...space, dir }, 'templates', /\.hbs$/)) {
+        const name = fileName.replace(/\.hbs$/, '');
+        // `common/` may also contain the templates of other programs
+        const isUsed = kind === 'template' || TEMPLATE_NAMES.some((each) => each === name);
+        await add(name, path, file).catch((error: unknown) => skip(error, isUsed));
+      }
+    } catch (error) {
+      skip(error, true);
+    }
+  }
+  return { templates, broken };
+}
+
+/** The files in a folder of the cluster directory, sorted by name. @returns `file`: the path for messages */
+function filesIn(space: Workspace, folder: string, pattern: RegExp) {
+  const root = join(space.dir, folder);
+  let names: readonly string[];
+  try {
+    names = existsSync(root) ? readdirSync(root, { recursive: true, encoding: 'utf8' }) : [];
+  } catch (error) {
+    throw fileError(space.show(root), 'read', error);
+  }
+  return names
+    .filter((name) => pattern.test(name))
+    .sort()
+    .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
+}

@@ -1,0 +1,237 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type ApiClient, isSuccess, messageOf, openApi, reasonOf } from '../clients/api-client.ts';
+import { readKubeconfig, unusedProxy } from '../clients/kubeconfig.ts';
+import { ProbeError } from '../clients/probe-error.ts';
+import type { Cluster } from '../config/cluster.ts';
+import {
+  type DirectoryTrust,
+  findStaleDirectory,
+  readApiRecord,
+  type StaleDirectory,
+  staleDirectoryLines,
+} from '../health/generations.ts';
+import { nameOnNode } from '../health/manifest.ts';
+import { type ApiView, addressesIn, lookThroughApi } from '../health/through-api.ts';
+import type { HostPort } from '../kubernetes/addresses.ts';
+import { readManifest } from '../kubernetes/manifest.ts';
+import type { Bundle } from '../node-files/node-files.ts';
+import { certificatesIn } from '../pki/certificate.ts';
+import { GENERATIONS, readGenerations } from '../pki/generation.ts';
+import { day } from '../pki/life.ts';
+import { availablePki } from '../pki/list.ts';
+import type { Authority, Pki } from '../pki/pki.ts';
+import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
+import { manifestPath } from '../render/draft-node.ts';
+import { renderCluster } from '../render/render.ts';
+import { INPUTS_DIGEST } from '../render/stamp.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { jsonText, textAt } from '../util/json.ts';
+import type { Pem } from '../util/secret.ts';
+import { listed } from '../util/text.ts';
+import { inventoryOf } from './cluster-directory.ts';
+import { type CheckedCluster, refuseOutside, type Workspace } from './load-cluster.ts';
+import type { Run } from './run.ts';
+
+/** The API with read-only access, whatever the kubeconfig allows. */
+type ReadingApi = Pick<ApiClient, 'what' | 'request' | 'get' | 'list'>;
+
+/** A cluster as seen with a kubeconfig and the public parts of its directory, without keys or SSH access. */
+export interface ReaderSite {
+  readonly api: ReadingApi;
+  /** The API endpoint. */
+  readonly place: HostPort;
+  readonly view: ApiView;
+  /** The desired files, with empty secrets. */
+  readonly bundles: readonly Bundle[];
+  readonly identities: Pki;
+  readonly store: PkiStore;
+  readonly trust: DirectoryTrust;
+  readonly outdated: StaleDirectory | undefined;
+  /** Reads the last rendered file of a node from `nodes/`, if it exists. */
+  readonly rendered: RenderedFile;
+  /** Whether `nodes/` contains any files of this node. */
+  readonly isRendered: (node: string) => boolean;
+  /** Files that pods read at startup and that cannot be checked. */
+  readonly unseen: readonly string[];
+}
+
+type RenderedFile = (node: string, path: string) => Buffer | undefined;
+
+export interface ReaderInput {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  /** Path of the file. */
+  readonly kubeconfig: string;
+}
+
+/**
+ * Works only with the API: does not use SSH or etcd, does not read private keys, and sends only GET requests.
+ * @throws BootstrapError if the kubeconfig or the cluster does not allow that
+ */
+export async function withReader<T>(
+  run: Run,
+  { space, loaded, kubeconfig }: ReaderInput,
+  work: (site: ReaderSite) => Promise<T>,
+): Promise<T> {
+  const shown = space.show(kubeconfig);
+  const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER);
+  const proxy = unusedProxy(access.reach.host);
+  if (proxy) run.warn(proxy);
+  const [certificate] = certificatesIn(access.cert);
+  if (!certificate)
+    throw new BootstrapError('usage', `${shown}: its client certificate cannot be read`, { hint: ANOTHER });
+  const { notAfter } = certificate;
+  if (notAfter < Date.now())
+    throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, { hint: ANOTHER });
+  const client = openApi({ ...access, what: `the API at ${server}` });
+  try {
+    const api = readingOnly(client);
+    const stored = openPkiStore(space.dir);
+    const read: PkiStore['read'] = (path) => {
+      refuseOutside(space, stored.shown(path));
+      return stored.read(path);
+    };
+    const store = withoutKeys({ ...stored, read });
+    const [view, trust, outdated] = await run.step(`asking ${api.what}`, async () => {
+      await refuseStranger(api, shown, run.signal);
+      const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
+      // a copy without `pki/generations` cannot be compared
+      const found = own.generations.length ? findStaleDirectory(own, [await readApiRecord(api)]) : undefined;
+      if (found?.kind === 'unrelated') throw unrelated(found, shown);
+      const view = await lookThroughApi(api, { signal: run.signal });
+      if (!own.generations.length) refuseOtherMachines(loaded.cluster, view, shown);
+      return [view, own, found] as const;
+    });
+    const identities = withAuthority(availablePki(inventoryOf(space, loaded.cluster), store), access.ca as Pem, view);
+    const rendered: RenderedFile = (node, path) => {
+      const file = join(space.dir, 'nodes', node, path);
+      refuseOutside(space, file);
+      return existsSync(file) ? readFileSync(file) : undefined;
+    };
+    const wanted = renderOpen(loaded, identities, view, rendered);
+    return await work({
+      api,
+      place: access.reach,
+      view,
+      store,
+      trust,
+      outdated,
+      identities,
+      rendered,
+      isRendered: (node) => existsSync(join(space.dir, 'nodes', node)),
+      ...wanted,
+    });
+  } finally {
+    client.close();
+  }
+}
+
+const ANOTHER = 'ask someone with the keys of the cluster to create one: `bootstrap kubeconfig NAME --out FILE`';
+
+/** Prevents changes and reading Secrets, even with an admin kubeconfig. */
+function readingOnly(api: ApiClient): ReadingApi {
+  const guarded = <T extends readonly unknown[], R>(call: (path: string, ...rest: T) => R) => {
+    return (path: string, ...rest: T): R => {
+      // a namespace may be called `secrets`
+      if (/^\/api\/v1\/(namespaces\/[^/]+\/)?secrets(\/|$)/.test(path)) throw new Error(`a reader asks for ${path}`);
+      return call(path, ...rest);
+    };
+  };
+  return {
+    what: api.what,
+    get: guarded(api.get),
+    list: guarded(api.list),
+    request: (method, path, options) => {
+      if (method !== 'GET') throw new Error(`a reader sends ${method}`);
+      return guarded((at: string) => api.request(method, at, options))(path);
+    },
+  };
+}
+
+/** @throws BootstrapError if the API rejects the credentials or denies access */
+async function refuseStranger(api: ReadingApi, shown: string, signal: AbortSignal): Promise<void> {
+  const answer = await api.request('GET', '/api/v1/nodes', { query: { limit: 1 }, signal }).catch((error: unknown) => {
+    if (!(error instanceof ProbeError)) throw error;
+    const hint =
+      error.code === 'unreachable'
+        ? 'with --kubeconfig, only this address is used, so it must be reachable from here'
+        : `check that ${shown} is for this cluster, or ${ANOTHER}`;
+    throw new BootstrapError(error.code, error.message, { hint, cause: error });
+  });
+  if (isSuccess(answer)) return;
+  if (answer.status === 401)
+    throw new BootstrapError('failed', `${api.what} rejects the credentials in ${shown}`, {
+      hint: `they are for another cluster, or their CA was removed; ${ANOTHER}`,
+    });
+  if (answer.status === 403)
+    throw new BootstrapError('failed', `${api.what} does not allow ${shown} to read: ${messageOf(answer)}`, {
+      hint: 'an administrator must run `bootstrap apply` once, which grants this access',
+    });
+  throw new BootstrapError('unreachable', `${api.what} is not healthy: ${reasonOf(answer)} ${messageOf(answer)}`);
+}
+
+/** Without certificates in the directory, only the machines' addresses identify the cluster. @throws BootstrapError `refused` */
+function refuseOtherMachines({ name, nodes }: Cluster, view: ApiView, shown: string): void {
+  const there = addressesIn(view);
+  const isOwn = nodes.some(({ addresses }) => addresses.some((address) => there.includes(address)));
+  if (isOwn || !there.length || !nodes.length) return;
+  throw new BootstrapError('refused', `${shown} is for another cluster: its nodes have ${listed(there, 3)}`, {
+    hint: `no control-plane node of ${name} in the cluster file has one of these addresses`,
+  });
+}
+
+function unrelated(outdated: StaleDirectory, shown: string): BootstrapError {
+  const [first = '', ...more] = staleDirectoryLines(outdated);
+  return new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`)].join('\n'), {
+    hint: `check that ${shown} is for the cluster of this directory; if it is, use the cluster directory that was used last`,
+  });
+}
+
+/**
+ * If the directory has no certificates, as in git with unencrypted keys, uses the cluster CA from the kubeconfig. The flags of
+ * kube-controller-manager show whether the CA's key is external.
+ */
+function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
+  const own = pki.authorities.get('kubernetes');
+  if (!own) return pki;
+  const managers = [...pods].flatMap(([name, pod]) => (name.startsWith('kube-controller-manager-') ? [pod] : []));
+  const signs = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
+  const known: Authority = {
+    certificate: own.certificate || ca,
+    bundle: own.bundle || ca,
+    key: signs ? own.key : undefined,
+  };
+  return { ...pki, authorities: new Map([...pki.authorities, ['kubernetes', known]]) };
+}
+
+/**
+ * Renders the desired files as far as possible without keys. Some pods read keys at startup, so the digest of their files cannot
+ * be calculated. It is taken from the last rendered files if the pod's other files have not changed.
+ */
+function renderOpen({ cluster, context }: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
+  const { bundles } = renderCluster(cluster, identities, context);
+  const unseen = new Set<string>();
+  const known = (node: string, pod: string): string | undefined => {
+    const files = bundles.find((bundle) => bundle.node === node)?.files ?? [];
+    const starts = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
+    const isOpen = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
+    if (starts.every(isOpen)) return undefined;
+    const before = inputsIn(readManifest(rendered(node, manifestPath(pod)) ?? ''));
+    if (before)
+      return starts.filter(isOpen).every(({ path, content }) => rendered(node, path)?.equals(content))
+        ? before
+        : undefined;
+    const running = inputsIn(pods.get(nameOnNode(pod, node)));
+    if (running) unseen.add(pod);
+    return running;
+  };
+  const compared = renderCluster(cluster, identities, context, known);
+  return {
+    bundles: compared.bundles,
+    unseen: unseen.size ? [`whether files that ${listed([...unseen], 9)} read at startup would change`] : [],
+  };
+}
+
+const inputsIn = (pod: ReturnType<typeof readManifest>) =>
+  textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST) || undefined;

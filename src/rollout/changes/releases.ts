@@ -1,0 +1,73 @@
+import { lastFlag } from '../../kubernetes/command-line.ts';
+import { emulatedMinor, minorsBetween, type Release, releaseOf, releaseOfImage } from '../../kubernetes/version.ts';
+import type { PodComponent } from '../../render/layout.ts';
+import { grouped, listed } from '../../util/text.ts';
+import type { ProcessChange } from './refusal.ts';
+import type { Running } from './running.ts';
+
+/** The minor version whose APIs and storage format a kube-apiserver uses. Infinite if unknown. */
+export function behaviourOf(running: Pick<Running, 'processes'>): number {
+  const flags = running.processes.get(API_SERVER)?.flags ?? [];
+  const emulated = emulatedMinor(lastFlag(flags, 'emulated-version')?.value);
+  return Number(emulated ?? releaseIn(running, API_SERVER)?.minor ?? Number.POSITIVE_INFINITY);
+}
+
+/** The version of a component on each control-plane node, now or after the change. */
+export function releasesOf(
+  change: ProcessChange,
+  component: PodComponent,
+  when: 'now' | 'then' = 'now',
+): ReadonlyMap<string, Release> {
+  const wanted = new Map(when === 'then' ? change.controlPlane.map((node) => [node.node, node.wanted] as const) : []);
+  return new Map(
+    [...change.running.keys()].flatMap((node) => {
+      const then = wanted.get(node);
+      const release = then ? releaseIn(then, component) : releaseOn(change, node, component);
+      return release ? [[node, release] as const] : [];
+    }),
+  );
+}
+
+/** A component on one control-plane node that changes its minor version. */
+export type MinorStep = ReturnType<typeof minorSteps>[number];
+
+/** The version that a control-plane node runs; undefined if neither the image tag nor the etcd member reports it. */
+export function releaseOn(change: ProcessChange, node: string, component: PodComponent): Release | undefined {
+  const running = change.running.get(node);
+  const release = running && releaseIn(running, component);
+  if (release || component !== 'etcd') return release;
+  return releaseOf(change.etcd.versions?.get(node) ?? '');
+}
+
+export const releaseIn = ({ processes }: Pick<Running, 'processes'>, component: PodComponent): Release | undefined =>
+  releaseOfImage(processes.get(component)?.image ?? '');
+
+/** Control-plane nodes on which this component changes its minor version, as far as image tags show it. */
+export function minorSteps(change: ProcessChange, component: PodComponent) {
+  return change.controlPlane.flatMap(({ node, wanted, isReturn }) => {
+    const [from, to] = [releaseOn(change, node, component), releaseIn(wanted, component)];
+    // negative for a downgrade
+    const minors = from && to ? minorsBetween(from, to) : 0;
+    return from && to && minors ? [{ node, isReturn, from, to, minors }] : [];
+  });
+}
+
+/** Control-plane nodes that run this component in this minor version or an older one. */
+export function nodesNotAbove(change: ProcessChange, component: PodComponent, release: Release): readonly string[] {
+  const running = [...releasesOf(change, component)];
+  return running.flatMap(([node, found]) => (minorsBetween(found, release) >= 0 ? [node] : []));
+}
+
+/** Groups nodes with the same version change. */
+export function sameSteps(steps: readonly MinorStep[]) {
+  const groups = grouped(steps.map((step) => [`${releaseText(step.from)} ${releaseText(step.to)}`, step]));
+  return [...groups.values()].flatMap((same) => {
+    const [step] = same;
+    return step ? [{ nodes: listed(same.map(({ node }) => node)), step }] : [];
+  });
+}
+
+/** E.g. `1.36.2`. */
+export const releaseText = ({ major, minor, patch }: Release): string => `${major}.${minor}.${patch}`;
+
+export const API_SERVER = 'kube-apiserver';

@@ -1,0 +1,208 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { allNodes, type Cluster, hasKubeVip } from '../../config/cluster.ts';
+import { loadUnifiedDiff, type UnifiedDiff } from '../../config/unified-diff.ts';
+import { ETCD_MANIFEST } from '../../health/managed-node.ts';
+import { etcdDataDir } from '../../health/process.ts';
+import { isOfControlPlane, nodeThroughApi } from '../../health/through-api.ts';
+import type { PlanFacts } from '../../machines/node-facts.ts';
+import { type Bundle, type BundleFile, foundFile, manifestEffect } from '../../node-files/node-files.ts';
+import { effectWord } from '../../node-files/revision-index.ts';
+import { inventoryOf, removedNodeNames } from '../../operation/cluster-directory.ts';
+import { type ReaderInput, type ReaderSite, withReader } from '../../operation/reader.ts';
+import type { Run } from '../../operation/run.ts';
+import { listPki } from '../../pki/list.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
+import { keepingFirstFlags } from '../../render/initial-cluster.ts';
+import { INPUTS_DIGEST } from '../../render/stamp.ts';
+import { encryptionFlag } from '../../rollout/changes/etcd.ts';
+import { networkRefusals } from '../../rollout/changes/network.ts';
+import type { ProcessChange } from '../../rollout/changes/refusal.ts';
+import { processRefusals, refuse } from '../../rollout/changes/refuse-changes.ts';
+import { runningBy, runningWith } from '../../rollout/changes/running.ts';
+import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
+import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
+import { diffObjects } from '../../rollout/objects/diff-objects.ts';
+import { stateOf } from '../../rollout/plan/file-changes.ts';
+import { emptyPlan, planNode } from '../../rollout/plan/make-plan.ts';
+import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
+import { textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import { formerRights, objectsOf } from './api-objects.ts';
+import { listRemovedNodes, removalPart } from './removed-nodes.ts';
+
+/** What `apply` would change, according to the API and the public parts of the cluster directory. */
+export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen: ReadonlySet<string> }): Promise<Plan> {
+  const { space, loaded, chosen } = input;
+  const { cluster } = loaded;
+  return withReader(run, input, (site) =>
+    run.step('comparing the cluster with the cluster file', async () => {
+      const { api, bundles, outdated, trust } = site;
+      const diff = await loadUnifiedDiff();
+      const reissued = certificateChanges(input, site);
+      const nodesSeen = bundles.map((bundle) => lookAtNode(bundle, site));
+      const plans = nodesSeen
+        .filter(({ wanted }) => chosen.has(wanted.node))
+        .map((seen) => planSeen(seen, reissued, diff));
+      const hidden: string[] = [];
+      const onHidden = (object: string) => void hidden.push(object);
+      // without `pki/generations`, the directory cannot contain the cluster's record
+      const desired = trust.generations.length
+        ? objectsOf(loaded, site)
+        : clusterObjects(cluster, site.identities, loaded.context);
+      rejectBuiltinObjects(loaded.addons(), desired.objects);
+      // missing in git if keys are not encrypted
+      const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
+      const leaves = outdated ? undefined : await refuseChanges(cluster, nodesSeen, chosen, site);
+      const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, site);
+      const removed = await listRemovedNodes(api, former);
+      const isControlPlaneNode = ({ node }: NodePlan) => cluster.nodes.some(({ name }) => name === node);
+      return {
+        ...emptyPlan(cluster.name),
+        nodes: plans.filter(isControlPlaneNode),
+        workers: plans.filter((plan) => !isControlPlaneNode(plan)),
+        outdated,
+        parts: removed.length ? [removalPart(removed)] : [],
+        objects: [
+          ...(await diffObjects(api, desired, { onHidden })).changes,
+          ...(await planAddons(api, loaded, desired.objects, { onHidden, warn: run.warn })),
+          ...(hasKubeVip(cluster) ? [] : await formerRights(api)),
+        ],
+        unseen: [
+          ...site.unseen,
+          `${NO_POD}${bundles.some(({ node }) => site.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
+          ...(knowsFormer ? [] : ['which workers would be removed: only a directory with pki/ lists previous workers']),
+          ...(cluster.packages ? ['versions of kubelets and container runtimes'] : []),
+          ...(cluster.encryption.length ? ['with which keys Secrets and other objects are encrypted'] : []),
+          ...(leaves ? [`flags with which \`apply\` keeps a downgrade to ${leaves.from} possible`] : []),
+          ...(hidden.length ? [listed(hidden, 4)] : []),
+        ],
+      };
+    }),
+  );
+}
+
+/** Control-plane nodes that bootstrap has set up and that are no longer in the cluster file. */
+function leftControlPlane(cluster: Cluster, { view }: ReaderSite): ReadonlySet<string> {
+  const wanted = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
+  const ours = [...view.pods.values()].filter((pod) => textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST));
+  return new Set(ours.map((pod) => textAt(pod, 'spec', 'nodeName')).filter((name) => name && !wanted.has(name)));
+}
+
+const NO_POD = 'files that no control-plane pod shows, such as kubelet configurations';
+
+type Reissued = ReadonlyMap<string, FileChange['certificates']>;
+
+type SeenNode = ReturnType<typeof lookAtNode>;
+
+function lookAtNode(bundle: Bundle, site: ReaderSite) {
+  const { contact, contents: manifests, health } = nodeThroughApi(site.view, bundle);
+  const isKnown = contact.kind === 'api' && contact.isKnown;
+  const wanted = keepingFirstFlags(bundle, manifests.get(ETCD_MANIFEST));
+  const isReady = health['kube-apiserver']?.ok === true;
+  // `isKnown`: the API has a Node with this name; `files`: the current ones, as far as they are known
+  return { wanted, isKnown, files: isKnown ? filesSeen(wanted, manifests, site) : [], isReady };
+}
+
+/**
+ * Rejects changes that would break a running cluster. @returns the emulation that would end, if `apply` would keep it
+ * @throws BootstrapError `refused`
+ */
+async function refuseChanges(
+  cluster: Cluster,
+  nodes: readonly SeenNode[],
+  chosen: ReadonlySet<string>,
+  { api, view }: ReaderSite,
+): Promise<EmulationEnd | undefined> {
+  const there = nodes.flatMap(({ wanted, files, isReady }) => {
+    const now = runningBy(new Map(files.map(({ path, content }) => [path, content])));
+    const etcd = now.processes.get('etcd');
+    if (!now.processes.size) return [];
+    const etcdData = etcd ? [etcdDataDir(etcd)] : [];
+    return [{ node: wanted.node, now, wanted: runningWith(wanted), etcdData, isReturn: false, isReady }];
+  });
+  const names = new Set(there.map(({ node }) => node));
+  const change: ProcessChange = {
+    controlPlane: there.filter(({ node }) => chosen.has(node)),
+    running: new Map(there.map(({ node, now }) => [node, now])),
+    unseen: [],
+    // the API responds, so etcd has a quorum
+    etcd: { answering: names, healthy: names },
+    kubelets: new Map(
+      [...view.nodes].map(([name, node]) => [name, textAt(node, 'status', 'nodeInfo', 'kubeletVersion')]),
+    ),
+    readyApis: new Set(there.filter(({ isReady }) => isReady).map(({ node }) => node)),
+  };
+  const leaves = findEmulationEnd(change);
+  // `apply` would keep the emulation, which is a different change
+  if (!leaves)
+    refuse([
+      ...(await processRefusals(change)),
+      ...encryptionFlag(change),
+      ...(await networkRefusals(api, cluster.networking)),
+    ]);
+  return leaves;
+}
+
+function planSeen({ wanted, isKnown, files }: SeenNode, reissued: Reissued, diff: UnifiedDiff): NodePlan {
+  const contents = new Map(files.map(({ path, content }) => [path, content]));
+  const plan = planNode({ bundle: wanted, facts: factsOf(files, isKnown), contents, now: Date.now(), diff });
+  const certificates = wanted.files.flatMap((file): readonly FileChange[] => {
+    const change = isKnown && file.content.length ? reissued.get(file.content.toString()) : undefined;
+    if (!change) return [];
+    const { path, effect } = file;
+    const [before, after] = [stateOf(file), { ...stateOf(file), sha256: '' }];
+    const what = { kind: 'change', rewritten: true, sensitive: false } as const;
+    return [{ ...what, path, effect, before, after, certificates: change }];
+  });
+  return { ...plan, changes: [...plan.changes, ...certificates], currentRevision: undefined };
+}
+
+/** The files of an existing node: manifests according to its pods, others as last rendered, or assumed to be the desired ones. */
+function filesSeen(
+  { node, files }: Bundle,
+  manifests: ReadonlyMap<string, Buffer>,
+  { rendered, isRendered }: ReaderSite,
+): readonly BundleFile[] {
+  const wanted = files.flatMap((file) => {
+    if (isOfControlPlane(file)) {
+      const content = manifests.get(file.path);
+      return content ? [{ ...file, content }] : [];
+    }
+    if (file.sensitive || !file.content.length || !isRendered(node)) return [file];
+    const content = rendered(node, file.path);
+    return content ? [{ ...file, content }] : [];
+  });
+  const known = new Set(files.map(({ path }) => path));
+  const removed = [...manifests].filter(([path]) => !known.has(path));
+  return [...wanted, ...removed.map(([path, content]) => foundFile(path, content, manifestEffect('')))];
+}
+
+/** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
+function factsOf(files: readonly BundleFile[], isKnown: boolean): PlanFacts {
+  return {
+    kubelet: { active: 'unknown', enabled: 'unknown' },
+    files: new Map(files.map((file) => [file.path, { type: 'file', ...stateOf(file) }])),
+    manifests: [],
+    current: isKnown ? 0 : undefined,
+    index: files.map((file) => ({ path: file.path, effect: effectWord(file.effect), ...stateOf(file) })),
+    transaction: undefined,
+  };
+}
+
+/** Which certificates would be issued again because they expire soon or no longer match the cluster file. */
+function certificateChanges({ space, loaded: { cluster } }: ReaderInput, { store }: ReaderSite): Reissued {
+  const inventory = inventoryOf(space, cluster);
+  const now = new Date();
+  const { certificates } = listPki(inventory, store, { now });
+  return new Map(
+    certificates.flatMap(({ path, kind, state, facts }) => {
+      const text = store.read(path.replace(/^pki\//, ''))?.text;
+      const entry = inventory.leaves.find((leaf) => `pki/${leaf.path}.crt` === path);
+      if (kind !== 'leaf' || state === 'ok' || !facts || !entry || text === undefined) return [];
+      const sans = [...entry.dnsNames.map((name) => `DNS:${name}`), ...entry.addresses.map((each) => `IP:${each}`)];
+      const after = { ...facts, sans, notAfter: now.getTime() + inventory.certValidity, fingerprint: '' };
+      return [[text, { before: [facts], after: [after], at: now.getTime() }] as const];
+    }),
+  );
+}

@@ -1,0 +1,142 @@
+import { clusterFileError } from '../../config/load.ts';
+import { inventoryOf } from '../../operation/cluster-directory.ts';
+import {
+  type CheckedCluster,
+  type ClusterOptions,
+  faultsOf,
+  loadUnchecked,
+  type UncheckedCluster,
+  type Workspace,
+} from '../../operation/load-cluster.ts';
+import { type ListedCertificate, listPki } from '../../pki/list.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import { addonWarnings } from '../../render/cluster/addons.ts';
+import { asWarnings, type RenderContext } from '../../render/context.ts';
+import { checkCluster } from '../../render/render.ts';
+import { builtinTemplates } from '../../render/template/builtin.ts';
+import { checkUserTemplates } from '../../render/template/omissions.ts';
+import type { Template } from '../../render/template/template.ts';
+import { describeFault, type Fault, uniqueFaults, warningAt } from '../../util/errors.ts';
+
+/** A cluster whose certificates can be checked and renewed. With `context.onlyCertificates`, its other files must not be used. */
+export interface CertifiableCluster extends CheckedCluster {
+  /** The errors that prevent `apply`, as warnings. They are also part of `warnings`. */
+  readonly tolerated: readonly Fault[];
+  /** The errors in the cluster file and in the templates of the cluster directory. */
+  readonly errors: readonly Fault[];
+}
+
+/**
+ * Loads a cluster to check or renew its certificates. That depends only on the identities of the nodes and on the keys: certificates
+ * expire even if a template is broken, or a new version rejects a setting with which the cluster runs.
+ * @throws BootstrapError `cluster-file` if errors affect the identities of the nodes, the keys, or the connections to the nodes
+ */
+export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
+  const unchecked = await loadUnchecked(space, options);
+  const { cluster, addons, prunes } = unchecked;
+  const signs = openPkiStore(space.dir).read('ca.key') !== undefined;
+  const check = (context: RenderContext) => checkCluster(cluster, context, signs);
+  const found = uniqueFaults([...unchecked.faults, ...check(unchecked.context)]);
+  const failing = errorsIn(found).length ? failingTemplates(unchecked.context, check) : new Map<Template, Fault[]>();
+  const ofCommon = [...failing].flatMap(([{ file }, faults]) => (isOwnTemplate(space, file) ? [] : faults));
+  const errors = [
+    ...errorsIn(found).filter((fault) => !includes(ofCommon, fault)),
+    ...unchecked.broken.flatMap(({ kind, faults }) => (kind === 'template' ? faults : [])),
+  ];
+  if (errors.length && affectsCertificates(space, unchecked))
+    throw clusterFileError(space.show(space.clusterFile), uniqueFaults([...found, ...errors]));
+
+  const isIncomplete = errorsIn(found).length > 0 || unchecked.broken.some(({ changesFiles }) => changesFiles);
+  const context = isIncomplete
+    ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
+    : unchecked.context;
+  const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ faults }) => faults)]);
+  const warnings = uniqueFaults([...asWarnings(found), ...tolerated, ...checkUserTemplates(cluster, context)]);
+  return { cluster, context, addons, prunes, warnings, tolerated, errors };
+}
+
+/** Adds warnings about `addons/`, and about the files that a renewal does not update. */
+export function forRenewal(loaded: CertifiableCluster): CertifiableCluster {
+  const consequence = 'only certificates and keys are updated, because other files cannot be rendered';
+  const hint = 'fix the errors that `bootstrap config validate` lists';
+  const skipped = loaded.context.onlyCertificates ? [warningAt(undefined, consequence, hint)] : [];
+  return { ...loaded, warnings: [...loaded.warnings, ...asWarnings(addonFaults(loaded)), ...skipped] };
+}
+
+function addonFaults({ addons }: CheckedCluster): readonly Fault[] {
+  try {
+    return addonWarnings(addons());
+  } catch (error) {
+    return faultsOf(error);
+  }
+}
+
+const errorsIn = (faults: readonly Fault[]) => faults.filter(({ severity }) => severity === 'error');
+
+const includes = (faults: readonly Fault[], fault: Fault): boolean =>
+  faults.some((each) => describeFault(each) === describeFault(fault));
+
+const isOwnTemplate = (space: Workspace, file: string): boolean =>
+  file.startsWith(`${space.show(`${space.dir}/templates`)}/`);
+
+/** The templates of the user that cause errors, with these errors. */
+function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Fault[]) {
+  const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
+  const failing = new Map<Template, Fault[]>();
+  const anyway = own.length ? check(withoutTemplates(context, own)) : [];
+  for (const template of own) {
+    const others = own.filter((each) => each !== template);
+    const added = errorsIn(check(withoutTemplates(context, others))).filter((fault) => !includes(anyway, fault));
+    if (added.length) failing.set(template, added);
+  }
+  return failing;
+}
+
+/** Uses the built-in templates instead: they show which pods must restart for a new certificate. */
+function withoutTemplates(context: RenderContext, dropped: readonly Template[]): RenderContext {
+  const builtin = [...builtinTemplates()].filter(([name]) => dropped.some((each) => each.name === name));
+  return { ...context, templates: new Map([...context.templates, ...builtin]) };
+}
+
+/** Matches the paths of these fields and of everything in them, for the cluster and for single nodes. */
+const fields = (...names: readonly string[]) => new RegExp(`^spec\\.(?:nodes\\[\\d+\\]\\.)?(?:${names.join('|')})\\b`);
+
+/** An error in these fields could change the keys, or run programs on this machine. */
+const ESSENTIAL = fields('pki', 'encryption', 'ssh', 'transport');
+
+/** These fields only configure the programs on the nodes and the API objects. */
+const SETTINGS = fields(
+  '(?:apiServer|etcd\\.local|kubelet)\\.(?:extraArgs|extraEnvs|extraVolumes|resources|config)',
+  'bundle',
+  'controllerManager',
+  'dns',
+  'etcd\\.backup',
+  'files',
+  'hostCACertDirs',
+  'imageRepository',
+  'labels',
+  'monitoring',
+  'packages',
+  'patches',
+  'proxy',
+  'registryMirrors',
+  'scheduler',
+  'staticPods',
+  'taints',
+  'timeouts',
+);
+
+/** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */
+function affectsCertificates(space: Workspace, { cluster, faults, omitted }: UncheckedCluster): boolean {
+  const paths = errorsIn(faults).map(({ at }) => at?.path ?? '');
+  const isSetting = (path: string) => SETTINGS.test(path);
+  if (paths.some((path) => ESSENTIAL.test(path)) || !omitted.every(isSetting)) return true;
+  const store = openPkiStore(space.dir);
+  if (!store.read('ca.crt')) return true;
+  if (!omitted.length && paths.every(isSetting)) return false;
+  // if the existing certificates still match, the values with errors were not changed, or are not part of any certificate
+  const { certificates } = listPki(inventoryOf(space, cluster), store, { now: new Date() });
+  return certificates.some(differs);
+}
+
+const differs = ({ kind, problems }: ListedCertificate): boolean => kind === 'leaf' && problems.length > 0;

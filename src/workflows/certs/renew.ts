@@ -1,0 +1,107 @@
+import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import {
+  type RenderDirectoryOptions,
+  type RenderedDirectory,
+  renderClusterDirectory,
+} from '../../operation/cluster-directory.ts';
+import { type Connections, withBundles, withConnections } from '../../operation/connections.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import { machinesFor } from '../../operation/nodes.ts';
+import type { Run } from '../../operation/run.ts';
+import type { Renewal } from '../../pki/assess.ts';
+import type { Endpoints } from '../../pki/endpoints.ts';
+import { allPlans } from '../../rollout/plan/has-changes.ts';
+import type { FileChange, Plan } from '../../rollout/plan/types.ts';
+import { hasSameFiles, isOfPki, renewedBundle } from '../../rollout/renewed-bundle.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { type Applied, type ApplyRequest, applyConnected, RENEW } from '../apply/apply.ts';
+import { resolveEndpoints } from '../apply/endpoints.ts';
+
+interface RenewalRequest extends Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly renewal: Renewal;
+}
+
+/**
+ * Renews certificates and renders all files that contain them, without changing any machine. The caller must hold the lock of the
+ * cluster directory.
+ */
+export const renewCertificates = ({ space, loaded, ...options }: RenewalRequest): Promise<RenderedDirectory> =>
+  renderClusterDirectory(space, loaded, { ...options, ...ONLY_CHOSEN });
+
+/** Does not renew other certificates that expire soon. Every rendering command renews those that no longer match the configuration. */
+const ONLY_CHOSEN = { renewBefore: 0 };
+
+interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed' | 'onlyFiles' | 'tasks'> {
+  readonly showRenewed: (renewed: RenderedDirectory) => void;
+}
+
+export interface AppliedRenewal extends Applied {
+  readonly renewed: RenderedDirectory;
+  /** Nodes on which `bootstrap apply` would change more than certificates. */
+  readonly pending: readonly string[];
+}
+
+/**
+ * Renews certificates and installs only them on the nodes. A timer must be able to do this after an upgrade of bootstrap that
+ * renders other files differently, and while the user is still editing the cluster file.
+ */
+export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise<AppliedRenewal> {
+  const { space, loaded, renewal, onKey, showRenewed, chosen, needed = chosen } = request;
+  const { cluster } = loaded;
+  const renewed = await run.step('rendering the cluster directory', () =>
+    renewCertificates({ space, loaded, renewal, onKey }),
+  );
+  showRenewed(renewed);
+  const again = (endpoints: Endpoints) => renderClusterDirectory(space, loaded, { onKey, endpoints, ...ONLY_CHOSEN });
+  const machines = machinesFor(cluster, chosen);
+  return withConnections(run, { space, cluster, rendered: renewed, needed, machines }, async (connections) => {
+    const pending = new Set<string>();
+    await run.step('reading the nodes', () =>
+      mapConcurrent(managed(connections, chosen), async (node) => {
+        const { current } = await node.agent.facts(factsRequest(node));
+        if (current === undefined) pending.add(node.name);
+      }),
+    );
+    const deployed = new Set([...chosen].filter((name) => !pending.has(name)));
+    if (!deployed.size) throw notDeployed();
+    const resolve = async () => {
+      const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
+      const bundles = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
+        const bundle = (await renewedBundle(node)) ?? node.bundle;
+        if (!hasSameFiles(bundle, node.bundle)) pending.add(node.name);
+        return bundle;
+      });
+      return { ...resolved, connections: withBundles(resolved.connections, bundles) };
+    };
+    const only = { chosen: deployed, check: rejectOtherChanges, onlyFiles: true, tasks: RENEW };
+    const applied = await applyConnected(run, { ...request, ...only }, connections, renewed, resolve);
+    return { ...applied, renewed, pending: [...pending].sort() };
+  });
+}
+
+const managed = ({ controlPlane, workers }: Connections, chosen: ReadonlySet<string>): readonly ManagedNode[] =>
+  [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
+
+const notDeployed = () =>
+  new BootstrapError('usage', 'no node of this cluster runs yet, so no certificates were renewed on nodes', {
+    hint: '`bootstrap apply` starts the cluster',
+  });
+
+/** @throws BootstrapError `refused` if a node would get more than certificates: missing files, or its first revision */
+function rejectOtherChanges(plan: Plan): void {
+  if (plan.mode === 'first-boot') throw notDeployed();
+  const others = allPlans(plan).flatMap(({ node, changes }) =>
+    changes.filter((change) => !isRenewal(change)).map(({ path }) => `  ${node}: ${path}`),
+  );
+  if (!others.length) return;
+  const message = ['other files than certificates would change:', ...others].join('\n');
+  const hint = '`bootstrap plan` shows the changes; `bootstrap apply` applies all of them, with the new certificates';
+  throw new BootstrapError('refused', message, { hint });
+}
+
+/** A manifest also changes if its pod must restart for a new certificate. */
+const isRenewal = ({ kind, path, effect, rewritten, diff }: FileChange): boolean =>
+  kind !== 'remove' && (!rewritten || isOfPki(path) || (effect.kind === 'manifest' && diff === ''));

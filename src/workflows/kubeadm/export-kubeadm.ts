@@ -1,0 +1,203 @@
+import { patchObject, retryFor } from '../../clients/api-retry.ts';
+import { USR_CA_CERT_DIRS } from '../../config/ca-directories.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { at } from '../../config/tree.ts';
+import { readManifest } from '../../kubernetes/manifest.ts';
+import { type Bundle, type BundleFile, makeBundle } from '../../node-files/node-files.ts';
+import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { readyApi, withBundles, withConnections } from '../../operation/connections.ts';
+import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { mountsOf } from '../../render/check/mounts.ts';
+import { type ClusterObject, nodePath } from '../../render/cluster/object.ts';
+import type { PlannedPod } from '../../render/context.ts';
+import { planCluster } from '../../render/draft-node.ts';
+import { authorityOf, keyPairOf, personKubeconfig, serverIn } from '../../render/kubeconfig.ts';
+import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../../render/layout.ts';
+import { isWithin } from '../../render/view/common.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { below, isMap, type Json, type JsonMap, listAt, mapOf, textAt, withEntries } from '../../util/json.ts';
+import { emitYaml } from '../../util/yaml-emit.ts';
+import { deliverObjects, objectsOf } from '../apply/api-objects.ts';
+import { type Applied, type ApplyRequest, applyConnected, ROLL_BACK } from '../apply/apply.ts';
+import { resolveEndpoints } from '../apply/endpoints.ts';
+
+interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'onlyFiles' | 'tasks'> {
+  readonly onKey: RenderDirectoryOptions['onKey'];
+}
+
+/**
+ * Installs what `kubeadm upgrade` and `kubeadm certs` need on the nodes and in the API. No pod restarts. `apply`
+ * reverts it.
+ * @throws BootstrapError `refused` in the middle of an upgrade or rotation, and with settings that kubeadm would break
+ */
+export async function exportToKubeadm(run: Run, request: ExportRequest): Promise<Applied> {
+  const { space, loaded, chosen, onKey } = request;
+  const { cluster } = loaded;
+  const rendered = await run.step('rendering the cluster directory', () =>
+    renderClusterDirectory(space, loaded, { onKey }),
+  );
+  rejectUnsupported(cluster, rendered.identities);
+  return withConnections(run, { space, cluster, rendered, needed: chosen, machines: chosen }, async (connections) => {
+    const resolve = async () => {
+      const again = async () => rendered;
+      const resolved = await resolveEndpoints(run, { cluster, connections, rendered, chosen }, again);
+      const bundles = kubeadmBundles(loaded, rendered);
+      return { ...resolved, connections: withBundles(resolved.connections, bundles) };
+    };
+    const applied = await applyConnected(
+      run,
+      { ...request, onlyFiles: true, tasks: ROLL_BACK },
+      connections,
+      rendered,
+      resolve,
+    );
+    const api = await readyApi(connections);
+    const objects = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
+    const changed = await run.step('kubeadm-config', async () => {
+      for (const { name, kubelet } of allNodes(cluster)) {
+        const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
+        await patchObject(api, nodePath(name), { metadata: { annotations } }, retryFor(30, run.signal));
+      }
+      return deliverObjects(run, api, { objects: objects.map((each) => completeConfig(each, loaded)), nodes: [] });
+    });
+    return { ...applied, objects: [...applied.objects, ...changed.changed] };
+  });
+}
+
+function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {
+  const several = [...authorities].find(([, { bundle }]) => bundle.split('-----BEGIN').length > 2);
+  const reject = (what: string, hint: string) => new BootstrapError('refused', what, { hint });
+  if (upgradedFrom) throw reject('an upgrade is not finished', 'first run `bootstrap upgrade --finish`');
+  if (leastPrivilege)
+    throw reject(
+      'with spec.leastPrivilege, components use copies of the certificates, which kubeadm does not renew',
+      'set `leastPrivilege: false` in the cluster file and run `bootstrap apply` first',
+    );
+  if (several)
+    throw reject(
+      `the cluster trusts several certificates of the CA ${several[0]}, but kubeadm supports only one`,
+      'first finish the rotation: `bootstrap certs rotate-ca all --apply`',
+    );
+}
+
+/** Read by `kubeadm upgrade` (cmd/kubeadm/app/phases/upgrade/postupgrade.go). */
+const KUBELET_FLAGS = '/var/lib/kubelet/kubeadm-flags.env';
+
+/** The files of the nodes, with those that only kubeadm needs. */
+export function kubeadmBundles(
+  { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
+  { bundles, identities: pki }: { readonly bundles: readonly Bundle[]; readonly identities: Pki },
+): readonly Bundle[] {
+  const secret = (path: string, text: string): BundleFile => ({
+    path,
+    content: Buffer.from(text),
+    mode: 0o600,
+    owner: 'root:root',
+    sensitive: true,
+    effect: { kind: 'none' },
+  });
+  return bundles.map((bundle) => {
+    const { node, files, directories } = bundle;
+    const { criSocket } = allNodes(cluster).find(({ name }) => name === node)?.kubelet ?? {};
+    const flags = secret(KUBELET_FLAGS, `KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=${criSocket}"\n`);
+    if (!cluster.nodes.some(({ name }) => name === node)) {
+      const ca = secret(`${PKI}/ca.crt`, authorityOf(pki, 'kubernetes').certificate);
+      return makeBundle(node, directories, [...files, flags, { ...ca, mode: 0o644, sensitive: false }]);
+    }
+    // kubeadm only renews certificates that are embedded
+    const kubeconfigs = (['controller-manager', 'scheduler'] as const).map((component) => {
+      const path = `${KUBERNETES}/${component}.conf`;
+      const place = serverIn(files.find((file) => file.path === path)?.content.toString() ?? '');
+      const [authority, pair] = [authorityOf(pki, 'kubernetes'), keyPairOf(pki, node, component)];
+      const user = `system:kube-${component}`;
+      return secret(path, personKubeconfig(context, cluster, user, authority, pair, place && { place }));
+    });
+    const keys = (['etcd', 'front-proxy'] as const).flatMap((name) => {
+      const key = pki.authorities.get(name)?.key;
+      return key ? [secret(`${PKI}/${name === 'etcd' ? 'etcd/ca' : 'front-proxy-ca'}.key`, key.reveal())] : [];
+    });
+    const added = [flags, ...kubeconfigs, ...keys];
+    const kept = files.filter(({ path }) => !added.some((file) => file.path === path));
+    return makeBundle(node, directories, [...kept, ...added]);
+  });
+}
+
+/** Flags that bootstrap sets for fields of the cluster file, and that kubeadm must keep. */
+const KEPT_FLAGS = new Set([
+  'encryption-provider-config',
+  'encryption-provider-config-automatic-reload',
+  'kubelet-certificate-authority',
+  'profiling',
+]);
+
+/** Adds the flags and volumes that the components need to the ClusterConfiguration, from which kubeadm writes new manifests. */
+export function completeConfig(
+  object: ClusterObject,
+  { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
+): ClusterObject {
+  const config = readManifest(textAt(object.data, 'data', 'ClusterConfiguration')) ?? {};
+  const [first] = planCluster(cluster, context, true);
+  const entries = (first?.pods ?? []).flatMap((pod): readonly (readonly [string, Json])[] => {
+    if (pod.component === 'etcd') return [];
+    const block = BLOCK_OF[pod.component];
+    const settings = below(config, block);
+    return [[block, completeSettings(isMap(settings) ? settings : {}, pod)]];
+  });
+  const text = emitYaml(withEntries(config, Object.fromEntries(entries)));
+  const data = below(object.data, 'data');
+  return {
+    ...object,
+    data: withEntries(object.data, { data: withEntries(isMap(data) ? data : {}, { ClusterConfiguration: text }) }),
+  };
+}
+
+function completeSettings(settings: JsonMap, pod: PlannedPod): JsonMap {
+  const names = (list: string) => new Set(listAt(settings, list).map((entry) => textAt(entry, 'name')));
+  const [args, volumes] = [names('extraArgs'), names('extraVolumes')];
+  const flags = pod.flags
+    .filter(({ name }) => KEPT_FLAGS.has(name) && !args.has(name))
+    .map(({ name, value = 'true' }) => mapOf([['name', name] as const, ['value', value] as const]));
+  const mounts = mountsOf(pod)
+    .filter(({ name, hostPath }) => hostPath !== undefined && !volumes.has(name) && !isMountedByKubeadm(hostPath))
+    .map(({ name, hostPath = '', mountPath, readOnly }): Json => ({ hostPath, mountPath, name, readOnly }));
+  const extended = (list: string, more: readonly Json[]) =>
+    more.length ? { [list]: [...listAt(settings, list), ...more] } : {};
+  return withEntries(settings, { ...extended('extraArgs', flags), ...extended('extraVolumes', mounts) });
+}
+
+/** Directories of CA certificates that kubeadm mounts if they exist (cmd/kubeadm/app/phases/controlplane/volumes.go). */
+const CA_CERT_DIRS = [
+  '/etc/pki/ca-trust',
+  '/etc/pki/tls/certs',
+  '/etc/ca-certificates',
+  ...USR_CA_CERT_DIRS,
+  SSL_CERTS,
+];
+
+const isMountedByKubeadm = (path: string): boolean =>
+  isWithin(path, PKI) || CA_CERT_DIRS.includes(path) || /^\/etc\/kubernetes\/[^/]+\.conf$/.test(path);
+
+/** What the cluster file configures and kubeadm does not manage, as text. */
+export function lostWithKubeadm(cluster: Cluster): readonly string[] {
+  const { nodes, loadBalancer, etcd, spec } = cluster;
+  const own = nodes
+    .filter(({ index }) => Object.values(BLOCK_OF).some((block) => at(spec, ['nodes', index, block])))
+    .map(({ name }) => name);
+  const has = (list: 'patches' | 'staticPods' | 'files') => nodes.some((node) => node[list].length > 0);
+  const lost: readonly (readonly [boolean, string])[] = [
+    [own.length > 0, `settings of single nodes (${own.join(', ')}): kubeadm uses the same for all`],
+    [
+      cluster.common.kubelet.serverCertificates,
+      'certificates of kubelets: approve their requests with `kubectl certificate approve`',
+    ],
+    [has('patches'), 'spec.patches: use `kubeadm upgrade --patches`'],
+    [has('files') || has('staticPods'), 'spec.files and spec.staticPods: the files stay, but you change them yourself'],
+    [loadBalancer.type !== 'external', `spec.loadBalancer: ${loadBalancer.type} keeps its list of nodes`],
+    [etcd.kind === 'local' && etcd.backup !== undefined, 'spec.etcd.backup: scheduled etcd snapshots'],
+    [!!cluster.monitoring, 'spec.monitoring: set bind-address of the controller-manager and the scheduler yourself'],
+    [true, 'health checks and rollback of changes, CA rotation, etcd restore, and renewals without restarts'],
+  ];
+  return lost.flatMap(([isLost, text]) => (isLost ? [text] : []));
+}

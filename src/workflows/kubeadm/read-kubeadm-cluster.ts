@@ -1,0 +1,181 @@
+import { existsSync } from 'node:fs';
+import { type ApiClient, openApi } from '../../clients/api-client.ts';
+import { readKubeconfig, unusedProxy } from '../../clients/kubeconfig.ts';
+import { ProbeError } from '../../clients/probe-error.ts';
+import { allNodes } from '../../config/cluster.ts';
+import type { Source } from '../../config/from-kubeadm/config-maps.ts';
+import { convertKubeadm, type KubeadmInput } from '../../config/from-kubeadm/convert.ts';
+import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
+import { clusterFileError } from '../../config/load.ts';
+import { readTextFile } from '../../config/read-file.ts';
+import { familyOf, isAddress, parseEndpoint } from '../../kubernetes/addresses.ts';
+import { nameOf, nodeAddresses, parseManifest } from '../../kubernetes/manifest.ts';
+import { openAgent } from '../../machines/open-agent.ts';
+import { withTransports } from '../../operation/connections.ts';
+import { loadUnchecked, type Workspace } from '../../operation/load-cluster.ts';
+import { readPkiOnNodes } from '../../operation/read-managed-nodes.ts';
+import type { Run } from '../../operation/run.ts';
+import { removeFiles } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, textsAt } from '../../util/json.ts';
+import { restoreFiles } from '../apply/stored-directory.ts';
+import { readControlPlane } from './read-kubeadm-nodes.ts';
+
+/** Reads something from the API of a cluster. @param kubeconfig its path */
+function askCluster<T>(
+  run: Run,
+  space: Workspace,
+  kubeconfig: string,
+  ask: (api: ApiClient) => Promise<T>,
+): Promise<T> {
+  const { server, ...access } = readKubeconfig(kubeconfig, space.show(kubeconfig));
+  const api = openApi({ ...access, what: `the API at ${server}` });
+  return run.step(`asking ${api.what}`, () => ask(api)).finally(() => api.close());
+}
+
+/**
+ * Reads a cluster whose cluster directory is lost: the existing cluster file or the one in the API, and the certificates and keys on
+ * the nodes. Restores missing files that the cluster file uses.
+ * @returns undefined if no cluster file exists, or if bootstrap does not manage the nodes
+ */
+export async function readManagedCluster(
+  run: Run,
+  space: Workspace,
+  kubeconfig: string,
+  { sets, dryRun }: { readonly sets: readonly string[]; readonly dryRun: boolean },
+) {
+  const shown = space.show(space.clusterFile);
+  const own = existsSync(space.clusterFile) ? readTextFile(space.clusterFile, shown) : undefined;
+  const ask = async () => {
+    const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
+    if (proxy) run.warn(proxy);
+    return askCluster(run, space, kubeconfig, (api) => restoreFiles(api, space, dryRun));
+  };
+  const { text: applied, written } = await ask().catch((error: unknown) => {
+    // the keys are on the nodes
+    if (own === undefined || !(error instanceof BootstrapError || error instanceof ProbeError)) throw error;
+    run.warn(`${shown} was not compared with the last applied one: ${error.message}`);
+    return { text: undefined, written: [] };
+  });
+  const text = own ?? applied;
+  if (text === undefined) return undefined;
+  if (applied !== undefined && !sameJson(parseManifest(text), parseManifest(applied)))
+    run.warn(`${shown} differs from the last applied one`, '`bootstrap plan` shows the effects');
+  const { cluster } = await loadUnchecked(space, { set: sets }, { text });
+  const machines = new Set(allNodes(cluster).map(({ name }) => name));
+  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  const found = await withTransports(run, { cluster, machines, needed }, (transports, unreachable) => {
+    const reached = [...transports.values()].filter(({ node }) => !unreachable.has(node));
+    const agents = reached.map((each) => openAgent(each, { packageDir: space.packageDir, signal: run.signal }));
+    return run.step('reading certificates and keys from the nodes', () => readPkiOnNodes(cluster, agents));
+  });
+  if (found) return { ...found, text };
+  // kubeadm manages the cluster again, so what the API has is out of date
+  await removeFiles(written);
+  return undefined;
+}
+
+/** Reads a running kubeadm cluster: its API, then its control-plane nodes. @param kubeconfig its path */
+export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig: string, options: KubeadmOptions) {
+  const found = await askCluster(run, space, kubeconfig, readKubeadmObjects);
+  const { cluster: first, others } = found;
+  const { server } = readKubeconfig(kubeconfig, space.show(kubeconfig));
+  const madeBy = `\`bootstrap init --from-cluster\` from ${server}`;
+  const input: KubeadmInput = { ...options, ...first, others, madeBy };
+  const { text, faults } = convertKubeadm(input);
+  if (faults.length) throw clusterFileError(first.file, faults);
+  // errors are checked only after the settings of the nodes were added
+  const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
+  const nodes = await readControlPlane(run, space, loaded, found.kubelet);
+  const conversion = convertKubeadm({ ...input, running: nodes.running });
+  return { ...nodes, source: first.file, conversion, workers: found.workers };
+}
+
+const CONTROL_PLANE = 'node-role.kubernetes.io/control-plane';
+/** Annotations in which kubeadm stores the settings of a node (cmd/kubeadm/app/constants). */
+const SOCKET = 'kubeadm.alpha.kubernetes.io/cri-socket';
+const ADVERTISED = 'kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint';
+
+/**
+ * Reads kubeadm's ConfigMaps and the Nodes from the API without changing anything.
+ * @throws BootstrapError `refused` if the cluster was not created by kubeadm; otherwise like the client
+ */
+async function readKubeadmObjects(api: ApiClient) {
+  const inSystem = (kind: string, name: string) => `/api/v1/namespaces/kube-system/${kind}/${name}`;
+  const apps = (kind: string, name: string) => `/apis/apps/v1/namespaces/kube-system/${kind}/${name}`;
+  const configMap = async (name: string, key: string): Promise<Source> => ({
+    file: `ConfigMap kube-system/${name}`,
+    text: textAt(await api.get(inSystem('configmaps', name)), 'data', key),
+  });
+  const [cluster, kubelet, proxy, nodes, servers, proxies, dns] = await Promise.all([
+    configMap('kubeadm-config', 'ClusterConfiguration'),
+    configMap('kubelet-config', 'kubelet'),
+    configMap('kube-proxy', 'config.conf'),
+    api.list('/api/v1/nodes'),
+    api.list('/api/v1/namespaces/kube-system/pods', { query: { labelSelector: 'component=kube-apiserver' } }),
+    api.get(apps('daemonsets', 'kube-proxy')),
+    api.get(apps('deployments', 'coredns')),
+  ]);
+  if (!cluster.text) {
+    const message = `${api.what}: this cluster was not created by kubeadm: it has no ${cluster.file}`;
+    const hint = 'write its cluster file by hand, and import its PKI with `bootstrap init --pki DIR`';
+    throw new BootstrapError('refused', message, { hint });
+  }
+  const isControlPlane = (node: JsonMap) => Object.hasOwn(textsAt(node, 'metadata', 'labels'), CONTROL_PLANE);
+  const left = [...(proxies ? [] : ['addon/kube-proxy']), ...(dns ? [] : ['addon/coredns'])];
+  return {
+    cluster,
+    /** The other documents of kubeadm's configuration. */
+    others: [
+      ...nodes.filter(isControlPlane).map((node, i): Source => {
+        const server = servers.find((pod) => textAt(pod, 'spec', 'nodeName') === nameOf(node));
+        // cluster-wide settings are only in the first document
+        return { file: `Node ${nameOf(node)}`, text: nodeDocument(node, server, i === 0 ? left : undefined) };
+      }),
+      ...[kubelet, ...(proxies ? [proxy] : [])].filter(({ text }) => text),
+    ],
+    kubelet: kubelet.text,
+    /** Workers, which the cluster file does not contain. */
+    workers: nodes.filter((node) => !isControlPlane(node)).map(nameOf),
+  };
+}
+
+/**
+ * The kubeadm configuration that would create this node.
+ * @param server the mirror pod of its kube-apiserver
+ * @param skipPhases for the first node; the others have joined
+ */
+function nodeDocument(node: JsonMap, server: JsonMap | undefined, skipPhases: readonly string[] | undefined): string {
+  const addresses = nodeAddresses(node, 'InternalIP');
+  const advertised = parseEndpoint(textsAt(server, 'metadata', 'annotations')[ADVERTISED] ?? '', 6443);
+  const { host, port } = 'error' in advertised ? { host: addresses[0] ?? '', port: 6443 } : advertised;
+  const second = addresses.find((each) => isAddress(each) && isAddress(host) && familyOf(each) !== familyOf(host));
+  const criSocket = textsAt(node, 'metadata', 'annotations')[SOCKET];
+  const localAPIEndpoint = { advertiseAddress: host, bindPort: port };
+  const document: Json = {
+    apiVersion: 'kubeadm.k8s.io/v1beta4',
+    kind: skipPhases ? 'InitConfiguration' : 'JoinConfiguration',
+    nodeRegistration: {
+      name: nameOf(node),
+      ...(criSocket !== undefined && { criSocket }),
+      ...taintsOf(node),
+      ...(second !== undefined && { kubeletExtraArgs: [{ name: 'node-ip', value: `${host},${second}` }] }),
+    },
+    ...(skipPhases ? { localAPIEndpoint, skipPhases } : { controlPlane: { localAPIEndpoint } }),
+  };
+  return JSON.stringify(document, null, 2);
+}
+
+/** The user's taints; left out if there are only the default ones. */
+function taintsOf(node: JsonMap): { readonly taints?: Json } {
+  const own = listAt(node, 'spec', 'taints').flatMap((taint) => {
+    const [key, value, effect] = [textAt(taint, 'key'), textAt(taint, 'value'), textAt(taint, 'effect')];
+    // node controllers set and remove these automatically
+    return isMap(taint) && !/^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
+      ? [{ key, ...(value && { value }), effect }]
+      : [];
+  });
+  const [first] = own;
+  const isUsual = own.length === 1 && first?.key === CONTROL_PLANE && first.effect === 'NoSchedule';
+  return isUsual && below(first, 'value') === undefined ? {} : { taints: own };
+}

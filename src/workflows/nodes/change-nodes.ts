@@ -1,0 +1,94 @@
+import { allNodes, type ClusterNode } from '../../config/cluster.ts';
+import { itemsInFile, type NewEntry, withEntry, withFields, withoutEntry } from '../../config/edit-lists.ts';
+import { asText, at } from '../../config/tree.ts';
+import { nodeNamed } from '../../operation/nodes.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import type { Change, ChangeInput } from '../change-cluster-file.ts';
+
+type NewNode = NewEntry<'nodes'>;
+
+/** Adds entries for new nodes; identical ones are skipped. @throws BootstrapError `usage` if a node exists with other settings */
+export function addNodes({ space, cluster, current }: ChangeInput, nodes: readonly NewNode[]): Change {
+  itemsInFile('nodes', cluster.spec, current.shown);
+  const there = new Map(allNodes(cluster).map((node) => [node.name, node]));
+  const isNew = ({ name, role, addresses }: NewNode): boolean => {
+    const known = there.get(name);
+    if (!known || (known.role === (role ?? 'control-plane') && known.addresses.join() === addresses.join()))
+      return !known;
+    const message = `${name} is already in ${space.show(space.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;
+    const hint = `\`bootstrap nodes replace ${name} --address …\` changes its address`;
+    throw new BootstrapError('usage', message, { hint });
+  };
+  const added = nodes.filter(isNew);
+  const names = nodes.map(({ name }) => name);
+  const text = added.reduce((now, node) => withEntry('nodes', { ...current, text: now }, node), current.text);
+  const [only, second] = names;
+  return {
+    text,
+    said: `${names.join(', ')} ${second ? 'are' : 'is'} ${added.length ? 'added' : 'there already'}`,
+    data: { nodes: names },
+    // a new control-plane node affects all others
+    nodes: nodes.every(({ role }) => role === 'worker') ? names : undefined,
+    staysWanted: true,
+    ...(only !== undefined && !second && { undo: `bootstrap nodes remove ${shellQuoted(only)}` }),
+  };
+}
+
+/**
+ * Removes nodes from the cluster file.
+ * @param willReset their machines will also be reset
+ * @throws BootstrapError `usage` for an unknown name
+ */
+export function removeNodes(
+  { cluster, current }: ChangeInput,
+  names: readonly string[],
+  willReset: boolean,
+): Change & { readonly removed: readonly ClusterNode[] } {
+  const removed = [...new Set(names)].map((name) => nodeNamed(cluster, name));
+  if (removed.length === allNodes(cluster).length)
+    throw new BootstrapError('usage', 'the cluster file would contain no nodes', {
+      hint: '`bootstrap reset --node NAME` removes everything that was installed on a machine',
+    });
+  // in descending order, so that the other indexes stay valid
+  const indexes = removed.map(({ name }) => indexOf({ cluster, current }, name)).toSorted((a, b) => b - a);
+  const [only, second] = removed;
+  return {
+    text: indexes.reduce((now, index) => withoutEntry('nodes', { ...current, text: now }, index), current.text),
+    said: `${removed.map(({ name }) => name).join(', ')} ${second ? 'are' : 'is'} removed`,
+    data: { nodes: removed.map(({ name }) => name) },
+    nodes: undefined,
+    staysWanted: true,
+    ...(only && !second && { next: restOfRemoval(only, willReset) }),
+    removed,
+  };
+}
+
+/** The command that removes a node from the cluster after it was removed from the cluster file. */
+export const restOfRemoval = ({ name, addresses }: ClusterNode, willReset: boolean): string =>
+  `bootstrap nodes remove ${shellQuoted(name)} --address ${addresses[0]}${willReset ? ' --reset' : ''}`;
+
+/** Moves a node to another machine, or to the same one after it was reinstalled. */
+export function replaceNode(
+  { cluster, current }: ChangeInput,
+  name: string,
+  addresses: readonly string[] | undefined,
+): Change {
+  const node = nodeNamed(cluster, name);
+  const [before] = node.addresses;
+  const isMoved = addresses !== undefined && addresses.join() !== node.addresses.join();
+  const way = isMoved && node.ssh.host !== before ? `; ssh still connects to ${node.ssh.host}` : '';
+  return {
+    text: isMoved ? withFields('nodes', current, indexOf({ cluster, current }, name), { addresses }) : current.text,
+    said: isMoved ? `${name} is at ${addresses.join(', ')}${way}` : `${name} is unchanged`,
+    data: { nodes: [name] },
+    nodes: node.role === 'worker' ? [name] : undefined,
+    staysWanted: true,
+    ...(isMoved && { undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}` }),
+  };
+}
+
+/** The index of a node in the cluster file. */
+function indexOf({ cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>, name: string): number {
+  return itemsInFile('nodes', cluster.spec, current.shown).findIndex((item) => asText(at(item, ['name'])) === name);
+}

@@ -1,0 +1,67 @@
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { nameOf, nodeAddresses } from '../../kubernetes/manifest.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { errorText } from '../../util/errors.ts';
+import { below, type JsonMap, listAt, textAt } from '../../util/json.ts';
+
+/** A node according to the cluster file, the API and etcd. */
+export interface ListedNode {
+  readonly name: string;
+  /** Undefined if it is not in the cluster file. */
+  readonly node: ClusterNode | undefined;
+  /** Undefined if it has no Node object, or the API is unavailable. */
+  readonly api: { readonly version: string; readonly state: string; readonly address: string } | undefined;
+  readonly etcd: 'voter' | 'learner' | undefined;
+}
+
+/** All nodes, also those that are only in the API or in etcd. @returns also `silent`: why the API is unavailable */
+export function listNodes(
+  run: Run,
+  { space, cluster, rendered }: { space: Workspace; cluster: Cluster; rendered: RenderedDirectory },
+): Promise<{ readonly nodes: readonly ListedNode[]; readonly silent: string | undefined }> {
+  if (!cluster.nodes.length) {
+    const nodes = cluster.workers.map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
+    return Promise.resolve({ nodes, silent: 'the cluster has no control-plane nodes' });
+  }
+  return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
+    await refreshAll(connections);
+    const [{ etcd }, found] = await Promise.all([
+      connections.observer.cluster(),
+      readyApi(connections)
+        .then((api) => api.list('/api/v1/nodes', { signal: run.signal }))
+        .catch(errorText),
+    ]);
+    const objects = new Map(typeof found === 'string' ? [] : found.map((object) => [nameOf(object), object]));
+    const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
+    const own = allNodes(cluster);
+    const known = new Set(own.map(({ name }) => name.toLowerCase()));
+    const others = [...objects.keys(), ...members.keys()].filter((name) => name && !known.has(name.toLowerCase()));
+    const names = [...own.map(({ name }) => name), ...new Set(others)];
+    return {
+      nodes: names.map((name) => {
+        const object = objects.get(name.toLowerCase());
+        const member = members.get(name);
+        return {
+          name,
+          node: own.find((node) => node.name === name),
+          api: object && stateOf(object),
+          etcd: member && (member.learner ? 'learner' : 'voter'),
+        };
+      }),
+      silent: typeof found === 'string' ? found : undefined,
+    };
+  });
+}
+
+function stateOf(object: JsonMap): ListedNode['api'] {
+  const ready = listAt(object, 'status', 'conditions').find((condition) => textAt(condition, 'type') === 'Ready');
+  const isCordoned = below(object, 'spec', 'unschedulable') === true;
+  return {
+    version: textAt(object, 'status', 'nodeInfo', 'kubeletVersion'),
+    state: `${textAt(ready, 'status') === 'True' ? 'Ready' : 'NotReady'}${isCordoned ? ', cordoned' : ''}`,
+    address: nodeAddresses(object, 'InternalIP')[0] ?? '',
+  };
+}

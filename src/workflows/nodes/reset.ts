@@ -1,0 +1,237 @@
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { withEntry } from '../../config/edit-lists.ts';
+import {
+  type DirectoryTrust,
+  findStaleDirectory,
+  readGenerationRecords,
+  staleDirectoryLines,
+} from '../../health/generations.ts';
+import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
+import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
+import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
+import { shutdownDelay } from '../../health/process.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
+import { withNodeLocks } from '../../machines/node-locks.ts';
+import { foundFile, makeBundle, manifestEffect } from '../../node-files/node-files.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { anyApi, type Connections, refreshAll, withConnections } from '../../operation/connections.ts';
+import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import { nodeNamed } from '../../operation/nodes.ts';
+import type { Run } from '../../operation/run.ts';
+import { MANIFESTS } from '../../render/layout.ts';
+import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
+import type { ClusterView } from '../../rollout/control-plane/observer.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { asRead, readCurrent } from '../change-cluster-file.ts';
+
+/** What was found on a machine that will be reset. */
+export interface FoundOnNode extends InstalledFiles {
+  /** Running pods from any source, which stop with the kubelet: `kube-system/etcd-cp1`. */
+  readonly pods: readonly string[];
+  /** Why the machine should not be reset: the cluster needs the node, or it belongs to another cluster. */
+  readonly needs: readonly string[];
+}
+
+export interface ResetRequest {
+  readonly space: Workspace;
+  readonly cluster: Cluster;
+  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
+  /** Current or removed nodes of the cluster (`resetTarget`). */
+  readonly targets: readonly ClusterNode[];
+  /** The whole cluster is removed, so it needs no node. */
+  readonly isAll?: boolean;
+  /** Reset them even if a cluster needs them, or they belong to a different one. */
+  readonly force: boolean;
+  readonly skipUnreachable?: boolean;
+  readonly keepData: boolean;
+  readonly dryRun: boolean;
+  /** Shows what will be deleted. */
+  readonly show: (result: ResetResult) => void;
+  /** Asks the user. @throws if the answer is no */
+  readonly confirm: (result: ResetResult) => Promise<void>;
+}
+
+export interface ResetResult {
+  /** By node; machines without anything to remove are left out. */
+  readonly found: ReadonlyMap<string, FoundOnNode>;
+  readonly unreachable: ReadonlyMap<string, BootstrapError>;
+  /** With `isAll`: nodes that have joined the cluster, but are not in the cluster file. */
+  readonly unmanaged: readonly string[];
+}
+
+/** Seconds for the kubelet to stop static pods: their grace period of 30 s plus its own delays. */
+const ENDING = 60;
+
+/**
+ * Deletes everything that was installed on machines, and nothing else. All are checked before the first one changes. If it is interrupted,
+ * the same call resumes it.
+ * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
+ */
+export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
+  const { space, cluster, rendered, targets, isAll = false, keepData, dryRun } = request;
+  const names = new Set(targets.map(({ name }) => name));
+  const former = targets.filter((target) => !allNodes(cluster).includes(target));
+  const input = {
+    space,
+    cluster: { ...cluster, workers: [...cluster.workers, ...former] },
+    rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeBundle(name, [], []))] },
+    needed: request.skipUnreachable ? new Set<string>() : names,
+    machines: new Set([...cluster.nodes.map((node) => node.name), ...names]),
+  };
+  return withConnections(run, input, async (connections) => {
+    const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
+    let view: Promise<ClusterView> | undefined;
+    const observe = () => {
+      view ??= refreshAll(connections).then(() => connections.observer.cluster());
+      return view;
+    };
+    const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
+      mapConcurrent(machines, (machine) => inspect(machine, request, observe), MACHINES_AT_ONCE),
+    );
+    const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
+    const result = {
+      found: new Map(toReset.map(({ name, found }) => [name, found])),
+      unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
+      unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
+    };
+    if (dryRun || !toReset.length) return result;
+    request.show(result);
+    await request.confirm(result);
+    const what =
+      `${keepData ? 'keep-data' : 'all'}${cluster.networking.plugin === 'flannel' ? '+flannel' : ''}` as const;
+    const onEach = (step: string, work: (machine: (typeof toReset)[number]) => Promise<unknown>) =>
+      run.step(`${step} ${listed([...result.found.keys()])}`, () => mapConcurrent(toReset, work, MACHINES_AT_ONCE));
+    await withNodeLocks(toReset, run.who, async () => {
+      await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found));
+      await onEach('removing files from', (machine) => machine.agent.reset(what, dataDirOf(machine)));
+    });
+    return result;
+  });
+}
+
+const dataDirOf = ({ bundle, node }: ManagedNode): string | undefined =>
+  bundle.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
+
+/** @returns undefined if there is nothing to remove. @throws BootstrapError `refused` */
+async function inspect(
+  machine: ManagedNode,
+  { cluster, rendered, targets, isAll, force, dryRun }: ResetRequest,
+  observe: () => Promise<ClusterView>,
+): Promise<FoundOnNode | undefined> {
+  const { name, agent, node } = machine;
+  const remains = await agent.remains(dataDirOf(machine));
+  if (!remains) return undefined;
+  const foreign = await foreignOn(agent, rendered.trust);
+  if (foreign !== undefined && !force && !dryRun) throw notOurs(name, foreign);
+  const neededHere = async () => {
+    const { etcd, readyApis } = await observe();
+    const isLeaving = (each: string) => each !== name && targets.some((target) => target.name === each);
+    const staying = new Set([...readyApis].filter((each) => !isLeaving(each)));
+    return whyNeeded({ etcd, readyApis: staying }, node, cluster.etcd.kind === 'local' && remains.data.size > 0);
+  };
+  // another cluster would reject our certificates, and would look like one that is down
+  const needs = foreign === undefined ? (isAll ? [] : await neededHere()) : [foreign];
+  if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
+  const { pods } = await agent.runtimePods();
+  const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
+  return { ...remains, pods: remains.kubelet ? running.sort() : [], needs };
+}
+
+/** Empty if the API does not respond. */
+async function unmanagedNodes(connections: Connections, managed: ReadonlySet<string>): Promise<readonly string[]> {
+  const api = connections.controlPlane.length ? await anyApi(connections) : undefined;
+  const nodes = await api?.list('/api/v1/nodes', { signal: connections.signal }).catch(() => undefined);
+  return (nodes ?? []).map(nameOf).filter((name) => !managed.has(name));
+}
+
+/**
+ * The node with this name. A removed one needs an address; its SSH settings are the cluster-wide ones.
+ * @throws BootstrapError `usage` if there is no such node and no address, or the address belongs to another node
+ */
+export async function resetTarget(
+  space: Workspace,
+  options: ClusterOptions,
+  cluster: Cluster,
+  { name, address }: { readonly name: string; readonly address: string | undefined },
+): Promise<ClusterNode> {
+  const node = allNodes(cluster).find((each) => each.name === name);
+  if (address === undefined) {
+    if (node) return node;
+    throw new BootstrapError('usage', `node ${JSON.stringify(name)} is not in ${space.show(space.clusterFile)}`, {
+      hint: 'for a removed node, specify its address: --address 10.0.0.14',
+    });
+  }
+  if (node) {
+    const message = `${name} has its address in ${space.show(space.clusterFile)}`;
+    throw new BootstrapError('usage', message, { hint: 'leave --address out' });
+  }
+  const entry = { name, role: 'worker', addresses: [address] } as const;
+  const text = asRead(withEntry('nodes', readCurrent(space), entry));
+  return nodeNamed((await loadChecked(space, options, { text })).cluster, name);
+}
+
+/** Why a machine does not belong to this cluster, according to its records; undefined if it does. */
+async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
+  const { witnesses, unreachable } = await readGenerationRecords([{ agent }]);
+  for (const error of unreachable.values()) throw error;
+  const outdated = findStaleDirectory(trust, [...witnesses.values()]);
+  return outdated && staleDirectoryLines(outdated).join('; ');
+}
+
+function notOurs(name: string, why: string): BootstrapError {
+  return new BootstrapError('refused', `${why}\nnothing was changed`, {
+    hint: `check the cluster directory and the address of ${name}. Reset it from the cluster directory that was used there last; if that is lost, or its cluster is no longer needed: --force`,
+  });
+}
+
+/** What the cluster would lose with a node; empty if nothing. @param hasData it has the data of an etcd member */
+export function whyNeeded(
+  {
+    etcd,
+    readyApis,
+  }: Pick<ClusterView, 'readyApis'> & { readonly etcd: Pick<ClusterView['etcd'], 'members' | 'leader'> },
+  { name, addresses }: Pick<ClusterNode, 'name' | 'addresses'>,
+  hasData: boolean,
+): readonly string[] {
+  const isIts = (url: string) => addresses.includes(new URL(url).hostname.replace(/^\[(.*)\]$/, '$1'));
+  const { members, leader } = etcd;
+  const member = members.find((each) => each.name === name || each.peerUrls.some(isIts));
+  const names = members.map((each) => each.name || each.id).join(', ');
+  if (member && members.length === 1) return [`${name} is the only etcd member: all data of the cluster would be lost`];
+  if (member && leader !== undefined) return [`${name} is an etcd member (${names}): it would count as failed`];
+  if (member)
+    return [`${name} is an etcd member (${names}), and etcd has no quorum: its data may be needed for the recovery`];
+  // no member responds, and the unreachable ones may be lost permanently
+  if (hasData && !members.length)
+    return [`${name} has etcd data, and no etcd member responds: its data may be needed for the recovery`];
+  if (readyApis.size === 1 && readyApis.has(name)) return [`${name} has the only apiserver that is ready`];
+  return [];
+}
+
+function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
+  return new BootstrapError('refused', needs.join('\n'), {
+    hint: `remove ${name} from the cluster first, after \`bootstrap recover\` if etcd has no quorum. To remove the whole cluster: \`bootstrap reset --all\`. To reset only this node anyway: --force`,
+  });
+}
+
+/** Lets the kubelet stop the installed pods. Pods that take too long are stopped after the kubelet. */
+async function endPods(run: Run, agent: NodeAgent, { files }: InstalledFiles): Promise<void> {
+  const manifests = await agent.read(files.filter((path) => path.startsWith(`${MANIFESTS}/`)));
+  const found = [...manifests].map(([path, content]) => foundFile(path, content, manifestEffect(podOfFile(path))));
+  const bundle = makeBundle(agent.node, [], found);
+  const isActive = (await agent.kubelet()) === 'active';
+  await agent.reset('pods');
+  if (!isActive) return;
+  const look = async () => {
+    const runtime = await agent.runtimePods();
+    const left = desiredPods(bundle).filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));
+    return checkResult(left.map(({ component }) => component));
+  };
+  const onPending = (pending: readonly string[]) => run.waiting(`${agent.node}: stopping ${pending.join(', ')}`);
+  const seconds = ENDING + shutdownDelay(manifestsOf(bundle));
+  await waitFor(look, { seconds, pauseMs: 500, signal: run.signal, onPending });
+}

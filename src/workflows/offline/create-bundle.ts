@@ -1,0 +1,155 @@
+import {
+  copyFileSync,
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
+import { isSea } from 'node:sea';
+import type { Cluster } from '../../config/cluster.ts';
+import { fullImageName } from '../../kubernetes/manifest.ts';
+import { readScript } from '../../machines/node-script.ts';
+import { runProgram } from '../../machines/run-program.ts';
+import { blobPath, blobsOf, type Descriptor, FIRST, IMAGE_NAME } from '../../offline/bundle.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { usedImages } from '../../render/images.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { skopeoCopy } from './mirror-images.ts';
+
+export interface BundleRequest {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly out: string;
+  /** Of images and packages: `amd64`. */
+  readonly architectures: readonly string[];
+  /** Container images of the distributions whose packages are included: `debian:13`. */
+  readonly distributions: readonly string[];
+}
+
+/** Installs the bundle on a machine without ssh. */
+const INSTALLER = 'install.sh';
+/** This program: a single executable, or a directory that needs Node.js. */
+const PROGRAM = 'bootstrap';
+const PACKAGE = ['package.json', 'dist', 'profiles', 'templates'];
+const INDEX = 'application/vnd.oci.image.index.v1+json';
+
+/**
+ * Downloads the images and packages that a cluster needs to one file. An interrupted download is resumed, because everything is kept
+ * next to that file until it is complete.
+ * @returns the images
+ */
+export async function createBundle(run: Run, request: BundleRequest): Promise<readonly string[]> {
+  const { space, loaded, distributions, architectures } = request;
+  const out = resolve(request.out);
+  const dir = join(dirname(out), `.${basename(out)}.partial`);
+  mkdirSync(join(dir, 'images'), { recursive: true });
+  const names = usedImages(loaded.cluster, loaded.context, loaded.addons()).map(({ image }) => fullImageName(image));
+  const images = [...new Set(names)].sort();
+  const roots = await mapConcurrent(images, (image) => imageIn(run, dir, image, architectures));
+  writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));
+  writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
+  writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
+  rmSync(join(dir, 'packages'), { recursive: true, force: true });
+  for (const distribution of distributions)
+    for (const architecture of architectures)
+      await run.step(`downloading the packages of ${distribution} for ${architecture}`, () =>
+        addPackages(run, dir, loaded.cluster, { distribution, architecture, packageDir: space.packageDir }),
+      );
+  const read = (path: string) => readFileSync(join(dir, path));
+  const blobs = roots.flatMap((root) => architectures.flatMap((each) => blobsOf(root, each, read)));
+  await run.step(`writing ${request.out}`, () => pack(run, dir, out, space.packageDir, [...new Set(blobs)]));
+  rmSync(dir, { recursive: true });
+  return images;
+}
+
+/** Downloads an image for several architectures. @returns its index */
+async function imageIn(run: Run, dir: string, image: string, architectures: readonly string[]): Promise<Descriptor> {
+  const manifests = await mapConcurrent(architectures, (architecture) =>
+    run.step(`copying ${image} for ${architecture}`, async () => {
+      const own = join(dir, 'images', sha256(`${architecture} ${image}`));
+      const options = ['--override-os', 'linux', '--override-arch', architecture];
+      await skopeoCopy(run, image, `oci:${own}`, [...options, '--dest-shared-blob-dir', join(dir, 'blobs')]);
+      const { manifests }: { manifests: readonly Descriptor[] } = JSON.parse(
+        readFileSync(join(own, 'index.json'), 'utf8'),
+      );
+      return manifests.map((each) => ({ ...each, platform: { os: 'linux', architecture } }));
+    }),
+  );
+  const index = Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: manifests.flat() }));
+  const root = { mediaType: INDEX, digest: `sha256:${sha256(index)}`, size: index.length };
+  writeFileSync(join(dir, blobPath(root)), index);
+  run.note(image);
+  return { ...root, annotations: { [IMAGE_NAME]: image } };
+}
+
+/** Downloads packages in a container of the distribution, whose package manager knows what else they need. */
+async function addPackages(
+  run: Run,
+  dir: string,
+  { packages, version }: Pick<Cluster, 'packages' | 'version'>,
+  from: { readonly distribution: string; readonly architecture: string; readonly packageDir: string },
+): Promise<void> {
+  const kubelet = packages?.kubelet.kind === 'repository' ? packages.kubelet : UPSTREAM;
+  const containerd = packages && 'name' in packages.containerd ? packages.containerd.name : 'containerd';
+  const repository = `${kubelet.url || UPSTREAM.url}/v1.${version.minor}`;
+  const args = ['collect', containerd, packages?.containerdVersion ?? '', version.text.slice(1), repository];
+  const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
+  const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
+  // a shell, because the packages can be larger than a buffer
+  const line =
+    'out=$1; shift; for e in podman docker; do ! command -v $e >/dev/null || exec $e "$@" >"$out"; done; exit 127';
+  const file = join(dir, 'packages.tar');
+  const command = ['sh', '-c', line, 'sh', file, ...container, 'sh', '-c', script, 'packages.sh', ...args];
+  const { status, stderr } = await runProgram(command, { input: Buffer.from(kubelet.key), signal: run.signal });
+  if (status === 127 && !stderr.length)
+    throw new BootstrapError('failed', 'neither podman nor docker is installed, which provide the package managers', {
+      hint: 'install one of them; or leave out --distribution if the machines already have containerd and the kubelet',
+    });
+  if (status === 0) await tar(run, ['-xf', file, '-C', dir]);
+  rmSync(file, { force: true });
+  if (status !== 0)
+    throw new BootstrapError(
+      'failed',
+      `${from.distribution}: the packages cannot be downloaded: ${stderr.toString().trim()}`,
+    );
+}
+
+const UPSTREAM = { url: 'https://pkgs.k8s.io/core:/stable:', key: '' };
+
+/** Adds this program and the checksums, and writes the file. */
+async function pack(run: Run, dir: string, out: string, packageDir: string, blobs: readonly string[]): Promise<void> {
+  const program = join(dir, PROGRAM);
+  rmSync(program, { recursive: true, force: true });
+  if (isSea()) copyFileSync(process.execPath, program);
+  else
+    for (const name of PACKAGE)
+      cpSync(join(packageDir, name), join(program, name), {
+        recursive: true,
+        filter: (path) => !path.endsWith('.cache'),
+      });
+  const others = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter(
+    (path) => !/^(?:images|blobs|SHA256SUMS|files$|new$)/.test(path) && statSync(join(dir, path)).isFile(),
+  );
+  const sums = [
+    ...others.map((path) => [sha256(readFileSync(join(dir, path))), path]),
+    ...blobs.map((path) => [basename(path), path]),
+  ];
+  writeFileSync(join(dir, FIRST), sums.map(([sum, path]) => `${sum}  ${path}\n`).join(''));
+  writeFileSync(join(dir, 'files'), [FIRST, ...sums.map(([, path]) => path)].join('\n'));
+  const file = join(dir, 'new');
+  await tar(run, ['--format', 'ustar', '-cf', file, '-C', dir, '-T', join(dir, 'files')]);
+  renameSync(file, out);
+}
+
+async function tar(run: Run, args: readonly string[]): Promise<void> {
+  const { status, stderr } = await runProgram(['tar', ...args], { signal: run.signal });
+  if (status !== 0) throw new BootstrapError('failed', `tar: ${stderr.toString().trim()}`);
+}

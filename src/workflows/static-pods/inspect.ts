@@ -1,0 +1,190 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { manifestPod } from '../../health/manifest.ts';
+import { declaredPods, type ObservedPods, type ObservePodsInput, observePods } from '../../health/pods/observe.ts';
+import type { Wanted } from '../../health/pods/state.ts';
+import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';
+import type { Bundle } from '../../node-files/node-files.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { INDEX, listFile, parseIndex } from '../../publish/serve/published.ts';
+import { podNameOf } from '../../render/static-pods/static-pod.ts';
+import { pause } from '../../util/concurrency.ts';
+import { errorText } from '../../util/errors.ts';
+import { isMap, type Json, listAt } from '../../util/json.ts';
+import { withoutNodeName } from '../../util/wait.ts';
+import { findPod, podOfName } from './entries.ts';
+
+/** The cluster, the desired files and the selected nodes. */
+export interface PodsSite {
+  readonly space: Workspace;
+  readonly cluster: Cluster;
+  readonly rendered: RenderedDirectory;
+  readonly wanted: Wanted;
+  /** In the order of the cluster file. */
+  readonly nodes: readonly string[];
+}
+
+export function podsSite(
+  space: Workspace,
+  cluster: Cluster,
+  rendered: RenderedDirectory,
+  chosen: ReadonlySet<string>,
+): PodsSite {
+  const declared = declaredPods(cluster, rendered.bundles, rendered.served);
+  const nodes = allNodes(cluster)
+    .map(({ name }) => name)
+    .filter((name) => chosen.has(name));
+  return { space, cluster, rendered, wanted: { declared, manifests: manifestsOf(rendered.bundles) }, nodes };
+}
+
+/** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
+export function lookAround(run: Run, { space, cluster, rendered, wanted, nodes }: PodsSite): Promise<ObservedPods> {
+  const published = readPublished(space.dir);
+  // the API is available through any control-plane node
+  const machines = new Set([...cluster.nodes.map(({ name }) => name), ...nodes]);
+  return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
+    const { controlPlane, workers, unreachable } = connections;
+    const reached = [...controlPlane, ...workers];
+    const api = await apiOf(connections, cluster);
+    return observePods({ nodes, reached, unreachable, api, wanted, published, signal: run.signal });
+  });
+}
+
+async function apiOf(connections: Connections, cluster: Cluster): Promise<ObservePodsInput['api']> {
+  if (!cluster.nodes.length) return undefined;
+  await refreshAll(connections);
+  return readyApi(connections).catch((error: unknown) => ({ why: errorText(error) }));
+}
+
+/** Node → path → pod. */
+function manifestsOf(bundles: readonly Bundle[]): Wanted['manifests'] {
+  return new Map(
+    bundles.map(({ node, files }) => [
+      node,
+      new Map(files.flatMap(({ path, effect }) => (effect.kind === 'manifest' ? [[path, effect.pod] as const] : []))),
+    ]),
+  );
+}
+
+/** The pods that `bootstrap serve` publishes from the cluster directory; undefined if there are none. */
+export function readPublished(dir: string): ObservedPods['published'] {
+  const root = join(dir, 'serve');
+  if (!existsSync(join(root, INDEX))) return undefined;
+  try {
+    const { nodes } = parseIndex(readFileSync(join(root, INDEX), 'utf8'));
+    return new Map(
+      Object.entries(nodes).flatMap(([node, { list }]) =>
+        list ? [[node, podsIn(readFileSync(join(root, listFile(node)), 'utf8'))] as const] : [],
+      ),
+    );
+  } catch {
+    return undefined;
+  }
+}
+
+/** Digests by pod, from a PodList. */
+function podsIn(text: string): ReadonlyMap<string, string> {
+  const items = listAt(JSON.parse(text) as Json, 'items').filter(isMap);
+  return new Map(
+    items.flatMap((manifest) => {
+      const { pod, digest = '' } = manifestPod(manifest);
+      return pod === undefined ? [] : [[pod, digest] as const];
+    }),
+  );
+}
+
+export interface PodLogsRequest extends Omit<ContainerLogsOptions, 'after'> {
+  /** The pod name that the user has entered. */
+  readonly name: string;
+  /** The user has selected nodes: read from them, even if the cluster file does not assign the pod to them. */
+  readonly isNodeChosen: boolean;
+  /** Continue until interrupted. */
+  readonly follow: boolean;
+  /** Called with the existing logs, and with `follow` again for new lines. */
+  readonly show: (found: PodLogs) => void;
+}
+
+export interface NodeLogs {
+  readonly node: string;
+  readonly logs: readonly ContainerLog[];
+}
+
+export interface PodLogs {
+  readonly pod: string;
+  /** For every node that was read. */
+  readonly nodes: readonly NodeLogs[];
+}
+
+/** Milliseconds between two reads with `follow`. */
+const POLL = 1000;
+
+/** Reads the logs of a static pod on its nodes, without the API. @returns whether any of the nodes was reachable */
+export function readPodLogs(run: Run, site: PodsSite, request: PodLogsRequest): Promise<boolean> {
+  const { space, cluster, rendered, wanted, nodes } = site;
+  const { name, follow, show, isNodeChosen, ...read } = request;
+  const declared = wanted.declared.map(({ podName }) => podName);
+  const machines = new Set(isNodeChosen ? nodes : nodesOf(site, name));
+  return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
+    const { controlPlane, workers, unreachable } = connections;
+    for (const [node, error] of unreachable) run.warn(`${node} cannot be reached: ${withoutNodeName(node, error)}`);
+    const reached = [...controlPlane, ...workers];
+    if (!reached.length) return false;
+    const known = [...declared, ...nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])])];
+    // only the container runtime lists static pods that are not in the cluster file
+    const pod = findPod(name, known, nodes) ?? podOfName(name, [...known, ...(await runningPods(reached))], nodes);
+    let found = await readAll(reached, pod, read);
+    show({ pod, nodes: found });
+    while (follow) {
+      await pause(POLL, run.signal);
+      run.signal.throwIfAborted();
+      const since = await readAll(reached, pod, read, found);
+      show({ pod, nodes: since });
+      // a container that is being restarted has no logs for a moment
+      const before = new Map(found.map(({ node, logs }) => [node, logs]));
+      found = since.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));
+    }
+    return true;
+  });
+}
+
+/** The nodes that should run the pod, if known; otherwise all selected ones. */
+function nodesOf({ wanted: { declared }, nodes }: PodsSite, name: string): readonly string[] {
+  const names = declared.map(({ podName }) => podName);
+  const pod = findPod(name, names, nodes);
+  const on = nodes.filter((each) => declared.some(({ podName, node }) => podName === pod && node === each));
+  return on.length ? on : nodes;
+}
+
+async function runningPods(reached: readonly ManagedNode[]): Promise<readonly string[]> {
+  const found = await Promise.all(
+    reached.map(async ({ name, agent }) => {
+      const suffix = `-${name.toLowerCase()}`;
+      const { pods } = await agent.runtimePods();
+      return pods.flatMap((pod) =>
+        pod.configSource !== 'api' && pod.name.endsWith(suffix)
+          ? [podNameOf(pod.namespace, pod.name.slice(0, -suffix.length))]
+          : [],
+      );
+    }),
+  );
+  return found.flat();
+}
+
+function readAll(
+  reached: readonly ManagedNode[],
+  pod: string,
+  options: ContainerLogsOptions,
+  before: readonly NodeLogs[] = [],
+): Promise<readonly NodeLogs[]> {
+  return Promise.all(
+    reached.map(async ({ name, agent }) => {
+      const after = before.find(({ node }) => node === name)?.logs ?? [];
+      return { node: name, logs: await agent.containerLogs(pod, { ...options, ...(before.length && { after }) }) };
+    }),
+  );
+}

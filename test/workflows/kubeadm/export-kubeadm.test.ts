@@ -1,0 +1,61 @@
+import { expect, test } from 'vitest';
+import { parse } from 'yaml';
+import { openCluster } from '../../../src/cli/workspace.ts';
+import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
+import { objectsOf } from '../../../src/workflows/apply/api-objects.ts';
+import { completeConfig, kubeadmBundles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
+import { bootstrapHere, clusterDir } from '../../support/cli.ts';
+import { file, THREE } from '../../support/spec.ts';
+
+const open = async (spec: string) => {
+  const dir = clusterDir(file(spec));
+  await bootstrapHere(dir, 'init');
+  const opened = await openCluster({ dir });
+  const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });
+  return { ...opened, rendered, dir };
+};
+
+test('the configuration for kubeadm contains the flags and directories that the components need', async () => {
+  const spec = `profiles: [ha, hardened]\nleastPrivilege: false\nencryption: {provider: secretbox}\n${THREE}`;
+  const { loaded, rendered } = await open(spec);
+  const object = objectsOf(loaded, rendered).objects.find(({ name }) => name === 'kubeadm-config');
+  if (!object) throw new Error('kubeadm-config is missing');
+  const { data } = completeConfig(object, loaded).data as { readonly data: Readonly<Record<string, string>> };
+  const { apiServer, scheduler } = parse(data['ClusterConfiguration'] ?? '');
+  const names = apiServer.extraArgs.map(({ name }: { readonly name: string }) => name);
+  expect(names).toEqual(
+    expect.arrayContaining(['audit-policy-file', 'encryption-provider-config', 'kubelet-certificate-authority']),
+  );
+  expect(new Set(names).size).toBe(names.length);
+  const paths = apiServer.extraVolumes.map(({ hostPath }: { readonly hostPath: string }) => hostPath);
+  // kubeadm mounts certificates itself
+  expect(paths).toEqual(['/etc/kubernetes/policy']);
+  expect(scheduler.extraVolumes).toBeUndefined();
+});
+
+test('control-plane nodes get the keys of all CAs, and kubeconfigs that kubeadm can renew', async () => {
+  const { loaded, rendered } = await open(`profiles: [ha]\n${THREE}`);
+  const [first] = kubeadmBundles(loaded, rendered);
+  const text = (path: string) => first?.files.find((each) => each.path === path)?.content.toString() ?? '';
+  expect(text('/etc/kubernetes/pki/etcd/ca.key')).toContain('PRIVATE KEY');
+  expect(text('/etc/kubernetes/pki/front-proxy-ca.key')).toContain('PRIVATE KEY');
+  for (const component of ['controller-manager', 'scheduler']) {
+    const { clusters, users } = parse(text(`/etc/kubernetes/${component}.conf`));
+    expect(clusters[0].cluster.server).toMatch(/^https:\/\/10\./);
+    expect(Object.keys(users[0].user).sort()).toEqual(['client-certificate-data', 'client-key-data']);
+  }
+  expect(text('/var/lib/kubelet/kubeadm-flags.env')).toMatch(/--container-runtime-endpoint=unix:/);
+});
+
+test('what kubeadm does not manage is listed, and settings that it would break are rejected', async () => {
+  const more = 'etcd: {backup: {schedule: daily}}\nmonitoring: {serviceAccounts: [monitoring/prometheus]}';
+  const { cluster } = await open(`profiles: [ha]\n${THREE}\n${more}`);
+  expect(lostWithKubeadm(cluster)).toEqual([
+    expect.stringContaining('spec.etcd.backup'),
+    expect.stringContaining('spec.monitoring'),
+    expect.stringContaining('rollback'),
+  ]);
+  const { dir } = await open(`profiles: [ha]\nleastPrivilege: true\n${THREE}`);
+  const { status, stderr } = await bootstrapHere(dir, 'export', 'kubeadm', '--yes');
+  expect([status, stderr]).toEqual([76, expect.stringContaining('`leastPrivilege: false`')]);
+});
