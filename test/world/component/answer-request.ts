@@ -1,18 +1,19 @@
 import type { IncomingMessage } from 'node:http';
 import { parse } from 'yaml';
-import { isMap, mapAt } from '../json.ts';
+import { isMap, type JsonMap, mapAt } from '../json.ts';
 import { mayUse } from './access.ts';
 import { resourcesOf } from './discovery.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import { version } from './flags.ts';
 import type { kubeletProxy } from './kubelet-proxy.ts';
-import { type Answer, answerObjects, failure } from './objects.ts';
+import { type Answer, answerObjects, failure, listObjects } from './objects.ts';
 import { resourcePath } from './resource-path.ts';
 import { answerReview, isOpenToUsers } from './reviews.ts';
 import type { ServiceAccounts } from './service-accounts.ts';
 import { ANONYMOUS, type User } from './user.ts';
+import { watchEvents } from './watch.ts';
 
-export type Said = Answer | { readonly status: number; readonly text: string };
+export type Said = Answer | { readonly status: number; readonly text: string } | { readonly events: AsyncIterable<JsonMap> };
 
 export interface Serving {
   readonly etcd: EtcdClient;
@@ -50,6 +51,11 @@ export async function answerRequest(serving: Serving, request: IncomingMessage):
   if (!isOpenToUsers(path) && !(await mayUse(etcd, user, method, path))) return forbidden(path.resource);
   if (path.resource === 'nodes' && path.subresource === 'proxy') {
     return serving.kubelet(path.name, url.pathname.replace(/^.*?\/proxy(?=\/|$)/, '') || '/');
+  }
+  if (url.searchParams.has('watch')) {
+    const list = () => listObjects(etcd, path, url.searchParams);
+    const isOver = () => serving.isEnding() || request.socket.destroyed;
+    return { events: watchEvents(list, Number(url.searchParams.get('resourceVersion')), isOver) };
   }
   let text = '';
   for await (const chunk of request) text += (chunk as Buffer).toString('utf8');

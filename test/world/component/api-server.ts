@@ -102,7 +102,16 @@ async function reachable(etcd: EtcdClient): Promise<void> {
   }
 }
 
-function send(response: ServerResponse, said: Said, ending: boolean): void {
+async function send(response: ServerResponse, said: Said, ending: boolean): Promise<void> {
+  if ('events' in said) {
+    response.writeHead(200, { 'content-type': 'application/json', connection: 'close' }).flushHeaders();
+    try {
+      for await (const event of said.events) response.write(`${JSON.stringify(event)}\n`);
+    } finally {
+      response.end();
+    }
+    return;
+  }
   // equivalent to GOAWAY in HTTP/2
   if (ending) response.setHeader('connection', 'close');
   const isText = 'text' in said;

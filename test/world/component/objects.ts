@@ -4,6 +4,7 @@ import { canonical, isMap, type Json, type JsonMap, mapAt, mergePatch, textAt } 
 import type { Entry, EtcdClient, Freshness } from './etcd-client.ts';
 import { keyOf, pluralOf, prefixOf, type ResourcePath } from './resource-path.ts';
 import { applyTo, updated } from './server-side-apply.ts';
+import { revisionOf } from './watch.ts';
 
 export interface Asked {
   readonly method: string;
@@ -29,17 +30,19 @@ export const failure = (code: number, reason: string, message: string, details: 
 
 /**
  * Objects of any kind in etcd: get, list, create, update, merge patch, server-side apply, delete, and `dryRun=All`. Like in the real API
- * server, a write without changes does not change the resourceVersion. There is no validation except for name and kind, no defaulting
- * and no watches.
+ * server, a write without changes does not change the resourceVersion. There is no validation except for name and kind, and no defaulting.
  */
 export async function answerObjects(etcd: EtcdClient, asked: Asked): Promise<Answer> {
   const { method, path, query } = asked;
-  if (query.get('watch')) return failure(405, 'MethodNotAllowed', 'test/world: watches are not supported');
   const manager = query.get('fieldManager') ?? asked.agent;
   const notFound = failure(404, 'NotFound', `${path.resource} "${path.name}" not found`);
   switch (method) {
     case 'GET': {
-      if (!path.name) return list(etcd, path, query);
+      if (!path.name) {
+        const items = await listObjects(etcd, path, query);
+        const metadata = { resourceVersion: String(Math.max(1, ...items.map(revisionOf))) };
+        return { status: 200, body: { apiVersion: path.apiVersion, kind: 'List', metadata, items } };
+      }
       const entry = await etcd.get(keyOf(path, path.name), freshness(query));
       return entry ? { status: 200, body: objectOf(entry) } : notFound;
     }
@@ -148,14 +151,13 @@ function own(live: JsonMap | undefined, path?: ResourcePath, name?: string): Jso
   };
 }
 
-async function list(etcd: EtcdClient, path: ResourcePath, query: URLSearchParams): Promise<Answer> {
+export async function listObjects(etcd: EtcdClient, path: ResourcePath, query: URLSearchParams): Promise<readonly JsonMap[]> {
   const labels = selector(query.get('labelSelector'));
   const fields = selector(query.get('fieldSelector'));
-  const items = (await etcd.list(prefixOf(path), freshness(query)))
+  return (await etcd.list(prefixOf(path), freshness(query)))
     .map(objectOf)
     .filter((item) => labels.every(([key, value]) => mapAt(item, 'metadata', 'labels')[key] === value))
     .filter((item) => fields.every(([key, value]) => textAt(item, ...key.split('.')) === value));
-  return { status: 200, body: { apiVersion: path.apiVersion, kind: 'List', metadata: {}, items } };
 }
 
 /** `a=b,c=d`; other selectors are not supported. */
@@ -207,8 +209,8 @@ function parsed(text: string): unknown {
   }
 }
 
-/** With resourceVersion=0, cached data is accepted (kubernetes.io/docs/reference/using-api/api-concepts). */
-const freshness = (query: URLSearchParams): Freshness => (query.get('resourceVersion') === '0' ? 'any' : 'latest');
+/** With resourceVersion=0 and for watches, cached data is accepted (kubernetes.io/docs/reference/using-api/api-concepts). */
+const freshness = (query: URLSearchParams): Freshness => (query.get('resourceVersion') === '0' || query.has('watch') ? 'any' : 'latest');
 
 const objects = new WeakMap<Entry, JsonMap>();
 

@@ -1,0 +1,29 @@
+import { expect, test } from 'vitest';
+import { needTool } from '../../support/tools.ts';
+import { play } from './play.ts';
+import { seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
+
+// @module-tag slow: 150 s
+const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
+/** `npm run faults -- 1-200` sets them. */
+const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || '1,2');
+const STEPS = Number(process.env['FAULT_STEPS'] ?? 3);
+
+test.runIf(HAS_TOOLS).each(SEEDS)(
+  'with seed %i, no write is lost, quorum and trust are kept, and each interrupted command finishes when it is run again',
+  { timeout: STEPS * 15 * 60_000 },
+  async (seed) => {
+    const failure = await play(sequenceOf(seed, STEPS));
+    if (!failure) return;
+    const steps = await shorten(failure.steps, async (fewer) => (await play(fewer)) !== undefined);
+    const message = [`\`npm run faults -- ${seed}\` fails; these steps are enough:`, ...steps.map(stepText)];
+    throw new Error(message.join('\n  '), { cause: failure.error });
+  },
+);
+
+test('a failing sequence is shortened to the steps and faults that it needs', async () => {
+  const steps = sequenceOf(1, 5);
+  const [, needed, , , last] = steps;
+  const shortest = await shorten(steps, async (fewer) => fewer.some(({ call }) => call === needed?.call));
+  expect(shortest).toEqual([{ ...needed, fault: undefined }, last]);
+});
