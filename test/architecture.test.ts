@@ -35,9 +35,11 @@ test('imports go down the list of folders in docs/architecture.md, never up', ()
 
 test('no module imports itself through others at run time', () => {
   const importsOf = (file: string) =>
-    [...readFileSync(join(ROOT, file), 'utf8').matchAll(/^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)'/gm)].map(
-      ([, path = '']) => join(dirname(file), path),
-    );
+    [
+      ...readFileSync(join(ROOT, file), 'utf8').matchAll(
+        /^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)'/gm,
+      ),
+    ].map(([, path = '']) => join(dirname(file), path));
   const done = new Set<string>();
   const cyclesFrom = (file: string, path: readonly string[]): readonly string[] => {
     if (path.includes(file)) return [[...path.slice(path.indexOf(file)), file].join(' → ')];

@@ -1,15 +1,7 @@
 import type { ApiClient } from '../clients/api-client.ts';
-import { retryFor } from '../clients/api-retry.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { kubeletHealth } from '../health/component-health.ts';
 import { apiAt, reachApi } from '../health/endpoints/reach.ts';
-import { findApi } from '../health/find-api.ts';
-import {
-  findStaleDirectory,
-  readApiRecord,
-  readGenerationRecords,
-  rejectStaleDirectory,
-} from '../health/generations.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
 import { type NodeClient, openNodeClient } from '../health/node-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
@@ -55,7 +47,7 @@ export interface Connections {
 
 export type FailureReport = (error: unknown) => Promise<void>;
 
-interface ConnectionsInput {
+export interface ConnectionsInput {
   readonly space: Workspace;
   readonly cluster: Cluster;
   /** The desired files, and the certificates that bootstrap authenticates with. */
@@ -212,15 +204,6 @@ export function rejectUnreachable(errors: readonly BootstrapError[], what = 'nod
   throw new BootstrapError('unreachable', message, hint === undefined ? {} : { hint });
 }
 
-/** @throws BootstrapError `refused` if one of these nodes has newer records than the cluster directory */
-export async function rejectStaleCopy(
-  { trust }: Pick<RenderedDirectory, 'trust'>,
-  nodes: readonly ManagedNode[],
-): Promise<void> {
-  const { witnesses } = await readGenerationRecords(nodes);
-  rejectStaleDirectory(findStaleDirectory(trust, [...witnesses.values()]));
-}
-
 /** Reads the manifests of all control-plane nodes again; errors of single nodes are ignored. */
 export async function refreshAll({ controlPlane, observer }: Connections): Promise<void> {
   await Promise.all(controlPlane.map((node) => observer.refresh(node).catch(() => undefined)));
@@ -289,40 +272,14 @@ export async function anyApi(connections: Connections): Promise<ApiClient | unde
   return readyApi(connections, 0).catch(() => undefined);
 }
 
-/** Provides the API of the cluster. @param input with `isChange`, a stale cluster directory is rejected */
+/** Provides the API of the cluster, through SSH. */
 export function withApi<T>(
   run: Pick<Run, 'signal' | 'step'>,
-  { rendered, isChange, ...input }: ApiInput,
+  input: Omit<ConnectionsInput, 'needed'>,
   work: (api: ApiClient) => Promise<T>,
 ): Promise<T> {
-  return withConnections(run, { ...input, rendered, needed: new Set() }, async (connections) => {
+  return withConnections(run, { ...input, needed: new Set() }, async (connections) => {
     await refreshAll(connections);
-    const api = await readyApi(connections);
-    if (isChange) rejectStaleDirectory(findStaleDirectory(rendered.trust, [await readApiRecord(api)]));
-    return work(api);
+    return work(await readyApi(connections));
   });
-}
-
-/**
- * Provides the API of the cluster without SSH: at its endpoint, or at a control-plane node.
- * @throws BootstrapError `unreachable` if no API server is ready, `refused` if the cluster directory is stale
- */
-export async function withApiOnly<T>(
-  { signal }: Pick<Run, 'signal'>,
-  cluster: Cluster,
-  { identities, trust }: Pick<RenderedDirectory, 'identities' | 'trust'>,
-  work: (api: ApiClient) => Promise<T>,
-): Promise<T> {
-  const api = await findApi(cluster, identities, retryFor(0, signal), () => undefined);
-  try {
-    rejectStaleDirectory(findStaleDirectory(trust, [await readApiRecord(api)]));
-    return await work(api);
-  } finally {
-    api.close();
-  }
-}
-
-interface ApiInput extends Pick<ConnectionsInput, 'space' | 'cluster'> {
-  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
-  readonly isChange: boolean;
 }

@@ -46,10 +46,12 @@ const PREFIX = 'change-';
 /** Number of changes that are kept. */
 const MOST = 50;
 
-interface RecordOptions {
+export interface RecordOptions {
   readonly space: Pick<Workspace, 'dir'>;
   /** Clients of the API; the first one that works is used. */
   readonly apis: readonly Pick<NodeClient, 'api'>[];
+  /** Instead of the command line, if its arguments contain a secret. */
+  readonly command?: string;
   /** Called at the end, also after a failure. */
   readonly changes?: () => Changes;
   /** Receives a function that records an error after all: the command may still fail in the checks that follow the change. */
@@ -61,7 +63,7 @@ interface RecordOptions {
  * is carried out anyway: then only the revisions of the nodes show it.
  */
 export async function recorded<T>(
-  { space, apis, changes = () => ({}), onFailure }: RecordOptions,
+  { space, apis, command = loggedCommand(), changes = () => ({}), onFailure }: RecordOptions,
   work: () => Promise<T>,
 ): Promise<T> {
   const save = async (entry: HistoryEntry) => {
@@ -74,7 +76,7 @@ export async function recorded<T>(
   const begun = {
     begun: new Date().toISOString(),
     by: thisUser(),
-    command: loggedCommand(),
+    command,
     ...(await commitIn(space)),
   };
   const end = (error?: unknown) => {

@@ -6,7 +6,9 @@ import { openAgent } from '../machines/open-agent.ts';
 import { machinePackages } from '../machines/packages.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
-import { withTransports } from '../operation/connections.ts';
+import { withChange } from '../operation/change.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { type Connections, refreshAll, withTransports } from '../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { nodeNamed } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
@@ -17,7 +19,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { withoutNodeName } from '../util/wait.ts';
 
 export interface PreflightRequest {
-  readonly space: Pick<Workspace, 'packageDir'>;
+  readonly space: Workspace;
   readonly loaded: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
   /** Asks the user before problems are fixed; undefined to fix nothing. @throws if the answer is no */
@@ -48,10 +50,10 @@ export async function runPreflight(
 }
 
 /** Runs the preflight checks, and fixes what is safe to fix. @returns the remaining problems */
-export function preflight(
-  run: Run,
-  { space: { packageDir }, loaded: { cluster, context, addons }, chosen, confirm }: PreflightRequest,
-): Promise<readonly Finding[]> {
+export function preflight(run: Run, request: PreflightRequest): Promise<readonly Finding[]> {
+  const { space, loaded, chosen, confirm } = request;
+  const { packageDir } = space;
+  const { cluster, context, addons } = loaded;
   const { signal } = run;
   return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
     const machines = [...transports].map(([name, transport]) => ({
@@ -75,20 +77,40 @@ export function preflight(
     const found = await look();
     const fixable = found.filter(({ fix }) => fix);
     if (!confirm || !fixable.length) return found;
-    await confirm(fixable);
-    await run.step('fixing problems', () =>
-      Promise.all(
-        machines.map(async ({ node, packages }) => {
-          const fixes = new Set(fixable.filter((each) => each.node === node.name).map(({ fix }) => fix));
-          if (fixes.has('runtime')) {
-            await packages.prepare('containerd', '', CONTAINERD);
-            await packages.install('containerd', prepareArguments(cluster, node, false));
-          }
-          if (fixes.size) await packages.prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
-        }),
-      ),
-    );
+    const fixOn = async ({ node, packages }: (typeof machines)[number]) => {
+      const fixes = new Set(fixable.filter((each) => each.node === node.name).map(({ fix }) => fix));
+      if (fixes.has('runtime')) {
+        await packages.prepare('containerd', '', CONTAINERD);
+        await packages.install('containerd', prepareArguments(cluster, node, false));
+      }
+      if (fixes.size) await packages.prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
+    };
+    await fixAsChange(run, request, fixable, () => run.step('fixing problems', () => Promise.all(machines.map(fixOn))));
     return look();
+  });
+}
+
+/** Asks the user, and runs `fix` with the guards of every change. */
+async function fixAsChange(
+  run: Run,
+  { space, loaded, confirm }: PreflightRequest,
+  fixable: readonly Finding[],
+  fix: () => Promise<unknown>,
+): Promise<unknown> {
+  const { cluster } = loaded;
+  // machines can be prepared before an external CA has signed the certificates
+  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true }).catch((error: unknown) => {
+    if (!(error instanceof BootstrapError)) throw error;
+  });
+  if (!rendered) return confirm?.(fixable).then(fix);
+  const needed = new Set(fixable.map(({ node }) => node));
+  const machines = new Set([...cluster.nodes.map(({ name }) => name), ...needed]);
+  const locks = ({ controlPlane, workers }: Connections) =>
+    [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
+  return withChange(run, { space, cluster, rendered, needed, machines, locks }, async (connections, record) => {
+    await confirm?.(fixable);
+    await refreshAll(connections);
+    return record(fix);
   });
 }
 

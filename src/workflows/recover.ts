@@ -3,9 +3,9 @@ import type { Cluster } from '../config/cluster.ts';
 import { ETCD_MANIFEST, factsRequest } from '../health/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../health/quorum.ts';
 import { begunRestore, hasRestored, type NodeFacts, type RestoreFacts } from '../machines/node-facts.ts';
-import { withNodeLocks } from '../machines/node-locks.ts';
+import { withChange } from '../operation/change.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
-import { type Connections, refreshAll, withConnections } from '../operation/connections.ts';
+import { type Connections, refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
@@ -73,7 +73,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   if (cluster.etcd.kind === 'external') return apply(run, request);
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const input = { space, cluster, rendered, needed: new Set<string>() };
-  const { damage, file } = await withConnections(run, input, async (connections) => {
+  const { damage, file } = await withChange(run, input, async (connections) => {
     await refreshAll(connections);
     await wake(run, connections);
     const found = await run.step('checking the etcd data', () => damageOf(cluster, connections));
@@ -154,9 +154,7 @@ async function wake(run: Run, connections: Connections): Promise<void> {
   if (!late.length) return;
   const names = late.map(({ name }) => name);
   await run.step(`starting etcd on ${listed(names)}, whose disk was not mounted at boot`, async () => {
-    await withNodeLocks(late, run.who, () =>
-      Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST]))),
-    );
+    await Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST])));
     const look = async () => {
       await refreshAll(connections);
       const seen = await Promise.all(names.map((name) => nodeClients.get(name)?.etcd('answers')));

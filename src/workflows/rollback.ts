@@ -7,10 +7,10 @@ import {
 } from '../health/generations.ts';
 import { factsRequest, type ManagedNode, type WorkerNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
-import { withNodeLocks } from '../machines/node-locks.ts';
 import { revisionBundle } from '../machines/revisions.ts';
+import { NO_LOCKS, withChange } from '../operation/change.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import { type Connections, rejectStaleCopy, withConnections } from '../operation/connections.ts';
+import type { Connections } from '../operation/connections.ts';
 import { machinesFor } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { storedUnencrypted } from '../pki/encryption.ts';
@@ -21,6 +21,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import { type Applied, type ApplyRequest, ROLL_BACK, runTasks } from './apply/apply.ts';
 import { planRollout, type RolloutPlan } from './apply/plan.ts';
+import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'> {
   readonly rendered: RenderedDirectory;
@@ -39,45 +40,46 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
   const { space, loaded, rendered, chosen, needed = chosen, dryRun } = request;
   const { cluster } = loaded;
   const machines = machinesFor(cluster, chosen);
-  return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
-    const work = () => rollbackConnected(run, request, connections);
-    return dryRun ? work() : withNodeLocks(connections.controlPlane, run.who, work);
-  });
+  const input = { space, cluster, rendered, needed, machines, ...(dryRun && { locks: NO_LOCKS }) };
+  const applied = await withChange(run, input, (connections) => rollbackConnected(run, request, connections));
+  if (!dryRun && !applied.unreached.size) await forgetTargets(space);
+  return applied;
 }
 
 async function rollbackConnected(run: Run, request: RollbackRequest, all: Connections): Promise<Applied> {
   const { rendered, chosen, needed = chosen } = request;
   const { trust } = rendered;
-  const targets = new Map<string, number>();
+  const interrupted = readTargets(request.space);
+  const targets = new Map<string, RollbackTarget>();
   const unreachable = new Map(all.unreachable);
   const connections = await run.step('finding previous revisions', async (): Promise<Connections> => {
-    await rejectStaleCopy(rendered, [...all.controlPlane, ...all.workers]);
     const controlPlane = await Promise.all(
       all.controlPlane.map(async (node) => {
         if (!chosen.has(node.name)) return node;
-        const found = await earlier(node);
-        targets.set(node.name, found.revision);
-        return found.node;
+        return earlier(node);
       }),
     );
     const workers = await Promise.all(all.workers.map(earlierWorkers));
     return { ...all, controlPlane, workers: workers.flat(), unreachable };
   });
-  const deliver = async ({ name }: ManagedNode) => targets.get(name) ?? 0;
+  const deliver = async ({ name }: ManagedNode) => targets.get(name)?.revision ?? 0;
   const resolved = { rendered, connections, endpoints: undefined };
   const found = await run.step('comparing the nodes with their previous revisions', () =>
     planRollout(run, { ...request, onlyFiles: true, deliver }, resolved, ROLL_BACK),
   );
   const { plan, surveyed, unreached } = found;
   for (const [node, { expired }] of surveyed) if (chosen.has(node)) refuseExpired(node, expired);
-  request.show(plan, unreached, targets);
+  request.show(plan, unreached, new Map([...targets].map(([node, { revision }]) => [node, revision])));
   if (request.dryRun || !planChanges(plan)) return { plan, revisions: new Map(), objects: [], unreached };
   await request.confirm();
+  await (request.to === undefined ? saveTargets(request.space, targets) : forgetTargets(request.space));
   return { plan, unreached, ...(await runTasks(run, { ...found, connections }, request)) };
 
-  async function earlier<T extends ManagedNode>(node: T): Promise<{ node: T; revision: number }> {
+  async function earlier<T extends ManagedNode>(node: T): Promise<T> {
     const facts = await node.agent.facts(factsRequest(node));
-    const revision = request.to ?? before(facts);
+    const newest = newestRevision(facts);
+    const resumed = interrupted.get(node.name);
+    const revision = request.to ?? (resumed?.newest === newest ? resumed.revision : before(facts));
     const kept = facts.revisions.find(({ number }) => number === revision);
     const bundle = kept && revision !== undefined ? await revisionBundle(node.agent, revision) : undefined;
     if (!kept || !bundle || revision === undefined) throw noRevision(node.name, request.to, facts, trust);
@@ -87,15 +89,14 @@ async function rollbackConnected(run: Run, request: RollbackRequest, all: Connec
     const present = rendered.identities.encryption?.providers ?? new Map();
     const plain = storedUnencrypted(revisionProviders(files, revision), present);
     if (plain.length) throw notEncrypted(node.name, revision, plain);
-    return { node: { ...node, bundle, digest: kept.digest }, revision };
+    targets.set(node.name, { revision, newest });
+    return { ...node, bundle, digest: kept.digest };
   }
 
   /** Skips a worker that was not selected with `--node` if it has no revision to roll back to. */
   async function earlierWorkers(node: WorkerNode): Promise<readonly WorkerNode[]> {
     try {
-      const found = await earlier(node);
-      targets.set(node.name, found.revision);
-      return [found.node];
+      return [await earlier(node)];
     } catch (error) {
       if (needed.has(node.name) || !(error instanceof BootstrapError)) throw error;
       if (error.code === 'unreachable') {

@@ -1,7 +1,8 @@
 import { randomBytes } from 'node:crypto';
-import type { ObjectApi } from '../../clients/api-retry.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { beginApiChange } from '../../operation/change.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { withApi } from '../../operation/connections.ts';
-import type { Pki } from '../../pki/pki.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -17,14 +18,17 @@ interface TokenCreateOptions extends CommonOptions {
 
 /** `token create`: creates a bootstrap token and prints the `kubeadm join` command. */
 export function tokenCreate(options: TokenCreateOptions): Promise<number> {
-  return connected(options, async (api, { io, cluster }, pki) => {
-    const created = await createToken(api, {
+  return connected(options, async (api, opened) => {
+    const { io, cluster, rendered } = opened;
+    const settings = {
       ttl: parseTime('--ttl', options.ttl ?? '24h') / 1000,
       ...(options.description !== undefined && { description: options.description }),
       now: new Date(),
       random: randomBytes,
-    });
-    const hashes = caHashes(authorityOf(pki, 'kubernetes').bundle);
+    };
+    const record = await beginApiChange(api, opened);
+    const created = await record(() => createToken(api, settings));
+    const hashes = caHashes(authorityOf(rendered.identities, 'kubernetes').bundle);
     const command = joinCommand(cluster, created.token, hashes);
     const { id, token, expires } = created;
     if (cluster.loadBalancer.type === 'local')
@@ -40,7 +44,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
 
 /** `token list`: lists the bootstrap tokens without their secrets. */
 export function tokenList(options: CommonOptions): Promise<number> {
-  const show: Work = async (api, { io }) => {
+  return connected(options, async (api, { io }) => {
     const tokens = await listTokens(api);
     io.result(
       tokens.map(({ expires, ...token }) => ({ ...token, expires })),
@@ -57,25 +61,24 @@ export function tokenList(options: CommonOptions): Promise<number> {
         ),
     );
     return 0;
-  };
-  return connected(options, show, false);
+  });
 }
 
 /** `token delete ID`: deletes a bootstrap token; accepts the full token too. */
 export function tokenDelete(options: CommonOptions, token = ''): Promise<number> {
-  return connected(options, async (api, { io }) => {
-    const id = await deleteToken(api, token);
-    io.result({ deleted: id }, () => `deleted the bootstrap token ${id}`);
+  return connected(options, async (api, opened) => {
+    const record = await beginApiChange(api, opened);
+    // without the token's secret
+    const id = await record(() => deleteToken(api, token), { command: `token delete ${token.slice(0, 6)}` });
+    opened.io.result({ deleted: id }, () => `deleted the bootstrap token ${id}`);
     return 0;
   });
 }
 
-type Work = (api: ObjectApi, opened: OpenedCluster, pki: Pki) => Promise<number>;
+type Work = (api: ApiClient, opened: OpenedCluster & { readonly rendered: RenderedDirectory }) => Promise<number>;
 
-/** Connects to the API of the cluster. @param isChange rejected if the cluster directory is out of date */
-async function connected(options: CommonOptions, work: Work, isChange = true): Promise<number> {
+/** Connects to the API of the cluster. */
+async function connected(options: CommonOptions, work: Work): Promise<number> {
   const opened = await openRendered(options);
-  return withRun(opened.io, { command: 'bootstrap token' }, (run) =>
-    withApi(run, { ...opened, isChange }, (api) => work(api, opened, opened.rendered.identities)),
-  );
+  return withRun(opened.io, { command: 'bootstrap token' }, (run) => withApi(run, opened, (api) => work(api, opened)));
 }

@@ -1,9 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { retryFor } from '../../clients/api-retry.ts';
 import { allNodes } from '../../config/cluster.ts';
+import { findApi } from '../../health/find-api.ts';
+import { beginApiChange } from '../../operation/change.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { withApiOnly } from '../../operation/connections.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
@@ -111,13 +113,20 @@ function withGroup(options: UserDataOptions, group: string): UserDataOptions {
 function tokenFor(
   group: string,
   { ttl = '7d' }: UserDataOptions,
-  { io, cluster }: OpenedCluster,
+  { io, space, cluster }: OpenedCluster,
   rendered: RenderedDirectory,
 ): Promise<CreatedToken> {
   const options = { ttl: parseTime('--ttl', ttl) / 1000, now: new Date(), random: randomBytes };
-  return withRun(io, { command: 'bootstrap user-data' }, (run) =>
-    withApiOnly(run, cluster, rendered, (api) => extendToken(api, `workers ${group}`, options)),
-  );
+  return withRun(io, { command: 'bootstrap user-data' }, async ({ signal }) => {
+    // without SSH: at the endpoint, or at a control-plane node
+    const api = await findApi(cluster, rendered.identities, retryFor(0, signal), () => undefined);
+    try {
+      const record = await beginApiChange(api, { space, rendered });
+      return await record(() => extendToken(api, `workers ${group}`, options));
+    } finally {
+      api.close();
+    }
+  });
 }
 
 /** What the user-data does not do, and the alternative. */

@@ -2,10 +2,9 @@ import { retryFor } from '../../clients/api-retry.ts';
 import { hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { findApi, refuseUnknownEndpoint, type SeenApi } from '../../health/find-api.ts';
-import { findStaleDirectory, readApiRecord, rejectStaleDirectory } from '../../health/generations.ts';
+import { beginApiChange } from '../../operation/change.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { FailureReport } from '../../operation/connections.ts';
-import { recorded } from '../../operation/history.ts';
 import type { Run } from '../../operation/run.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { balancerRefusals, networkRefusals } from '../../rollout/changes/network.ts';
@@ -63,7 +62,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   );
   try {
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
-    rejectStaleDirectory(findStaleDirectory(trust, [await readApiRecord(api)]));
+    const record = await beginApiChange(api, { space, rendered });
     refuse([
       ...(await networkRefusals(api, cluster.networking)),
       ...(cluster.loadBalancer.type === 'local' ? await balancerRefusals(api, []) : []),
@@ -101,12 +100,11 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       await refuseUnknownEndpoint(cluster, signal);
     }
     const objects: string[] = [];
-    const record = { space, apis: [{ api: async () => api }], changes: () => ({ objects: objects.length }) };
     let reportFailure: FailureReport | undefined;
     const onFailure = (report: FailureReport | undefined) => {
       reportFailure = report;
     };
-    const unregistered = await recorded({ ...record, onFailure }, async () => {
+    const deliver = async () => {
       const applied = await run.step('API objects', () =>
         deliverObjects(run, api, wanted, { registerRetry, onWaiting: request.waitingForNodes }).catch((error) => {
           const hint = 'applied objects are kept; run the same command again to resume';
@@ -116,7 +114,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       objects.push(...applied.changed);
       objects.push(...(await run.step('addons', () => deliverAddons(run, api, addons, changes, ADDON_SECONDS))));
       return applied.unregistered;
-    });
+    };
+    const unregistered = await record(deliver, { changes: () => ({ objects: objects.length }), onFailure });
     // the command prints its result first, and then fails
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };

@@ -2,14 +2,9 @@ import { defragment as defragmentMember, disarm, endpointStatus } from '../../cl
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import { NO_LOCKS, withChange } from '../../operation/change.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import {
-  type Connections,
-  clientOf,
-  refreshAll,
-  rejectStaleCopy,
-  withConnections,
-} from '../../operation/connections.ts';
+import { type Connections, clientOf, refreshAll, withConnections } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -157,7 +152,7 @@ export interface OpenedEtcd extends RenderedCluster {
   readonly look: () => Promise<EtcdView>;
 }
 
-/** Provides the etcd members. @param isChange reject a stale directory. @throws BootstrapError with an external etcd */
+/** Provides the etcd members. @param isChange see `withChange`. @throws BootstrapError with an external etcd */
 export function withEtcd<T>(
   run: Run,
   input: RenderedCluster,
@@ -171,8 +166,7 @@ export function withEtcd<T>(
       hint: 'manage an external etcd with `etcdctl --endpoints=…`',
     });
   const names = cluster.nodes.map(({ name }) => name);
-  return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
-    if (isChange) await rejectStaleCopy(rendered, connections.controlPlane);
+  const open = async (connections: Connections): Promise<OpenedEtcd> => {
     await refreshAll(connections);
     const look = async () => {
       const reports = await etcdReports(names, connections.nodeClients, 'certain');
@@ -180,6 +174,12 @@ export function withEtcd<T>(
       if (view.members.length) return view;
       throw noMember(reports);
     };
-    return work({ ...input, connections, look });
+    return { ...input, connections, look };
+  };
+  const target = { space, cluster, rendered, needed: new Set<string>() };
+  if (!isChange) return withConnections(run, target, async (connections) => work(await open(connections)));
+  return withChange(run, { ...target, locks: NO_LOCKS }, async (connections, record) => {
+    const etcd = await open(connections);
+    return record(() => work(etcd));
   });
 }

@@ -9,10 +9,9 @@ import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
 import type { RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { withChange } from '../../operation/change.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { apisOf, type Connections, rejectStaleCopy, withConnections } from '../../operation/connections.ts';
-import { recorded } from '../../operation/history.ts';
+import type { Connections } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import { compareGenerations, type Generation, readGenerations } from '../../pki/generation.ts';
@@ -59,19 +58,16 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.nodes.map(({ name }) => name));
   const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
-  return withConnections(run, { space, cluster, rendered, needed, machines: needed }, async (connections) => {
+  return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, record) => {
     const nodes = connections.controlPlane;
-    return withNodeLocks(nodes, run.who, async () => {
-      await rejectStaleCopy(rendered, nodes);
-      // even if an earlier run has removed the manifests
-      await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));
-      const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
-      const living = await livingRevision(connections);
-      const from = request.isAnew ? undefined : unfinished(begun, snapshot.sha256);
-      if (from) run.note(`resuming the restore of ${from.time}`);
-      else await prepare(run, request, connections, { snapshot, living });
-      return recorded({ space, apis: apisOf(connections) }, () => replaceData(run, connections));
-    });
+    // even if an earlier run has removed the manifests
+    await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));
+    const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
+    const living = await livingRevision(connections);
+    const from = request.isAnew ? undefined : unfinished(begun, snapshot.sha256);
+    if (from) run.note(`resuming the restore of ${from.time}`);
+    else await prepare(run, request, connections, { snapshot, living });
+    return record(() => replaceData(run, connections));
   });
 }
 

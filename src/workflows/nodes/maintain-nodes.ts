@@ -4,18 +4,9 @@ import type { Cluster } from '../../config/cluster.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
 import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { beginApiChange, withChange } from '../../operation/change.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import {
-  apisOf,
-  type Connections,
-  readyApi,
-  refreshAll,
-  rejectStaleCopy,
-  withApi,
-  withConnections,
-} from '../../operation/connections.ts';
-import { recorded } from '../../operation/history.ts';
+import { type Connections, readyApi, refreshAll, withApi } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { nodePath } from '../../render/cluster/object.ts';
@@ -69,9 +60,10 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
 
 /** Lets new pods run on nodes again, no matter who has cordoned them. @throws BootstrapError `usage` for an unknown name */
 export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force' | 'seconds'>): Promise<void> {
-  return withApi(run, { ...request, isChange: true }, async (api) => {
+  return withApi(run, request, async (api) => {
+    const record = await beginApiChange(api, request);
     for (const node of request.nodes) await requireNode(api, node, run.signal);
-    await recorded({ space: request.space, apis: [{ api: async () => api }] }, async () => {
+    await record(async () => {
       for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
     });
   });
@@ -104,10 +96,11 @@ function withTurns<T>(
 ): Promise<T> {
   const names = cluster.nodes.map(({ name }) => name);
   const input = { space, cluster, rendered, needed: new Set(machines), machines: new Set([...names, ...machines]) };
-  return withConnections(run, input, async (connections) => {
-    const { controlPlane, workers, observer } = connections;
-    await rejectStaleCopy(rendered, controlPlane);
-    const { signal, onEvent, who } = run;
+  const hasControlPlane = nodes.some((node) => names.includes(node));
+  const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
+  return withChange(run, { ...input, locks }, async (connections, record) => {
+    const { controlPlane, observer } = connections;
+    const { signal, onEvent } = run;
     const times = { gateSeconds: GATE_SECONDS, proofSeconds: seconds, confirmSeconds: 0 };
     const context: ApplyContext = { observer, signal, onEvent, gate, ...times };
     const awaitTurn = async (node: string) => {
@@ -116,11 +109,8 @@ function withTurns<T>(
       await passGates(context, { controlPlane, nodes: names }, node, new Set());
       await moveLeader(context, node);
     };
-    const changing = [...(nodes.some((node) => names.includes(node)) ? controlPlane : []), ...workers];
-    return withNodeLocks(changing, who, async () => {
-      await refreshAll(connections);
-      return recorded({ space, apis: apisOf(connections) }, () => work(connections, awaitTurn));
-    });
+    await refreshAll(connections);
+    return record(() => work(connections, awaitTurn));
   });
 }
 

@@ -15,7 +15,8 @@ import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeBundle, manifestEffect } from '../../node-files/node-files.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { anyApi, type Connections, refreshAll, withConnections } from '../../operation/connections.ts';
+import { anyApi, apisOf, type Connections, refreshAll, withConnections } from '../../operation/connections.ts';
+import { recorded } from '../../operation/history.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -105,10 +106,14 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       `${keepData ? 'keep-data' : 'all'}${cluster.networking.plugin === 'flannel' ? '+flannel' : ''}` as const;
     const onEach = (step: string, work: (machine: (typeof toReset)[number]) => Promise<unknown>) =>
       run.step(`${step} ${listed([...result.found.keys()])}`, () => mapConcurrent(toReset, work, MACHINES_AT_ONCE));
-    await withNodeLocks(toReset, run.who, async () => {
+    const remove = async () => {
       await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found));
       await onEach('removing files from', (machine) => machine.agent.reset(what, dataDirOf(machine)));
-    });
+    };
+    await refreshAll(connections);
+    // the history is deleted with the cluster
+    const apis = isAll ? [] : apisOf(connections);
+    await withNodeLocks(toReset, run.who, () => recorded({ space, apis }, remove));
     return result;
   });
 }

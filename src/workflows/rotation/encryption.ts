@@ -6,14 +6,9 @@ import { requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { NO_LOCKS, withChange } from '../../operation/change.ts';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import {
-  type Connections,
-  readyApi,
-  refreshAll,
-  rejectStaleCopy,
-  withConnections,
-} from '../../operation/connections.ts';
+import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import {
   alsoRead,
   IDENTITY,
@@ -56,8 +51,7 @@ export async function otherEncryption(run: RotationRun): Promise<Journal['encryp
     throw new BootstrapError('refused', message, { hint });
   }
   const needed = new Set(cluster.nodes.map(({ name }) => name));
-  const from = await withConnections(run, { space, cluster, rendered, needed }, async (connections) => {
-    await rejectStaleCopy(rendered, connections.controlPlane);
+  const from = await withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS }, async (connections) => {
     const present = await presentWriting(run, connections);
     await refuseUnknown(connections, cluster.encryption);
     return present;

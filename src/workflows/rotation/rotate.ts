@@ -7,13 +7,14 @@ import {
   rejectStaleDirectory,
   trustBundlesOn,
 } from '../../health/generations.ts';
+import { NO_LOCKS, withChange } from '../../operation/change.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
   rosterOf,
 } from '../../operation/cluster-directory.ts';
-import { type Connections, rejectStaleCopy, withConnections } from '../../operation/connections.ts';
+import { type Connections, withConnections } from '../../operation/connections.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { settingsOf, takeUp, turnWriting } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
@@ -166,8 +167,7 @@ async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<
   const rendered = await renderedIfPossible(run, { dryRun: true });
   if (!rendered) return;
   const needed = new Set(cluster.nodes.map(({ name }) => name));
-  await withConnections(run, { space, cluster, rendered, needed }, async (connections) => {
-    await rejectStaleCopy(rendered, connections.controlPlane);
+  await withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS }, async (connections) => {
     await refuseOtherChanges({ run, connections, journal }, rendered);
   });
 }
@@ -256,8 +256,7 @@ async function throughPhase(
   const behind = workersBehind(cluster, from);
   // check all machines before the first one is changed
   const machines = new Set([...needed, ...(isNotDeployed(from) ? workersOf(cluster, from) : behind)]);
-  return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
-    await rejectStaleCopy(rendered, connections.controlPlane);
+  return withChange(run, { space, cluster, rendered, needed, machines, locks: NO_LOCKS }, async (connections) => {
     if (isNotDeployed(from)) await takeSnapshot(run, { space, cluster, rendered, connections });
     const { identities } = rendered;
     // workers are checked when they are updated

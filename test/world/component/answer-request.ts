@@ -13,7 +13,10 @@ import type { ServiceAccounts } from './service-accounts.ts';
 import { ANONYMOUS, type User } from './user.ts';
 import { watchEvents } from './watch.ts';
 
-export type Said = Answer | { readonly status: number; readonly text: string } | { readonly events: AsyncIterable<JsonMap> };
+export type Said =
+  | Answer
+  | { readonly status: number; readonly text: string }
+  | { readonly events: AsyncIterable<JsonMap> };
 
 export interface Serving {
   readonly etcd: EtcdClient;

@@ -151,7 +151,11 @@ function own(live: JsonMap | undefined, path?: ResourcePath, name?: string): Jso
   };
 }
 
-export async function listObjects(etcd: EtcdClient, path: ResourcePath, query: URLSearchParams): Promise<readonly JsonMap[]> {
+export async function listObjects(
+  etcd: EtcdClient,
+  path: ResourcePath,
+  query: URLSearchParams,
+): Promise<readonly JsonMap[]> {
   const labels = selector(query.get('labelSelector'));
   const fields = selector(query.get('fieldSelector'));
   return (await etcd.list(prefixOf(path), freshness(query)))
@@ -210,7 +214,8 @@ function parsed(text: string): unknown {
 }
 
 /** With resourceVersion=0 and for watches, cached data is accepted (kubernetes.io/docs/reference/using-api/api-concepts). */
-const freshness = (query: URLSearchParams): Freshness => (query.get('resourceVersion') === '0' || query.has('watch') ? 'any' : 'latest');
+const freshness = (query: URLSearchParams): Freshness =>
+  query.get('resourceVersion') === '0' || query.has('watch') ? 'any' : 'latest';
 
 const objects = new WeakMap<Entry, JsonMap>();
 

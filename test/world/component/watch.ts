@@ -15,7 +15,8 @@ export async function* watchEvents(
   since: number,
   isOver: () => boolean,
 ): AsyncGenerator<JsonMap> {
-  const byUid = (objects: readonly JsonMap[]) => new Map(objects.map((each) => [textAt(each, 'metadata', 'uid'), each]));
+  const byUid = (objects: readonly JsonMap[]) =>
+    new Map(objects.map((each) => [textAt(each, 'metadata', 'uid'), each]));
   let before = byUid((await list()).filter((object) => revisionOf(object) <= since));
   while (!isOver()) {
     const now = byUid(await list());

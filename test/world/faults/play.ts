@@ -62,7 +62,10 @@ async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>,
   verify();
   for (const name of membersOf(cluster)) {
     const directory = join(world.node(name).root, 'etc/kubernetes');
-    expect(cluster.distrusted.flatMap((old) => filesWith(directory, old)), 'files with a removed CA').toEqual([]);
+    expect(
+      cluster.distrusted.flatMap((old) => filesWith(directory, old)),
+      'files with a removed CA',
+    ).toEqual([]);
     await expect.poll(() => writes.lost(name), { timeout: 60_000, message: `writes lost on ${name}` }).toEqual([]);
   }
 }

@@ -24,7 +24,13 @@ export function sequenceOf(seed: number, length: number): readonly Step[] {
   const commands = Object.keys(CALLS) as Command[];
   return Array.from({ length }, () => {
     const command = commands[below(commands.length)] ?? 'apply';
-    return { command, variant: below(3), fault: FAULTS[below(FAULTS.length)], call: 1 + below(CALLS[command]), node: below(3) };
+    return {
+      command,
+      variant: below(3),
+      fault: FAULTS[below(FAULTS.length)],
+      call: 1 + below(CALLS[command]),
+      node: below(3),
+    };
   });
 }
 
@@ -54,7 +60,8 @@ export async function shorten(
 export function seedsIn(text: string): readonly number[] {
   return text.split(',').flatMap((part) => {
     const [, from, to = from] = /^(\d+)(?:-(\d+))?$/.exec(part) ?? [];
-    if (!(Number(from) <= Number(to))) throw new Error(`${JSON.stringify(part)} is not a seed or a range, such as 7 or 1-200`);
+    if (!(Number(from) <= Number(to)))
+      throw new Error(`${JSON.stringify(part)} is not a seed or a range, such as 7 or 1-200`);
     return Array.from({ length: Number(to) - Number(from) + 1 }, (_, i) => Number(from) + i);
   });
 }
