@@ -4,6 +4,7 @@ import {
   type DirectoryTrust,
   findStaleDirectory,
   readGenerationRecords,
+  rejectStaleDirectory,
   staleDirectoryLines,
 } from '../../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
@@ -93,6 +94,10 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
       mapConcurrent(machines, (machine) => inspect(machine, request, observe), MACHINES_AT_ONCE),
     );
+    // workers do not record every generation
+    const { witnesses } = await readGenerationRecords(connections.controlPlane.filter(({ name }) => !names.has(name)));
+    const outdated = findStaleDirectory(rendered.trust, [...witnesses.values()]);
+    if (outdated?.kind === 'behind' && !request.force && !dryRun) rejectStaleDirectory(outdated);
     const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
     const result = {
       found: new Map(toReset.map(({ name, found }) => [name, found])),
