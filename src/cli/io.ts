@@ -103,10 +103,10 @@ export function processIo(options: IoOptions, place: Place = process) {
 }
 
 /** Maximum size of an input file in bytes. */
-export const MAX_INPUT = 1024 * 1024;
+export const MAX_INPUT_BYTES = 1024 * 1024;
 
 /** Reads stdin, but not much more than an input file may have. */
-export async function readStdin(limit = MAX_INPUT): Promise<Buffer> {
+export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
   // if a terminal were read as a stream, later prompts would not work
   if (process.stdin.isTTY) return readFileSync(0);
   const chunks: Buffer[] = [];

@@ -70,7 +70,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
 }
 
 /** Milliseconds between two progress lines without a terminal. */
-const RARELY = 15_000;
+const PROGRESS_INTERVAL_MS = 15_000;
 
 /** Shortens a text to one line of the terminal. */
 function cutLine({ columns }: Pick<Io, 'columns'>, text: string): string {
@@ -79,7 +79,7 @@ function cutLine({ columns }: Pick<Io, 'columns'>, text: string): string {
 
 /** Shows what the command is waiting for: in one line that is overwritten, or at intervals without a terminal. */
 export function waitingLine(io: Io): (text: string) => void {
-  const isDue = atMostEvery(RARELY);
+  const isDue = atMostEvery(PROGRESS_INTERVAL_MS);
   return (text) => {
     if (!io.interactive && isDue('')) {
       io.progress('');
@@ -109,7 +109,7 @@ function showProgress(io: Io): Run['onEvent'] {
     show();
   };
   const briefly = (text: string) => (io.interactive ? io.progress(cutLine(io, text)) : say(text));
-  const isDue = atMostEvery(RARELY);
+  const isDue = atMostEvery(PROGRESS_INTERVAL_MS);
   const wait = (node: string, why: string, pending: readonly string[]) => {
     const text = `${why} ${pending[0] ?? ''}${pending.length > 1 ? ` (+${pending.length - 1})` : ''}`;
     if (!io.interactive && isDue(node)) line(node, text);

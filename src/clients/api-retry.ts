@@ -33,8 +33,8 @@ export function retryFor(seconds: number, signal?: AbortSignal): RetryOptions {
 const PASSING: ReadonlySet<string> = new Set(['refused', 'hung-up', 'unreachable', 'timeout', 'broken']);
 
 /** Pauses between two attempts, in ms. The pause doubles each time, up to the longest. */
-const FIRST_PAUSE = 200;
-const LONGEST_PAUSE = 3000;
+const FIRST_PAUSE_MS = 200;
+const LONGEST_PAUSE_MS = 3000;
 
 /**
  * Calls the API, and retries after connection errors, 429, 5xx, and responses for which `again` returns true.
@@ -51,7 +51,7 @@ export async function requestWithRetry(
 ): Promise<ApiAnswer> {
   const { seconds, signal, now, pause } = retry;
   const end = now() + seconds * 1000;
-  for (let wait = FIRST_PAUSE; ; wait = Math.min(wait * 2, LONGEST_PAUSE)) {
+  for (let wait = FIRST_PAUSE_MS; ; wait = Math.min(wait * 2, LONGEST_PAUSE_MS)) {
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
     const left = () => end - now();
     try {

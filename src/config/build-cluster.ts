@@ -111,7 +111,7 @@ export function buildCluster(
       shutdownDelay: shutdownDelay(spec),
       ...checked<Partial<LoadBalancerSettings>>(at(spec, ['loadBalancer'])),
     },
-    nodes: nodes.filter(({ role }) => role === 'control-plane'),
+    controlPlaneNodes: nodes.filter(({ role }) => role === 'control-plane'),
     workers: nodes.filter(({ role }) => role === 'worker'),
     networking: {
       serviceSubnets: cidrsIn(text('networking', 'serviceSubnet')).map((cidr) => cidr.text),

@@ -1,4 +1,4 @@
-import { type Fault, type Located, warningAt } from '../util/errors.ts';
+import { type Diagnostic, type Located, warningAt } from '../util/errors.ts';
 import type { SpecContents } from './build-cluster.ts';
 import { asList, asStrings, at, itemsOf, type MapTree, type Tree, toJson } from './tree.ts';
 
@@ -24,7 +24,7 @@ export function hostCACertDirs(spec: MapTree, contents: SpecContents): readonly 
 }
 
 /** Warns about possible links whose targets are not mounted, unless the user has chosen the directories. */
-export function checkCertificateLinks(spec: MapTree, contents: SpecContents): readonly Fault[] {
+export function checkCertificateLinks(spec: MapTree, contents: SpecContents): readonly Diagnostic[] {
   const links = at(spec, ['hostCACertDirs'])?.origin.kind === 'default' ? possibleLinks(spec, contents) : [];
   if (!links.length) return [];
   const mounted = hostCACertDirs(spec, contents);

@@ -21,7 +21,7 @@ export interface Cluster {
   readonly endpoint: HostPort | undefined;
   readonly loadBalancer: LoadBalancerSettings;
   /** The control-plane nodes. */
-  readonly nodes: readonly ClusterNode[];
+  readonly controlPlaneNodes: readonly ClusterNode[];
   /** Hosts with a kubelet but no control plane components (`role: worker`). */
   readonly workers: readonly ClusterNode[];
   readonly networking: {
@@ -341,7 +341,7 @@ export interface NodeFile {
 }
 
 /** All nodes: control-plane nodes first, each role in the order of the cluster file. */
-export function allNodes({ nodes, workers }: Pick<Cluster, 'nodes' | 'workers'>): readonly ClusterNode[] {
+export function allNodes({ controlPlaneNodes: nodes, workers }: Pick<Cluster, 'controlPlaneNodes' | 'workers'>): readonly ClusterNode[] {
   return [...nodes, ...workers];
 }
 
@@ -356,7 +356,7 @@ export function holdsAddress({ loadBalancer }: Pick<Cluster, 'loadBalancer'>): b
 
 /** Whether an HAProxy for all API servers runs on this machine. */
 export function runsHaproxy(
-  { loadBalancer, nodes }: Pick<Cluster, 'loadBalancer' | 'nodes'>,
+  { loadBalancer, controlPlaneNodes: nodes }: Pick<Cluster, 'loadBalancer' | 'controlPlaneNodes'>,
   { role }: Pick<ClusterNode, 'role'>,
 ): boolean {
   if (loadBalancer.type === 'haproxy-keepalived') return role === 'control-plane';

@@ -1,6 +1,6 @@
 import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
-import { BootstrapError, errorAt, type Fault, placedError } from '../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, placedError } from '../util/errors.ts';
 import type { SpecContents } from './build-cluster.ts';
 import { controlPlaneTrees, type PatchTarget } from './cluster.ts';
 import { FORMATS } from './formats.ts';
@@ -36,8 +36,8 @@ interface Sources {
 export function readContents(
   spec: Tree,
   { base, dir = base, trusted = false, given = new Map() }: Sources,
-): SpecContents & { readonly faults: readonly Fault[] } {
-  const faults: Fault[] = [];
+): SpecContents & { readonly faults: readonly Diagnostic[] } {
+  const faults: Diagnostic[] = [];
   /** Leaves out a value that cannot be read, and reports it. */
   const attempt = <T>(tree: Tree, read: () => T): T[] => {
     try {
@@ -301,7 +301,7 @@ const MAX_LINE = 1000;
  * @param file its name in messages
  * @param path the field of the cluster file that refers to it
  */
-function sshConfigFaults(text: string, file: string, path: string): readonly Fault[] {
+function sshConfigFaults(text: string, file: string, path: string): readonly Diagnostic[] {
   return text.split('\n').flatMap((line, i) => {
     const problem = problemOf(line);
     if (problem === undefined) return [];

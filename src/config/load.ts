@@ -1,5 +1,5 @@
 import { dirname } from 'node:path';
-import { BootstrapError, errorAt, type Fault, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkCertificateLinks } from './ca-directories.ts';
 import { checkNetworking } from './checks/networking.ts';
@@ -49,14 +49,14 @@ export interface LoadOptions {
 
 export interface LoadedCluster {
   readonly cluster: Cluster;
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** The faults of a cluster file, and the cluster built from its valid parts. */
 export interface InspectedCluster {
   /** Undefined if no node is valid. If there are errors, use it only for further checks. */
   readonly cluster: Cluster | undefined;
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
   /** Paths of the values that the cluster lacks, because they do not match the schema. */
   readonly omitted: readonly string[];
 }
@@ -110,7 +110,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
 const isNode = (node: Tree) => asText(at(node, ['name'])) !== undefined && asList(at(node, ['addresses'])).length > 0;
 
 /** Removes the values that have an error, and nodes that are then incomplete. */
-function withoutFaulty(tree: Tree, faults: readonly Fault[]): Tree {
+function withoutFaulty(tree: Tree, faults: readonly Diagnostic[]): Tree {
   const paths = new Set(faults.map((fault) => fault.at?.path));
   const prune = (value: Tree): Tree | undefined => (paths.has(value.path) ? undefined : mapValues(value, prune));
   const pruned = mapValues(tree, prune);
@@ -120,13 +120,13 @@ function withoutFaulty(tree: Tree, faults: readonly Fault[]): Tree {
 }
 
 /** The error for a cluster file with these faults, including warnings. */
-export function clusterFileError(shown: string, faults: readonly Fault[]): BootstrapError {
+export function clusterFileError(shown: string, faults: readonly Diagnostic[]): BootstrapError {
   const errors = faults.filter((fault) => fault.severity === 'error').length;
   return new BootstrapError('cluster-file', `${shown} has ${errors} error${errors === 1 ? '' : 's'}`, { faults });
 }
 
 /** A fault in a default value has no place in the file, so it is reported at "spec". */
-function placed(fault: Fault, spec: MapTree): Fault {
+function placed(fault: Diagnostic, spec: MapTree): Diagnostic {
   return fault.at?.origin.kind === 'default' ? { ...fault, at: { path: fault.at.path, origin: spec.origin } } : fault;
 }
 
@@ -134,7 +134,7 @@ function placed(fault: Fault, spec: MapTree): Fault {
  * Changes the place of a fault from a cluster file that is not written yet to the source of the value.
  * @param tree the content of the new cluster file
  */
-export function atSource(fault: Fault, clusterFile: string, tree: Tree): Fault {
+export function atSource(fault: Diagnostic, clusterFile: string, tree: Tree): Diagnostic {
   const { at: place } = fault;
   const isThere = place?.origin.kind === 'file' && place.origin.place.file === clusterFile;
   return isThere ? { ...fault, at: locate(tree, parsePath(place.path)) } : fault;

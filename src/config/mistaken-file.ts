@@ -1,5 +1,5 @@
 import { basename, dirname, join } from 'node:path';
-import { errorAt, type Fault } from '../util/errors.ts';
+import { errorAt, type Diagnostic } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { asText, at, type Tree } from './tree.ts';
 
@@ -8,7 +8,7 @@ import { asText, at, type Tree } from './tree.ts';
  * an unknown kind.
  * @param shown the file's name in messages
  */
-export function wrongFileKind(documents: readonly Tree[], shown: string): Fault | undefined {
+export function wrongFileKind(documents: readonly Tree[], shown: string): Diagnostic | undefined {
   const document = documents.find((each) => asText(at(each, ['kind'])) !== undefined);
   const [apiVersion, kind] = ['apiVersion', 'kind'].map((field) => asText(at(document, [field])));
   if (!document || !apiVersion || !kind || apiVersion.startsWith('bootstrap/')) return undefined;

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { BootstrapError, errorAt, type Fault, type Located, placedError } from '../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, type Located, placedError } from '../util/errors.ts';
 import { count, didYouMean } from '../util/text.ts';
 import { controlPlaneTrees } from './cluster.ts';
 import { OUTSIDE, pathBelow, TRUST_HINT } from './contents.ts';
@@ -85,7 +85,7 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
 export function resolveProfiles(
   names: readonly { readonly name: string; readonly at?: Located }[],
   folders: readonly ProfileFolder[],
-): { readonly profiles: readonly Profile[]; readonly faults: readonly Fault[] } {
+): { readonly profiles: readonly Profile[]; readonly faults: readonly Diagnostic[] } {
   const done = new Map<string, Profile>();
   const visit = (name: string, chain: readonly string[], wantedAt?: Located, within = folders): void => {
     if (chain.includes(name) && within === folders) {
@@ -102,7 +102,7 @@ export function resolveProfiles(
     }
     done.set(key, profile);
   };
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   for (const { name, at: wantedAt } of names) {
     try {
       visit(name, [], wantedAt);
@@ -115,7 +115,7 @@ export function resolveProfiles(
 }
 
 /** Checks the cluster against the requirements of its profiles. */
-export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Generator<Fault> {
+export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Generator<Diagnostic> {
   const nodes = controlPlaneTrees(spec).length;
   const external = at(spec, ['etcd', 'external']) !== undefined;
   for (const { name, requires } of profiles) {

@@ -18,7 +18,7 @@ import { parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
 import {
   BootstrapError,
   errorAt,
-  type Fault,
+  type Diagnostic,
   type Located,
   type Origin,
   type Place,
@@ -45,9 +45,9 @@ export interface YamlSource {
 export interface YamlResult {
   /** One tree for each document; empty if there are faults. */
   readonly documents: readonly Tree[];
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
   /** Only for files of Kubernetes: parts that have no effect. */
-  readonly warnings?: readonly Fault[];
+  readonly warnings?: readonly Diagnostic[];
 }
 
 /** The last file. Most commands read the cluster file more than once. */
@@ -119,10 +119,10 @@ function kubernetesTrees(text: string, at: At): YamlResult {
   return { documents: trees, faults: [], warnings };
 }
 
-export const duplicateKeyWarning = (at: Located, key: string): Fault =>
+export const duplicateKeyWarning = (at: Located, key: string): Diagnostic =>
   warningAt(at, `duplicate key ${quote(key)}: the last one applies`);
 
-export const ignoredTextWarning = (at: Located): Fault =>
+export const ignoredTextWarning = (at: Located): Diagnostic =>
   warningAt(at, 'the rest of this document is ignored', 'check the indentation and the brackets before it');
 
 /** Resolves all aliases in one pass; the library searches the document for each of them. */
@@ -144,7 +144,7 @@ function withSyntaxErrors(errors: readonly YAMLParseError[], text: string, at: A
 }
 
 /** Conflict markers left by git after a merge. */
-function markerFaults(text: string, at: (offset: number) => Located): readonly Fault[] | undefined {
+function markerFaults(text: string, at: (offset: number) => Located): readonly Diagnostic[] | undefined {
   const markers = [...text.matchAll(/^<{7}(?: .*)?$/gm)];
   if (!markers.length || !/^>{7}(?: |$)/m.test(text)) return undefined;
   const hint = 'keep one side, and remove the lines with <<<<<<<, ======= and >>>>>>>';
@@ -156,7 +156,7 @@ export function syntaxFault(
   { code, message, pos }: YAMLParseError,
   place: (offset: number) => Located,
   text: string,
-): Fault {
+): Diagnostic {
   const here = text.slice(pos[0]);
   const start = text.lastIndexOf('\n', pos[0] - 1) + 1;
   const space = spaceFault(/^.*/.exec(text.slice(start))?.[0] ?? '', (index) => place(start + index));
@@ -171,7 +171,7 @@ const SPACE = '[\\u00a0\\u1680\\u2000-\\u200b\\u202f\\u205f\\u2060\\u3000]';
 const MISREAD = new RegExp(`^ *(?:- +)*(?:-|["'\\w./-]+:)?${SPACE}|${SPACE}(?=#|$)`);
 
 /** Reports such a character where YAML has indentation, or a space after a colon or dash, or before a comment. */
-function spaceFault(line: string, place: (index: number) => Located): Fault | undefined {
+function spaceFault(line: string, place: (index: number) => Located): Diagnostic | undefined {
   const found = MISREAD.exec(line);
   if (!found) return undefined;
   const index = found.index + found[0].length - 1;

@@ -1,5 +1,5 @@
 import { validateCluster, validateProfile } from '../generated/validate-cluster.ts';
-import { errorAt, type Fault, type Located } from '../util/errors.ts';
+import { errorAt, type Diagnostic, type Located } from '../util/errors.ts';
 import { didYouMean, grouped } from '../util/text.ts';
 import { FORMATS } from './formats.ts';
 import { KUBEADM_FIELDS } from './from-kubeadm/fields.ts';
@@ -22,7 +22,7 @@ const KINDS: Readonly<Record<'Cluster' | 'Profile', { readonly validate: Validat
  * Checks a document against its schema: structure, types, unknown fields and formats.
  * @returns all faults; empty if the document is valid
  */
-export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): readonly Fault[] {
+export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): readonly Diagnostic[] {
   const { validate, schema } = KINDS[kind];
   if (tree.kind !== 'map') {
     const spaced = tree.kind === 'scalar' ? withSpace(tree.source) : undefined;
@@ -58,14 +58,14 @@ function placeOfKubeadm(name: string): string | undefined {
 }
 
 /** Checks every value that has a format in the schema; `node` is the schema of `tree`. */
-function formatFaults(tree: Tree, node: SchemaNode): readonly Fault[] {
+function formatFaults(tree: Tree, node: SchemaNode): readonly Diagnostic[] {
   return [...formattedScalars(tree, node)].flatMap(({ tree: scalar, format }) => {
     const wrong = typeof scalar.value === 'boolean' ? undefined : FORMATS[format]?.(scalar.source);
     return wrong ? [errorAt(scalar, wrong)] : [];
   });
 }
 
-function schemaFault(error: SchemaError, tree: Tree, schema: SchemaNode): Fault {
+function schemaFault(error: SchemaError, tree: Tree, schema: SchemaNode): Diagnostic {
   const segments = segmentsOf(error.instancePath, tree);
   const where = locate(tree, segments);
   const value = at(tree, segments);
@@ -106,7 +106,7 @@ function unknownField(
   segments: readonly Segment[],
   value: Tree | undefined,
   schema: SchemaNode,
-): Fault {
+): Diagnostic {
   const name = String(error.params['additionalProperty']);
   const keyOrigin = value?.kind === 'map' ? value.keys?.get(name) : undefined;
   const where = locate(tree, [...segments, name]);
@@ -133,7 +133,7 @@ const TYPE_WORDS: Readonly<Record<string, string>> = {
   null: 'null',
 };
 
-function wrongType(where: Located, wanted: unknown, value: Tree | undefined): Fault {
+function wrongType(where: Located, wanted: unknown, value: Tree | undefined): Diagnostic {
   const types = (Array.isArray(wanted) ? wanted : [wanted]).map((t) => TYPE_WORDS[String(t)] ?? String(t));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
   const spaced = types.includes('a map') && value?.kind === 'scalar' ? withSpace(value.source) : undefined;

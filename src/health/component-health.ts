@@ -40,15 +40,15 @@ export async function readyz(api: Pick<ApiClient, 'request'>, options: CallOptio
 }
 
 /** Maximum number of failing checks in a phrase: an API server that starts fails a dozen. */
-const NAMED = 4;
+const MAX_LISTED_CHECKS = 4;
 
 /** Parses the response of a health endpoint: lines `[+]ping ok` and `[-]etcd failed: reason withheld`. */
 export function healthOf(status: number, text: string, word = 'unhealthy'): Health {
   if (status === 200) return { ok: true, failing: [], seen: 'ok' };
   const failing = [...text.matchAll(/^\[-\](\S+)/gm)].map(([, name = '']) => name);
   // 401 and 403 come from a process that works but does not accept our credentials
-  const rest = failing.length > NAMED ? ` and ${failing.length - NAMED} more` : '';
-  const named = failing.slice(0, NAMED).join(', ');
+  const rest = failing.length > MAX_LISTED_CHECKS ? ` and ${failing.length - MAX_LISTED_CHECKS} more` : '';
+  const named = failing.slice(0, MAX_LISTED_CHECKS).join(', ');
   const seen = named ? `${word}: ${named}${rest}` : `${word} (status ${status})`;
   return { ok: false, failing, seen };
 }

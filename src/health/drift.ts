@@ -1,5 +1,5 @@
 import type { PlanFacts } from '../machines/node-facts.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { sha256 } from '../util/sha256.ts';
 
@@ -29,7 +29,7 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
  * Whether the current revision consists of exactly these files. Its digest can still differ: a renewal knows the secrets that it keeps only
  * by their SHA-256.
  */
-export function isRecorded({ files }: Bundle, { current, index }: PlanFacts): boolean {
+export function isRecorded({ files }: NodeFiles, { current, index }: PlanFacts): boolean {
   const recorded = new Map(index.map((entry) => [entry.path, entry]));
   if (current === undefined || recorded.size !== files.length) return false;
   return files.every((file) => {
@@ -53,7 +53,7 @@ export interface Drift {
 }
 
 /** Paths of manifests that the kubelet runs but bootstrap did not install. */
-export function straysOf(bundle: Bundle, facts: PlanFacts): readonly string[] {
+export function straysOf(bundle: NodeFiles, facts: PlanFacts): readonly string[] {
   const known = new Set([...bundle.files, ...facts.index].map((file) => file.path));
   return facts.manifests
     .map((name) => `${MANIFESTS}/${name}`)

@@ -24,16 +24,16 @@ export interface SeenApi {
 }
 
 /** Timeout of a check in seconds. A healthy API server responds sooner; a packet filter may drop the connection silently. */
-const LOOK = 5;
+const CHECK_SECONDS = 5;
 
 /** Milliseconds between two checks. */
-const BETWEEN = 2000;
+const PAUSE_MS = 2000;
 
 /**
  * All addresses of the API of a cluster, without duplicates: the control-plane endpoint, then the control-plane nodes, at
  * their advertise address, or at the address that their API server listens on.
  */
-export function apiAddresses({ endpoint, nodes }: Cluster): readonly ApiAddress[] {
+export function apiAddresses({ endpoint, controlPlaneNodes: nodes }: Cluster): readonly ApiAddress[] {
   const all: readonly ApiAddress[] = [
     ...(endpoint ? [{ ...endpoint, identity: endpoint.host, name: formatHostPort(endpoint) }] : []),
     ...nodes.map((node) => {
@@ -88,7 +88,7 @@ export async function findApi(
       const left = end - now();
       if (left <= 0) throw noneReady(cluster, seen, retry.seconds);
       onWaiting(seen, Math.ceil(left / 1000));
-      await pause(Math.min(BETWEEN, left), signal);
+      await pause(Math.min(PAUSE_MS, left), signal);
       if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
     }
   } finally {
@@ -106,7 +106,7 @@ export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string
   if (!us) return undefined;
   const looks = apiAddresses(cluster).map(async ({ host, port, name }) => {
     const api = openApi({ reach: { host, port }, identity: 'kubernetes', ...us, what: `the apiserver at ${name}` });
-    await api.request('GET', '/livez', { seconds: LOOK }).finally(() => api.close());
+    await api.request('GET', '/livez', { seconds: CHECK_SECONDS }).finally(() => api.close());
     return name;
   });
   return Promise.any(looks).catch(() => undefined);
@@ -117,9 +117,9 @@ export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string
  * of all API servers must be valid for it.
  * @throws BootstrapError `refused` if no API server responds there, or with the API servers whose certificates lack it
  */
-export async function refuseUnknownEndpoint(cluster: Cluster, signal: AbortSignal): Promise<void> {
+export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSignal): Promise<void> {
   const { host, port } = apiPlace(cluster);
-  const there = await servedLeaf(host, { reach: { host, port }, seconds: LOOK, signal }).catch(() => undefined);
+  const there = await servedLeaf(host, { reach: { host, port }, seconds: CHECK_SECONDS, signal }).catch(() => undefined);
   if (!there) {
     const what = `no server responds at ${formatHostPort({ host, port })}, so clients are not switched to it`;
     throw new BootstrapError('refused', what, {
@@ -127,7 +127,7 @@ export async function refuseUnknownEndpoint(cluster: Cluster, signal: AbortSigna
     });
   }
   const looks = apiAddresses({ ...cluster, endpoint: undefined }).map(async ({ name, ...reach }) => {
-    const leaf = await servedLeaf(name, { reach, seconds: LOOK, signal }).catch(() => undefined);
+    const leaf = await servedLeaf(name, { reach, seconds: CHECK_SECONDS, signal }).catch(() => undefined);
     return leaf && !isFor(namesOf(leaf.sans), host) ? [name] : [];
   });
   const lacking = (await Promise.all(looks)).flat();
@@ -140,7 +140,7 @@ export async function refuseUnknownEndpoint(cluster: Cluster, signal: AbortSigna
 
 /** Does not fail if aborted: then the result is no longer needed. */
 async function look(api: ApiClient, signal: AbortSignal): Promise<Health> {
-  return readyz(api, { seconds: LOOK, signal }).catch((error: unknown) => {
+  return readyz(api, { seconds: CHECK_SECONDS, signal }).catch((error: unknown) => {
     if (signal.aborted) return { ok: false, failing: [], seen: 'interrupted' };
     throw error;
   });

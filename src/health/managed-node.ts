@@ -5,7 +5,7 @@ import type { MachinePackages } from '../machines/packages.ts';
 import type { MachineReport, PreflightQuestions } from '../machines/preflight.ts';
 import type { ProbeResult, ProbeTarget } from '../machines/probe.ts';
 import type { Transport } from '../machines/transport.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -15,7 +15,7 @@ import type { Health } from './component-health.ts';
 export interface ManagedNode {
   readonly name: string;
   readonly node: ClusterNode;
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   readonly digest: string;
   readonly agent: NodeAgent;
   /** Undefined without spec.packages and spec.bundle: then bootstrap installs no kubelet or container runtime. */

@@ -3,7 +3,7 @@ import { readManifest } from '../kubernetes/manifest.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { REVISIONS } from '../machines/revisions.ts';
 import type { RuntimePods } from '../machines/runtime-pods.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { type Certificate, certificatesIn } from '../pki/certificate.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { MANIFESTS, POD_COMPONENTS, PORTS, type PodComponent } from '../render/layout.ts';
@@ -265,7 +265,7 @@ async function troubleIn(
   };
 }
 
-async function podsOf(api: ApiClient, bundle: Bundle): Promise<NodeState['pods']> {
+async function podsOf(api: ApiClient, bundle: NodeFiles): Promise<NodeState['pods']> {
   const wanted = desiredPods(bundle).flatMap(({ component: name, ...pod }) => {
     const component = POD_COMPONENTS.find((one) => one === name);
     return component ? [{ ...pod, component }] : [];

@@ -3,7 +3,7 @@ import { servedCertificate } from '../clients/https-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { isStoredAs } from '../kubernetes/as-stored.ts';
 import { nameOf, readManifest } from '../kubernetes/manifest.ts';
-import type { Bundle, BundleFile } from '../node-files/node-files.ts';
+import type { NodeFiles, NodeFile } from '../node-files/node-files.ts';
 import { uniqueCertificates } from '../pki/certificate.ts';
 import { factsOf, hostIn } from '../pki/facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../render/layout.ts';
@@ -70,7 +70,7 @@ function kubeletThroughApi({ nodes }: ApiView, node: string): Health {
 }
 
 /** The state of a node according to the API; manifests are reconstructed from its mirror pods. */
-export function nodeThroughApi(view: ApiView, bundle: Bundle): NodeState {
+export function nodeThroughApi(view: ApiView, bundle: NodeFiles): NodeState {
   const { node } = bundle;
   const name = node.toLowerCase();
   const mirrors = POD_COMPONENTS.flatMap((component) => {
@@ -99,7 +99,7 @@ export function nodeThroughApi(view: ApiView, bundle: Bundle): NodeState {
  * The manifests on a node, by path, reconstructed from mirror pods: the desired content if the pod matches it, otherwise the
  * content according to the API. The digest is not sufficient, because a manual change of the manifest does not change it.
  */
-function manifestsThroughApi({ pods }: ApiView, { node, files }: Bundle): ReadonlyMap<string, Buffer> {
+function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): ReadonlyMap<string, Buffer> {
   const wanted = files.flatMap((file) => {
     const manifest = file.effect.kind === 'manifest' ? readManifest(file.content) : undefined;
     return manifest ? [{ file, manifest, name: nameOnNode(podNameIn(manifest) ?? file.path, node) }] : [];
@@ -132,7 +132,7 @@ function declared(pod: JsonMap): JsonMap {
 }
 
 /** Whether the pod of a file has the label of control-plane pods, which `lookThroughApi` selects. */
-export const isOfControlPlane = ({ effect, content }: BundleFile): boolean =>
+export const isOfControlPlane = ({ effect, content }: NodeFile): boolean =>
   effect.kind === 'manifest' && textAt(readManifest(content), 'metadata', 'labels', 'tier') === 'control-plane';
 
 /** The certificates of all API servers behind an address, with their nodes: a load balancer leads to several. */

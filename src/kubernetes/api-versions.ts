@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../util/errors.ts';
+import { error, type Diagnostic, warning } from '../util/errors.ts';
 import { didYouMean, quote } from '../util/text.ts';
 import { parseGoBool } from './go-values.ts';
 import { absence, availabilityIn, availableIn, type Histories, type Program } from './history.ts';
@@ -30,7 +30,7 @@ export function checkRuntimeConfig(
   versions: Histories,
   values: readonly string[],
   emulated = program.minor,
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const found = [...readRuntimeConfig(values)].flatMap(([key, value]) => {
     if (key === 'api/legacy') return warning(`${quote(key)} has no effect`, 'remove it');
     if (MATCHERS.includes(key))
@@ -44,7 +44,7 @@ export function checkRuntimeConfig(
   return found.map((fault) => ({ ...fault, message: `--runtime-config: ${fault.message}` }));
 }
 
-function checkKey(program: Program, versions: Histories, key: string, emulated: number): Fault | undefined {
+function checkKey(program: Program, versions: Histories, key: string, emulated: number): Diagnostic | undefined {
   if (key === 'v1') return undefined;
   const [group = '', version, resource, ...more] = key.split('/');
   if (version === undefined || more.length) {

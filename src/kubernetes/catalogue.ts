@@ -1,4 +1,4 @@
-import type { Fault } from '../util/errors.ts';
+import type { Diagnostic } from '../util/errors.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import { checkRuntimeConfig } from './api-versions.ts';
 import { COMPONENTS, type Component } from './component.ts';
@@ -30,7 +30,7 @@ export interface Catalogue {
    * Checks one flag: name, spelling, deprecation, type and range of each value, feature gates.
    * Several values mean that the flag is repeated; no values mean that a default is removed.
    */
-  checkFlag(component: Component, name: string, values: readonly string[], emulatedMinor?: number): readonly Fault[];
+  checkFlag(component: Component, name: string, values: readonly string[], emulatedMinor?: number): readonly Diagnostic[];
   /** Whether a component of Kubernetes has enabled a feature gate. `gates` are the explicit settings. */
   isGateOn(component: Component, gate: string, gates: ReadonlyMap<string, boolean>, emulatedMinor?: number): boolean;
   /** The KubeletConfiguration with all flags of the kubelet (name → values) that override its fields. */

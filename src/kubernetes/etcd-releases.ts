@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../util/errors.ts';
+import { error, type Diagnostic, warning } from '../util/errors.ts';
 import { isOlder, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
 export type EtcdMinor = '3.5' | '3.6' | '3.7';
@@ -58,7 +58,7 @@ export function etcdStopsBetween(from: Release, to: Release): readonly string[] 
 const FIRST_WITH_PROBES = '3.5.11';
 
 /** Reasons not to run this etcd image, with the tag to use instead. */
-export function etcdFlaws(tag: string): readonly Fault[] {
+export function etcdFlaws(tag: string): readonly Diagnostic[] {
   const release = releaseOf(tag);
   const first = releaseOf(FIRST_WITH_PROBES);
   if (release && first && isOlder(release, first))
@@ -78,7 +78,7 @@ export function etcdFlaws(tag: string): readonly Fault[] {
 }
 
 /** The images that Kubernetes has built have no etcdutl, and etcdctl 3.6 cannot restore snapshots (kubernetes/k8s.io#8530). */
-function restoreFlaws(tag: string): readonly Fault[] {
+function restoreFlaws(tag: string): readonly Diagnostic[] {
   if (!/^3\.6\.[0-4]-/.test(tag)) return [];
   const newest = newestEtcdTag('3.6');
   const message = `the image of etcd ${tag} has no etcdutl: to verify or restore a snapshot, nodes must pull etcd ${newest}`;

@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../util/errors.ts';
+import { error, type Diagnostic, warning } from '../util/errors.ts';
 import { quote } from '../util/text.ts';
 import type { Component } from './component.ts';
 import type { FlagFacts, FlagTable } from './flag-table.ts';
@@ -13,11 +13,11 @@ const STILL_NEEDED: ReadonlySet<string> = new Set(['kube-scheduler kubeconfig'])
 const SECRET = /password/;
 
 /** Checks the values of a flag; no values mean that a default is removed. */
-export function checkFlagValues(table: FlagTable, name: string, values: readonly string[]): readonly Fault[] {
+export function checkFlagValues(table: FlagTable, name: string, values: readonly string[]): readonly Diagnostic[] {
   const facts = table.flags.get(name);
   if (!facts) return [];
   const { name: program } = table.program;
-  const findings: Fault[] = [];
+  const findings: Diagnostic[] = [];
   const deprecation =
     values.length > 0 && !STILL_NEEDED.has(`${program} ${name}`) ? deprecated(table, facts) : undefined;
   if (deprecation) findings.push(deprecation);
@@ -42,7 +42,7 @@ function gatesOf(text: string): readonly string[] {
   return gates.length ? gates : [text];
 }
 
-function deprecated(table: FlagTable, facts: FlagFacts): Fault | undefined {
+function deprecated(table: FlagTable, facts: FlagFacts): Diagnostic | undefined {
   if (facts.deprecated === undefined) return undefined;
   const text = facts.deprecated.replace(/\.$/, '');
   const instead = table.instead(facts.name);
@@ -59,7 +59,7 @@ const REPLACED: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** Reports a flag that the program does not have. `all` returns the tables of other programs that may have it. */
-export function checkFlagName(table: FlagTable, name: string, all: () => readonly FlagTable[]): Fault | undefined {
+export function checkFlagName(table: FlagTable, name: string, all: () => readonly FlagTable[]): Diagnostic | undefined {
   const fault = table.absence(name);
   if (!fault) return undefined;
   // spellings from a shell or from Go code
@@ -97,7 +97,7 @@ export function checkNames(
   program: Program,
   flag: string,
   values: readonly string[],
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const kind = kindOf(program.name, flag);
   if (!kind) return [];
   const isController = kind === 'controller';

@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../util/errors.ts';
+import { error, type Diagnostic, warning } from '../util/errors.ts';
 import { parseGoBool } from './go-values.ts';
 import { absence, availabilityIn, availableIn, type Histories, type Program, programText } from './history.ts';
 import { minorText } from './version.ts';
@@ -9,7 +9,7 @@ export interface GateData {
   readonly gateNeeds?: Histories;
 }
 
-export interface GateFinding extends Fault {
+export interface GateFinding extends Diagnostic {
   readonly gate: string;
 }
 

@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../util/errors.ts';
+import { error, type Diagnostic, warning } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import type { Component } from './component.ts';
 import { minorText } from './version.ts';
@@ -63,7 +63,7 @@ export function isCompletelyKnown({ major, minor }: Pick<Program, 'major' | 'min
  * Reports a name that this version of the program does not have.
  * @param what for messages: `feature gate WatchList`
  */
-export function absence(program: Program, histories: Histories, name: string, what: string): Fault | undefined {
+export function absence(program: Program, histories: Histories, name: string, what: string): Diagnostic | undefined {
   const found = availabilityIn(program, histories, name);
   const message = `${programText(program)} has no ${what}`;
   if (found.kind === 'there') return undefined;

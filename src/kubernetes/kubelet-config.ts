@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../util/errors.ts';
+import { error, type Diagnostic, warning } from '../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, mapOf } from '../util/json.ts';
 import { didYouMean, oneOf, quote } from '../util/text.ts';
 import { isAddress } from './addresses.ts';
@@ -11,7 +11,7 @@ import { type Problem, readProblem } from './problem.ts';
 import { canonicalQuantity, compareQuantities, isQuantity } from './quantity.ts';
 
 /** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
-export interface FieldFinding extends Fault {
+export interface FieldFinding extends Diagnostic {
   readonly path: readonly (string | number)[];
   /** The field does not exist: programs that do not check names ignore it. */
   readonly isUnknown?: boolean;
@@ -62,7 +62,7 @@ export function checkFields(parent: KubeletField, minor: number, path: Path, val
 const isUnset = (value: Json | undefined) =>
   value === undefined || value === null || value === '' || (typeof value === 'object' && !Object.keys(value).length);
 
-function absent(parent: KubeletField, minor: number, name: string, field: KubeletField | undefined): Fault {
+function absent(parent: KubeletField, minor: number, name: string, field: KubeletField | undefined): Diagnostic {
   const message = `${parent.kind} of 1.${minor} has no field ${JSON.stringify(name)}`;
   // the kubelet ignores unknown fields, so this one is only an error if it is probably misspelled
   if (field) return warning(`${message} yet: it was added in ${field.comesWith}`);
@@ -114,7 +114,7 @@ function checkEntry(type: string, limits: string, map: Path, key: string, value:
   return problem ? [told(path, value, problem)] : [];
 }
 
-const at = (path: Path, finding: Fault): FieldFinding => ({ ...finding, path });
+const at = (path: Path, finding: Diagnostic): FieldFinding => ({ ...finding, path });
 function told(path: Path, value: Json | undefined, problem: string): FieldFinding {
   const isSecret = SECRET.test(path.join('.'));
   const { message, hint } = readProblem(`${isSecret ? 'the value' : showJson(value)} ${problem}`);

@@ -1,4 +1,4 @@
-import type { Fault, Located } from '../util/errors.ts';
+import type { Diagnostic, Located } from '../util/errors.ts';
 
 /** What is wrong, and after a semicolon what to do: `is not a boolean; write true`. False, '' or undefined = nothing. */
 export type Problem = string | false | undefined;
@@ -6,14 +6,14 @@ export type Problem = string | false | undefined;
 /** The last semicolon that is not in a quoted value. */
 const HINT = /^((?:"(?:[^"\\]|\\.)*"|[^"])*); (.*)$/s;
 
-export function readProblem(problem: string): Pick<Fault, 'message' | 'hint'> {
+export function readProblem(problem: string): Pick<Diagnostic, 'message' | 'hint'> {
   const [, message = problem, hint] = HINT.exec(problem) ?? [];
   return { message, ...(hint !== undefined && { hint }) };
 }
 
-export const errorFrom = (at: Located, problem: string): Fault => ({ ...readProblem(problem), severity: 'error', at });
+export const errorFrom = (at: Located, problem: string): Diagnostic => ({ ...readProblem(problem), severity: 'error', at });
 
-export const warningFrom = (at: Located, problem: string): Fault => ({
+export const warningFrom = (at: Located, problem: string): Diagnostic => ({
   ...errorFrom(at, problem),
   severity: 'warning',
 });

@@ -1,7 +1,7 @@
 import type { NodeAgent } from './agent.ts';
 
 /** Milliseconds between renewals; a lock expires after three minutes without one (LEASE_SECONDS). */
-const RENEWAL = 15_000;
+const RENEWAL_MS = 15_000;
 
 /**
  * Runs `work` while holding the locks of all these nodes, then releases them. If a lock is lost in the meantime, the next change on that
@@ -15,7 +15,7 @@ export async function withNodeLocks<T>(
 ): Promise<T> {
   const held: NodeAgent[] = [];
   // starts with the first lock: with hundreds of nodes, the last one is acquired minutes later
-  const timer = setInterval(() => void Promise.allSettled(held.map((agent) => agent.keepLock())), RENEWAL);
+  const timer = setInterval(() => void Promise.allSettled(held.map((agent) => agent.keepLock())), RENEWAL_MS);
   try {
     // sorted by name, so that two runs cannot deadlock
     for (const { agent } of nodes.toSorted((a, b) => (a.agent.node < b.agent.node ? -1 : 1))) {

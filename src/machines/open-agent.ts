@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
 import { type Generation, generationsText } from '../pki/generation.ts';
 import { askedTogether } from '../util/concurrency.ts';
@@ -169,7 +169,7 @@ export function openAgent(transport: Transport, options: AgentOptions) {
     /** Renews the lock. Throws `locked` if it was lost. */
     keepLock: () => change('keep'),
     /** Copies a bundle to the node as its next revision, without activating it. Returns its number. */
-    async stage(bundle: Bundle, digest: string, by: string) {
+    async stage(bundle: NodeFiles, digest: string, by: string) {
       const tar = await packFiles([
         { path: 'index', content: Buffer.from(revisionIndex(bundle, script.complete)) },
         { path: SCRIPT_FILE, content: script.complete },

@@ -1,4 +1,4 @@
-import { type Bundle, type BundleFile, type FileEffect, makeBundle } from '../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, type FileEffect, makeNodeFiles } from '../node-files/node-files.ts';
 import { type IndexEntry, readDirectoryLine, readIndexLine } from '../node-files/revision-index.ts';
 import { podOfFile } from '../render/static-pods/static-pod.ts';
 import type { NodeAgent } from './agent.ts';
@@ -11,7 +11,7 @@ export const REVISIONS = '/var/lib/bootstrap/revisions';
  * compared by their SHA-256.
  * @returns undefined if the node has no such revision
  */
-export async function revisionBundle(agent: NodeAgent, revision: number): Promise<Bundle | undefined> {
+export async function revisionFiles(agent: NodeAgent, revision: number): Promise<NodeFiles | undefined> {
   const base = `${REVISIONS}/${revision}`;
   const index = (await agent.read([`${base}/index`])).get(`${base}/index`);
   if (!index) return undefined;
@@ -19,10 +19,10 @@ export async function revisionBundle(agent: NodeAgent, revision: number): Promis
   const entries = lines.flatMap((line) => readIndexLine(line) ?? []);
   const open = entries.filter(isOpen).map(({ path }) => `${base}/files${path}`);
   const contents = await agent.read(open);
-  return makeBundle(
+  return makeNodeFiles(
     agent.node,
     lines.flatMap((line) => readDirectoryLine(line) ?? []),
-    entries.map((entry): BundleFile => {
+    entries.map((entry): NodeFile => {
       const { path, sha256, mode, owner } = entry;
       const content = isOpen(entry) ? contents.get(`${base}/files${path}`) : undefined;
       const effect = effectOf(entry);

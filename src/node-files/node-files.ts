@@ -19,7 +19,7 @@ export type FileEffect =
   /** A systemd unit or drop-in of the kubelet: daemon-reload, then restart it. */
   | { readonly kind: 'kubelet-unit' };
 
-export interface BundleFile {
+export interface NodeFile {
   readonly path: string;
   readonly content: Buffer;
   /** Hex; only for a secret that exists only on the node. `content` is then empty. */
@@ -33,18 +33,18 @@ export interface BundleFile {
   readonly effect: FileEffect;
 }
 
-export interface BundleDirectory {
+export interface NodeDirectory {
   readonly path: string;
   readonly mode: number;
   readonly owner: string;
 }
 
 /** All files of a node. Paths are unique and sorted. */
-export interface Bundle {
+export interface NodeFiles {
   readonly node: string;
   /** Directories with a required mode, sorted, parents first. Others are created with mode 0755. */
-  readonly directories: readonly BundleDirectory[];
-  readonly files: readonly BundleFile[];
+  readonly directories: readonly NodeDirectory[];
+  readonly files: readonly NodeFile[];
 }
 
 const byPath = (a: { path: string }, b: { path: string }) => (a.path < b.path ? -1 : a.path > b.path ? 1 : 0);
@@ -52,7 +52,7 @@ const byPath = (a: { path: string }, b: { path: string }) => (a.path < b.path ? 
 export const manifestEffect = (pod: string): FileEffect => ({ kind: 'manifest', pod });
 
 /** A file that was read from a node, where its mode and owner do not matter. */
-export const foundFile = (path: string, content: Buffer, effect: FileEffect): BundleFile => ({
+export const foundFile = (path: string, content: Buffer, effect: FileEffect): NodeFile => ({
   path,
   content,
   mode: 0o600,
@@ -62,11 +62,11 @@ export const foundFile = (path: string, content: Buffer, effect: FileEffect): Bu
 });
 
 /** Sorts and freezes the files. Their paths must be unique. */
-export function makeBundle(
+export function makeNodeFiles(
   node: string,
-  directories: readonly BundleDirectory[],
-  files: readonly BundleFile[],
-): Bundle {
+  directories: readonly NodeDirectory[],
+  files: readonly NodeFile[],
+): NodeFiles {
   return Object.freeze({
     node,
     directories: Object.freeze([...directories].sort(byPath)),
@@ -75,7 +75,7 @@ export function makeBundle(
 }
 
 /** SHA-256 (hex) over path, mode, owner and content of all files. */
-export function bundleDigest(bundle: Bundle): string {
+export function nodeFilesDigest(bundle: NodeFiles): string {
   const hash = createHash('sha256');
   for (const file of bundle.files) {
     hash.update(`${file.path}\0${file.mode.toString(8)}\0${file.owner}\0${file.content.length}\0`);

@@ -1,7 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
-import type { Bundle, BundleDirectory, BundleFile } from './node-files.ts';
+import type { NodeFiles, NodeDirectory, NodeFile } from './node-files.ts';
 
 /** The name of the node script in a revision, which the node uses for automatic actions. */
 export const SCRIPT_FILE = 'node.sh';
@@ -22,7 +22,7 @@ export interface IndexEntry {
  * @param script undefined for the first revision of a node created with user-data
  * @throws BootstrapError `refused` for a path that the format cannot represent
  */
-export function revisionIndex(bundle: Bundle, script?: Buffer): string {
+export function revisionIndex(bundle: NodeFiles, script?: Buffer): string {
   const lines = [
     ...bundle.directories.map(({ path, mode, owner }) => ['d', '-', mode.toString(8), owner, '-', path]),
     ...inPlacingOrder(bundle.files).map(({ path, content, sha256: known, mode, owner, effect }) => [
@@ -50,7 +50,7 @@ export function checkLine(node: string, line: readonly string[]): void {
 }
 
 /** The part of an effect that is needed for a rollback to this revision. */
-export function effectWord(effect: BundleFile['effect']): string {
+export function effectWord(effect: NodeFile['effect']): string {
   return effect.kind === 'pods' && effect.kubelet ? 'pods+kubelet' : effect.kind;
 }
 
@@ -65,7 +65,7 @@ export function readIndexLine(line: string): IndexEntry | undefined {
 }
 
 /** Parses the line of a directory; undefined for all others. */
-export function readDirectoryLine(line: string): BundleDirectory | undefined {
+export function readDirectoryLine(line: string): NodeDirectory | undefined {
   const [type, , mode = '', owner = '', , path = ''] = line.split('\t');
   return type === 'd' ? { path, mode: Number.parseInt(mode, 8), owner } : undefined;
 }
@@ -75,14 +75,14 @@ export function readDirectoryLine(line: string): BundleDirectory | undefined {
  * finds all its files. Sorted by directory, because node.sh renames all files of a directory together: certificates and keys must match
  * at any time.
  */
-export function inPlacingOrder(files: readonly BundleFile[]): readonly BundleFile[] {
+export function inPlacingOrder(files: readonly NodeFile[]): readonly NodeFile[] {
   const compare = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
   return [...files].sort(
     (a, b) => rank(a) - rank(b) || compare(dirname(a.path), dirname(b.path)) || compare(a.path, b.path),
   );
 }
 
-function rank({ path, effect }: BundleFile): number {
+function rank({ path, effect }: NodeFile): number {
   if (effect.kind === 'manifest') return 4;
   if (/\.(crt|key|pem|pub)$/.test(path)) return 0;
   if (effect.kind === 'kubelet-unit') return 3;

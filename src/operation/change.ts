@@ -9,7 +9,7 @@ import type { ManagedNode } from '../health/managed-node.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import { apisOf, type Connections, type ConnectionsInput, withConnections } from './connections.ts';
-import { type RecordOptions, recorded } from './history.ts';
+import { type RecordOptions, recordInHistory } from './history.ts';
 import type { Run } from './run.ts';
 
 /** Runs the part of a command that changes the cluster, and adds it to the history. */
@@ -41,7 +41,7 @@ export function withChange<T>(
       const { witnesses } = await readGenerationRecords([...connections.controlPlane, ...connections.workers]);
       rejectStaleDirectory(findStaleDirectory(input.rendered.trust, [...witnesses.values()]));
       const apis = apisOf(connections);
-      return work(connections, (change, details) => recorded({ space: input.space, apis, ...details }, change));
+      return work(connections, (change, details) => recordInHistory({ space: input.space, apis, ...details }, change));
     }),
   );
 }
@@ -55,5 +55,5 @@ export async function beginApiChange(
   { space, rendered }: Pick<ChangeInput, 'space' | 'rendered'>,
 ): Promise<RecordChange> {
   rejectStaleDirectory(findStaleDirectory(rendered.trust, [await readApiRecord(api)]));
-  return (change, details) => recorded({ space, apis: [{ api: async () => api }], ...details }, change);
+  return (change, details) => recordInHistory({ space, apis: [{ api: async () => api }], ...details }, change);
 }

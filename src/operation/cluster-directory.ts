@@ -6,7 +6,7 @@ import { allNodes, type Cluster } from '../config/cluster.ts';
 import { isFor, reachableBy } from '../health/endpoints/report.ts';
 import type { DirectoryTrust } from '../health/generations.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import type { Renewal } from '../pki/assess.ts';
 import { ensureEncryption } from '../pki/encryption.ts';
@@ -26,13 +26,13 @@ import { serverIn } from '../render/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
 import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
 import { apiPlace, hasApi } from '../render/view/common.ts';
-import { withCertificates } from '../rollout/renewed-bundle.ts';
+import { withCertificates } from '../rollout/renewed-files.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../util/atomic-file.ts';
-import { BootstrapError, errorAt, type Fault, warningAt } from '../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, warningAt } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
 import { Secret } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
-import { type CheckedCluster, refuseOutside, type Workspace } from './load-cluster.ts';
+import { type CheckedCluster, rejectOutsidePaths, type Workspace } from './load-cluster.ts';
 
 export interface RenderDirectoryOptions {
   /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
@@ -57,9 +57,9 @@ export interface RenderDirectoryOptions {
 
 /** The rendered files, or with `dryRun` what would be written. */
 export interface RenderedDirectory {
-  readonly bundles: readonly Bundle[];
+  readonly bundles: readonly NodeFiles[];
   /** The same files as in `nodes/`: without secrets if the keys of the directory are encrypted. */
-  readonly placed: readonly Bundle[];
+  readonly placed: readonly NodeFiles[];
   /** What `bootstrap serve` should publish. */
   readonly served: readonly ServedNode[];
   readonly pki: readonly PkiChange[];
@@ -79,7 +79,7 @@ export interface RenderedDirectory {
   readonly former: ReadonlySet<string>;
   /** `admin.conf` and `super-admin.conf`, if they changed. */
   readonly kubeconfigs: readonly string[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** A cluster directory with its checked cluster file and the result of rendering it. */
@@ -122,7 +122,7 @@ export async function renderClusterDirectory(
   await importInto(trial);
   guardPki(space, cluster, inventory, trial, founding);
   const root = join(space.dir, 'nodes');
-  refuseOutside(space, root);
+  rejectOutsidePaths(space, root);
   const owns = wasRendered(root);
   if (!dryRun) await beforeWriting?.();
   const imported = await importInto(store);
@@ -158,7 +158,7 @@ export async function renderClusterDirectory(
   const written = changedFiles(
     kubeconfigs.map(({ name, content }) => ({ path: join(space.dir, name), content, mode: 0o600 })),
   );
-  refuseForeign([
+  rejectForeignFiles([
     ...nodes.foreign.map((path) => space.show(join(root, path))),
     ...(owns ? [] : written.filter(isForeign).map(({ path }) => space.show(path))),
   ]);
@@ -192,9 +192,9 @@ export async function renderClusterDirectory(
  * Limits the changes in `nodes/` to the certificates and keys that are already there, and to the digests of pods that must restart for them.
  * @param complete the changes for all files of these bundles
  */
-function planCertificates(root: string, desired: readonly Bundle[], complete: DirectoryPlan) {
+function planCertificates(root: string, desired: readonly NodeFiles[], complete: DirectoryPlan) {
   const changes = new Map(complete.changes.map((change) => [change.path, change]));
-  const bundles = desired.map((bundle): Bundle => {
+  const bundles = desired.map((bundle): NodeFiles => {
     const present = bundle.files.flatMap((file) => {
       const change = changes.get(bundle.node + file.path);
       if (!change) return [file];
@@ -228,15 +228,15 @@ export function countedKeys(onKey: RenderDirectoryOptions['onKey']): typeof gene
 }
 
 /** Part of a generation, because an old copy of the cluster directory would revert changes of the etcd membership. */
-export const rosterOf = ({ nodes }: Cluster): readonly string[] =>
+export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string[] =>
   nodes.map(({ name }) => `control-plane node ${name}`);
 
-const withoutSecrets = (bundle: Bundle): Bundle => ({
+const withoutSecrets = (bundle: NodeFiles): NodeFiles => ({
   ...bundle,
   files: bundle.files.filter(({ sensitive }) => !sensitive),
 });
 
-const secretPaths = (bundles: readonly Bundle[]): ReadonlySet<string> =>
+const secretPaths = (bundles: readonly NodeFiles[]): ReadonlySet<string> =>
   new Set(bundles.flatMap(({ files }) => files.flatMap(({ path, sensitive }) => (sensitive ? [path] : []))));
 
 /** Why the trusted CAs and keys have changed since the last run. */
@@ -258,7 +258,7 @@ export function removedNodeNames({ dir }: Workspace, cluster: Cluster): Readonly
 }
 
 /** Keys of removed nodes are never deleted automatically, but the user is reminded of them. */
-function leftBehind(space: Workspace, former: ReadonlySet<string>): readonly Fault[] {
+function leftBehind(space: Workspace, former: ReadonlySet<string>): readonly Diagnostic[] {
   if (!former.size) return [];
   const message = `${space.show(join(space.dir, 'pki/nodes'))} still contains keys of removed nodes: ${listed([...former], 5)}`;
   return [warningAt(undefined, message, 'delete their directories once these machines are reset')];
@@ -294,7 +294,7 @@ function knownEndpoints({ dir }: Pick<Workspace, 'dir'>, cluster: Cluster, store
 }
 
 /** Whether the latest certificates are valid for this host. A copy of the directory may lack them. */
-function isServed({ host }: HostPort, { nodes: [node] }: Cluster, store: PkiStore): boolean {
+function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, store: PkiStore): boolean {
   const text = store.read(`nodes/${node?.name}/apiserver.crt`)?.text;
   const names = text === undefined ? [] : reachableBy([{ path: API_SERVER_CERTIFICATE, text }]).names;
   return !names.length || isFor(names, host);
@@ -327,7 +327,7 @@ export function guardPki(
     (path) => !store.read(`${path}.key`) && !store.read(`${path}.crt`) && !store.read(`${path}.pub`),
   );
   const copies = (file: string) =>
-    cluster.nodes.map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file)).filter((path) => existsSync(path));
+    cluster.controlPlaneNodes.map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file)).filter((path) => existsSync(path));
   if (absent.length && isRendered) {
     const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
     const saved = [...copies('ca.key'), ...copies('sa.key')].map(space.show);
@@ -355,7 +355,7 @@ const holdsControlPlaneNode = (nodes: string): boolean =>
   readdirSync(nodes).some((name) => existsSync(join(nodes, name, 'etc/kubernetes/pki/ca.crt')));
 
 /** @throws BootstrapError `refused` if files would be overwritten that bootstrap has not written */
-function refuseForeign(paths: readonly string[]): void {
+function rejectForeignFiles(paths: readonly string[]): void {
   if (!paths.length) return;
   throw new BootstrapError('refused', 'files that bootstrap has not created are in the way', {
     faults: paths.map((path) => errorAt(undefined, `${path} would be overwritten`)),

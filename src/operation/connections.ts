@@ -12,7 +12,7 @@ import { inspectMachine, type PreflightQuestions } from '../machines/preflight.t
 import { type ProbeTarget, probeFrom } from '../machines/probe.ts';
 import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
-import { type Bundle, bundleDigest } from '../node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../node-files/node-files.ts';
 import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
@@ -70,7 +70,7 @@ export async function withConnections<T>(
   const { signal } = run;
   const { space, cluster, needed } = input;
   const { bundles, identities } = input.rendered;
-  const names = cluster.nodes.map(({ name }) => name);
+  const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const { machines = new Set(names) } = input;
   const scripts = { packageDir: space.packageDir, signal };
   return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
@@ -87,7 +87,7 @@ export async function withConnections<T>(
             name: node.name,
             node,
             bundle,
-            digest: bundleDigest(bundle),
+            digest: nodeFilesDigest(bundle),
             transport,
             agent: openAgent(transport, scripts),
             packages: (cluster.packages ?? cluster.bundle) && machinePackages(transport, scripts),
@@ -99,7 +99,7 @@ export async function withConnections<T>(
           };
           return [found];
         });
-      const controlPlane = reached(cluster.nodes).map(({ transport, ...node }): ManagedNode => {
+      const controlPlane = reached(cluster.controlPlaneNodes).map(({ transport, ...node }): ManagedNode => {
         nodeClients.set(node.name, openNodeClient(transport, identities, signal));
         return node;
       });
@@ -181,10 +181,10 @@ export async function withTransports<T>(
 }
 
 /** The same connections with other desired bundles. */
-export function withBundles(connections: Connections, bundles: readonly Bundle[]): Connections {
+export function withDesiredFiles(connections: Connections, bundles: readonly NodeFiles[]): Connections {
   const given = <T extends ManagedNode>(node: T): T => {
     const bundle = bundles.find((each) => each.node === node.name) ?? node.bundle;
-    return { ...node, bundle, digest: bundleDigest(bundle) };
+    return { ...node, bundle, digest: nodeFilesDigest(bundle) };
   };
   return { ...connections, controlPlane: connections.controlPlane.map(given), workers: connections.workers.map(given) };
 }

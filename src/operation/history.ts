@@ -44,7 +44,7 @@ export interface HistoryEntry extends Changes {
 const PREFIX = 'change-';
 
 /** Number of changes that are kept. */
-const MOST = 50;
+const MAX_ENTRIES = 50;
 
 export interface RecordOptions {
   readonly space: Pick<Workspace, 'dir'>;
@@ -62,7 +62,7 @@ export interface RecordOptions {
  * Records in the API who changes the cluster, from which git commit, and with which result. Without an API that responds, the change
  * is carried out anyway: then only the revisions of the nodes show it.
  */
-export async function recorded<T>(
+export async function recordInHistory<T>(
   { space, apis, command = loggedCommand(), changes = () => ({}), onFailure }: RecordOptions,
   work: () => Promise<T>,
 ): Promise<T> {
@@ -109,7 +109,7 @@ async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Pro
   };
   const object = await patch({ [PREFIX + entry.begun.replaceAll(':', '.')]: JSON.stringify(entry) });
   const names = Object.keys(textsAt(object, 'data')).filter((name) => name.startsWith(PREFIX));
-  const old = names.sort().slice(0, -MOST);
+  const old = names.sort().slice(0, -MAX_ENTRIES);
   if (old.length) await patch(mapOf(old.map((name) => [name, null])));
 }
 

@@ -14,7 +14,7 @@ import { type ProfileFolder, profileNames } from '../config/profiles.ts';
 import { readBytes, readTextFile } from '../config/read-file.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
-import { type Addon, addonWarnings, MAX_ADDON, readAddon } from '../render/cluster/addons.ts';
+import { type Addon, addonWarnings, MAX_ADDON_BYTES, readAddon } from '../render/cluster/addons.ts';
 import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
@@ -22,7 +22,7 @@ import { checkUserTemplates } from '../render/template/omissions.ts';
 import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import type { OwnAddons } from '../rollout/objects/addons.ts';
-import { BootstrapError, errorAt, errorText, type Fault, uniqueFaults, warningAt } from '../util/errors.ts';
+import { BootstrapError, errorAt, errorText, type Diagnostic, uniqueFaults, warningAt } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
@@ -49,7 +49,7 @@ interface NewClusterFile {
 export interface CheckedCluster extends OwnAddons {
   readonly cluster: Cluster;
   readonly context: RenderContext;
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** A bundle or template that cannot be used. The cluster is loaded without it. */
@@ -57,7 +57,7 @@ interface BrokenPart {
   readonly kind: 'bundle' | 'template' | 'common template';
   /** Whether the files of the nodes would be different with it. */
   readonly changesFiles: boolean;
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
   readonly error: unknown;
 }
 
@@ -106,7 +106,7 @@ function rejectBroken(broken: readonly BrokenPart[]): void {
 }
 
 /** The faults that an error consists of. */
-export function faultsOf(error: unknown): readonly Fault[] {
+export function faultsOf(error: unknown): readonly Diagnostic[] {
   if (!(error instanceof BootstrapError)) return [errorAt(undefined, errorText(error))];
   return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
 }
@@ -188,7 +188,7 @@ export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T 
 const otherSpelling = (clusterFile: string) => clusterFile.replace(/\/cluster\.yaml$/, '/cluster.yml');
 
 /** Warns about `cluster.yml`, which is ignored: a user who edits it would not see any effect. */
-function unread({ clusterFile, show }: Workspace): readonly Fault[] {
+function unread({ clusterFile, show }: Workspace): readonly Diagnostic[] {
   const other = otherSpelling(clusterFile);
   if (other === clusterFile || !existsSync(other)) return [];
   const message = `${show(other)} is not read: the cluster file is ${show(clusterFile)}`;
@@ -231,7 +231,7 @@ export async function renderContext(cluster: Cluster, space: Workspace): Promise
 }
 
 /** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
-export function refuseOutside(
+export function rejectOutsidePaths(
   { dir, show, trusted }: Workspace,
   file: string,
   code: 'refused' | 'cluster-file' = 'refused',
@@ -242,13 +242,13 @@ export function refuseOutside(
 
 function addonsIn(space: Workspace): readonly Addon[] | undefined {
   const files = filesIn(space, 'addons', /\.(ya?ml|json)$/);
-  for (const { path } of files) refuseOutside(space, path, 'cluster-file');
+  for (const { path } of files) rejectOutsidePaths(space, path, 'cluster-file');
   // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
   if (!files.length) return undefined;
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   const addons = files.flatMap(({ name, path, file }) => {
     try {
-      return [readAddon(name, file, readBytes(path, file, MAX_ADDON))];
+      return [readAddon(name, file, readBytes(path, file, MAX_ADDON_BYTES))];
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       faults.push(...faultsOf(error));
@@ -275,7 +275,7 @@ async function loadTemplates(space: Workspace): Promise<{ templates: TemplateSet
     const skip = (error: unknown, changesFiles: boolean) =>
       broken.push({ kind, changesFiles, faults: faultsOf(error), error });
     const add = async (name: string, path: string, file: string) => {
-      refuseOutside({ ...space, dir }, path, 'cluster-file');
+      rejectOutsidePaths({ ...space, dir }, path, 'cluster-file');
       templates = await withUserTemplates(templates, [{ name, file, text: readTextFile(path, file) }]);
     };
     try {

@@ -30,7 +30,7 @@ export function neededNodes(
   names: readonly string[] | undefined,
 ): ReadonlySet<string> {
   if (names?.length) return chosen;
-  return new Set(cluster.nodes.map(({ name }) => name).filter((name) => chosen.has(name)));
+  return new Set(cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => chosen.has(name)));
 }
 
 /**
@@ -38,7 +38,7 @@ export function neededNodes(
  * on each other.
  */
 export function machinesFor(cluster: Cluster, chosen: ReadonlySet<string>): ReadonlySet<string> {
-  const controlPlane = cluster.nodes.some(({ name }) => chosen.has(name)) ? cluster.nodes : [];
+  const controlPlane = cluster.controlPlaneNodes.some(({ name }) => chosen.has(name)) ? cluster.controlPlaneNodes : [];
   const workers = cluster.workers.filter(({ name }) => chosen.has(name));
   return new Set([...controlPlane, ...workers].map(({ name }) => name));
 }

@@ -56,12 +56,12 @@ export async function readPkiOnNodes(
   const inventory = pkiInventory(cluster);
   const read = async (agent: (typeof agents)[number]) => {
     const { node } = agent;
-    const isShared = cluster.nodes.some(({ name }) => name === node);
+    const isShared = cluster.controlPlaneNodes.some(({ name }) => name === node);
     const more = [CURRENT, KUBELET_CONFIG, ...(isShared ? SHARED : [])];
     return [node, await readWithLeaves(agent, leavesOf(inventory, node), more)] as const;
   };
   const nodes: ReadonlyMap<string, Files> = new Map(await mapConcurrent(agents, read, MACHINES_AT_ONCE));
-  const managed = cluster.nodes.flatMap(({ name }) => (nodes.get(name)?.has(CURRENT) ? [name] : []));
+  const managed = cluster.controlPlaneNodes.flatMap(({ name }) => (nodes.get(name)?.has(CURRENT) ? [name] : []));
   if (!managed.length) return undefined;
   // a change of CAs or nodes may not have reached all of them
   const records = managed.map((name) => {

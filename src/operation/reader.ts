@@ -15,7 +15,7 @@ import { nameOnNode } from '../health/manifest.ts';
 import { type ApiView, addressesIn, lookThroughApi } from '../health/through-api.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { certificatesIn } from '../pki/certificate.ts';
 import { GENERATIONS, readGenerations } from '../pki/generation.ts';
 import { day } from '../pki/life.ts';
@@ -30,20 +30,20 @@ import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { inventoryOf } from './cluster-directory.ts';
-import { type CheckedCluster, refuseOutside, type Workspace } from './load-cluster.ts';
+import { type CheckedCluster, rejectOutsidePaths, type Workspace } from './load-cluster.ts';
 import type { Run } from './run.ts';
 
 /** The API with read-only access, whatever the kubeconfig allows. */
 type ReadingApi = Pick<ApiClient, 'what' | 'request' | 'get' | 'list'>;
 
 /** A cluster as seen with a kubeconfig and the public parts of its directory, without keys or SSH access. */
-export interface ReaderSite {
+export interface ReaderContext {
   readonly api: ReadingApi;
   /** The API endpoint. */
   readonly place: HostPort;
   readonly view: ApiView;
   /** The desired files, with empty secrets. */
-  readonly bundles: readonly Bundle[];
+  readonly bundles: readonly NodeFiles[];
   readonly identities: Pki;
   readonly store: PkiStore;
   readonly trust: DirectoryTrust;
@@ -72,7 +72,7 @@ export interface ReaderInput {
 export async function withReader<T>(
   run: Run,
   { space, loaded, kubeconfig }: ReaderInput,
-  work: (site: ReaderSite) => Promise<T>,
+  work: (site: ReaderContext) => Promise<T>,
 ): Promise<T> {
   const shown = space.show(kubeconfig);
   const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER);
@@ -89,24 +89,24 @@ export async function withReader<T>(
     const api = readingOnly(client);
     const stored = openPkiStore(space.dir);
     const read: PkiStore['read'] = (path) => {
-      refuseOutside(space, stored.shown(path));
+      rejectOutsidePaths(space, stored.shown(path));
       return stored.read(path);
     };
     const store = withoutKeys({ ...stored, read });
     const [view, trust, outdated] = await run.step(`asking ${api.what}`, async () => {
-      await refuseStranger(api, shown, run.signal);
+      await requireAccess(api, shown, run.signal);
       const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
       // a copy without `pki/generations` cannot be compared
       const found = own.generations.length ? findStaleDirectory(own, [await readApiRecord(api)]) : undefined;
       if (found?.kind === 'unrelated') throw unrelated(found, shown);
       const view = await lookThroughApi(api, { signal: run.signal });
-      if (!own.generations.length) refuseOtherMachines(loaded.cluster, view, shown);
+      if (!own.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
       return [view, own, found] as const;
     });
     const identities = withAuthority(availablePki(inventoryOf(space, loaded.cluster), store), access.ca as Pem, view);
     const rendered: RenderedFile = (node, path) => {
       const file = join(space.dir, 'nodes', node, path);
-      refuseOutside(space, file);
+      rejectOutsidePaths(space, file);
       return existsSync(file) ? readFileSync(file) : undefined;
     };
     const wanted = renderOpen(loaded, identities, view, rendered);
@@ -150,7 +150,7 @@ function readingOnly(api: ApiClient): ReadingApi {
 }
 
 /** @throws BootstrapError if the API rejects the credentials or denies access */
-async function refuseStranger(api: ReadingApi, shown: string, signal: AbortSignal): Promise<void> {
+async function requireAccess(api: ReadingApi, shown: string, signal: AbortSignal): Promise<void> {
   const answer = await api.request('GET', '/api/v1/nodes', { query: { limit: 1 }, signal }).catch((error: unknown) => {
     if (!(error instanceof ProbeError)) throw error;
     const hint =
@@ -172,7 +172,7 @@ async function refuseStranger(api: ReadingApi, shown: string, signal: AbortSigna
 }
 
 /** Without certificates in the directory, only the machines' addresses identify the cluster. @throws BootstrapError `refused` */
-function refuseOtherMachines({ name, nodes }: Cluster, view: ApiView, shown: string): void {
+function rejectOtherMachines({ name, controlPlaneNodes: nodes }: Cluster, view: ApiView, shown: string): void {
   const there = addressesIn(view);
   const isOwn = nodes.some(({ addresses }) => addresses.some((address) => there.includes(address)));
   if (isOwn || !there.length || !nodes.length) return;

@@ -1,6 +1,6 @@
 import type { ApplyEvent } from '../rollout/events.ts';
 import type { WorkerContext } from '../rollout/workers/roll-out.ts';
-import { BootstrapError, errorText, type Fault } from '../util/errors.ts';
+import { BootstrapError, errorText, type Diagnostic } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
 import { log, spent } from '../util/log.ts';
 
@@ -12,7 +12,7 @@ type RunEvent =
   /** A note that later ones supersede: a terminal shows only the latest. */
   | { readonly kind: 'progress'; readonly text: string }
   | { readonly kind: 'warning'; readonly text: string; readonly hint?: string }
-  | { readonly kind: 'faults'; readonly faults: readonly Fault[] }
+  | { readonly kind: 'faults'; readonly faults: readonly Diagnostic[] }
   /** A phase of a rotation has started, or was finished and verified. */
   | { readonly kind: 'phase'; readonly phase: string; readonly text: string; readonly isProven: boolean }
   /** What the workflow is waiting for; '' if nothing. */

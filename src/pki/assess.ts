@@ -1,5 +1,5 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
-import { error, type Fault } from '../util/errors.ts';
+import { error, type Diagnostic } from '../util/errors.ts';
 import type { SecretPem } from '../util/secret.ts';
 import type { Certificate } from './certificate.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
@@ -27,8 +27,8 @@ export interface LeafVerdict {
  * Reasons not to issue anything: files are missing that only the user can restore, or a CA has expired. Generating a new CA
  * would make a running cluster unusable.
  */
-export function obstacles(stored: Stored, now: Date, store: PkiStore): readonly Fault[] {
-  const faults: Fault[] = [];
+export function obstacles(stored: Stored, now: Date, store: PkiStore): readonly Diagnostic[] {
+  const faults: Diagnostic[] = [];
   const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
   for (const { entry, certificate, key } of stored.authorities.values()) {
     const orphan = issued.find((leaf) => leaf.entry.authority === entry.name);
@@ -51,7 +51,7 @@ export function obstacles(stored: Stored, now: Date, store: PkiStore): readonly 
 }
 
 /** Why a CA certificate cannot be used now. `file` is its name for messages. */
-export function lifeFaults(certificate: Certificate, file: string, now: Date): readonly Fault[] {
+export function lifeFaults(certificate: Certificate, file: string, now: Date): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
     const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
@@ -72,11 +72,11 @@ export function assessLeaf(
   demands: CertificateRequirements,
   store: PkiStore,
   renewal: Renewal | undefined,
-): LeafVerdict | Fault {
+): LeafVerdict | Diagnostic {
   const { entry, certificate, key, damage } = leaf;
   const reasons = leafMismatches(leaf, issuer.certificate, demands);
   const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, demands.now);
-  const mustBeIssued = (why: string): Fault => {
+  const mustBeIssued = (why: string): Diagnostic => {
     const files = [`${entry.path}.crt`, `${issuer.entry.path}.key`].map(store.shown);
     return error(`${files[0]}: ${why}; issuing it needs ${files[1]}`);
   };

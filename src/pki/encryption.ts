@@ -3,7 +3,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { grouped } from '../util/text.ts';
-import { current, isNotDeployed, type Journal, reached } from './rotation/journal.ts';
+import { current, isNotDeployed, type Journal, hasReached } from './rotation/journal.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 
 /**
@@ -110,7 +110,7 @@ export function writingsIn(journal: Journal): readonly (ResourceEncryption | und
   const { phase } = current(journal);
   if (phase === 'prepare') return [from];
   if (phase === 'distrust') return [to];
-  return reached(phase, 'encrypt') ? [to, from] : [from, to];
+  return hasReached(phase, 'encrypt') ? [to, from] : [from, to];
 }
 
 /**

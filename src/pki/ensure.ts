@@ -1,5 +1,5 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
-import { type Fault, warning } from '../util/errors.ts';
+import { type Diagnostic, warning } from '../util/errors.ts';
 import { type Pem, type SecretPem, SecretText } from '../util/secret.ts';
 import { assessLeaf, type LeafVerdict, obstacles, type Renewal } from './assess.ts';
 import { readCertificate, shareAuthority } from './certificate.ts';
@@ -209,7 +209,7 @@ function newFiles({ authorities, serviceAccount, tokens }: Stored, made: Made) {
 }
 
 /** Names that the name constraints of a CA exclude from certificates that it should issue. */
-function excludedNames(authorities: Authorities, verdicts: readonly LeafVerdict[], store: PkiStore): readonly Fault[] {
+function excludedNames(authorities: Authorities, verdicts: readonly LeafVerdict[], store: PkiStore): readonly Diagnostic[] {
   const issued = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
   return [...authorities.values()].flatMap(({ entry, certificate }) => {
     const own = issued.filter(({ authority }) => authority === entry.name);
@@ -217,7 +217,7 @@ function excludedNames(authorities: Authorities, verdicts: readonly LeafVerdict[
   });
 }
 
-function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly Fault[] {
+function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly Diagnostic[] {
   const hint = 'the key of its CA is not here: create a signing request with `bootstrap certs csr`';
   return reasons.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
 }
@@ -231,7 +231,7 @@ function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted 
 }
 
 /** etcd gives full access to every client with a certificate of a CA that it trusts. */
-function sharedAdvice({ authorities }: Stored, store: PkiStore): readonly Fault[] {
+function sharedAdvice({ authorities }: Stored, store: PkiStore): readonly Diagnostic[] {
   const [cluster, etcd] = [authorities.get('kubernetes'), authorities.get('etcd')];
   if (!cluster || !etcd || !shareAuthority(cluster.bundle, etcd.bundle)) return [];
   const text = 'etcd trusts the cluster CA: every kubelet can read and change all stored data';
@@ -245,8 +245,8 @@ function authorityAdvice(
   verdicts: readonly LeafVerdict[],
   now: Date,
   store: PkiStore,
-): readonly Fault[] {
-  const out: Fault[] = [];
+): readonly Diagnostic[] {
+  const out: Diagnostic[] = [];
   const file = store.shown(`${entry.path}.crt`);
   if (lifeState(certificate, now.getTime()) === 'ending') {
     const end = `the CA expires on ${day(certificate.notAfter)}, in ${days(certificate.notAfter - now.getTime())}`;

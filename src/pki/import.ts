@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { BootstrapError, error, type Fault } from '../util/errors.ts';
+import { BootstrapError, error, type Diagnostic } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeFaults } from './assess.ts';
 import type { Inventory } from './inventory.ts';
@@ -59,7 +59,7 @@ export async function importPki(
   };
   const onlyAuthorities = { ...inventory, leaves: [], tokens: [] };
   const given = readStoredPki(onlyAuthorities, { directory: source.name, shown: source.shown, read }, true);
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   const notes: string[] = [];
   const fault = (file: string, message: string) => faults.push(error(`${source.shown(file)}: ${message}`));
   const notFound = (file: string, effect: string) => {

@@ -113,7 +113,7 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): Inventory
   };
 }
 
-function authoritiesOf({ nodes, etcd }: Cluster): readonly AuthorityEntry[] {
+function authoritiesOf({ controlPlaneNodes: nodes, etcd }: Cluster): readonly AuthorityEntry[] {
   return [
     authority('kubernetes', 'kubernetes'),
     ...(nodes.length && etcd.kind === 'local' ? [authority('etcd', 'etcd-ca')] : []),
@@ -147,7 +147,7 @@ function nodeLeaves(
     ...(node.kubelet.serverCertificates && { 'kubelet-server': kubeletServer(node) }),
   };
   // without an API server, no client verifies the kubelet
-  if (node.role === 'worker') return cluster.nodes.length ? kubelet : {};
+  if (node.role === 'worker') return cluster.controlPlaneNodes.length ? kubelet : {};
   const { dnsDomain, serviceSubnets } = cluster.networking;
   const [advertise] = node.addresses;
   const etcdNames = ['localhost', node.name, advertise, '127.0.0.1', '::1'];
@@ -217,7 +217,7 @@ export const kubeVipUser = ({ name, addresses: [address] }: Pick<ClusterNode, 'n
   `${KUBE_VIP_USERS}${name}@${address}`;
 
 /** With a load balancer on each machine, local clients connect to localhost, and all others to the first node. */
-function ownBalancer({ loadBalancer, nodes: [first] }: Cluster): readonly string[] {
+function ownBalancer({ loadBalancer, controlPlaneNodes: [first] }: Cluster): readonly string[] {
   return loadBalancer.type === 'local' && first ? ['127.0.0.1', '::1', first.addresses[0]] : [];
 }
 

@@ -13,7 +13,7 @@ export type LifeState = 'ok' | 'ending' | 'expired' | 'not-yet-valid';
 const DAY = 864e5;
 const MONTH = 30 * DAY;
 /** Tolerance for rounding to whole seconds, when comparing the end of a certificate with that of its CA. */
-const TOLERANCE = 60_000;
+const TOLERANCE_MS = 60_000;
 
 /**
  * How long before its expiration a certificate is renewed: 30 days, or a third of its lifetime if that is less.
@@ -36,7 +36,7 @@ export function lifeState({ notBefore, notAfter }: Life, now: number, within?: n
 
 /** Whether the certificate expires with its CA, so that renewing it would not extend it. */
 export function endsWithIssuer({ notAfter }: Pick<Life, 'notAfter'>, issuer: Pick<Life, 'notAfter'>): boolean {
-  return notAfter >= issuer.notAfter - TOLERANCE;
+  return notAfter >= issuer.notAfter - TOLERANCE_MS;
 }
 
 /** The remaining whole days, 0 on the last day; negative after the expiration. */

@@ -1,5 +1,5 @@
 import { addressText, contains, parseCidr } from '../kubernetes/addresses.ts';
-import { error, type Fault } from '../util/errors.ts';
+import { error, type Diagnostic } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import type { Certificate } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
@@ -49,7 +49,7 @@ export function nameConstraintFaults(
   authority: Certificate,
   file: string,
   leaves: readonly LeafEntry[],
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const problem = nameConstraintProblem(authority, leaves);
   if (problem === undefined) return [];
   return [error(`${file}: ${problem}`, 'Kubernetes would reject the certificate: use another CA')];

@@ -1,5 +1,5 @@
 import type { KeyObject } from 'node:crypto';
-import { BootstrapError, error, type Fault, warning } from '../util/errors.ts';
+import { BootstrapError, error, type Diagnostic, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { type Certificate, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';
@@ -23,7 +23,7 @@ export interface Stored {
   readonly serviceAccount: StoredServiceAccount;
   readonly leaves: readonly StoredLeaf[];
   readonly tokens: readonly StoredToken[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** If both exist, key and certificate belong together. */
@@ -78,7 +78,7 @@ export function readStoredPki(inventory: Inventory, store: PkiReading, isImporte
 }
 
 /** Throws an error for the faults, if any. `way` is a hint that applies to all of them. */
-export function failWith(faults: readonly Fault[], where: string, way?: string): void {
+export function failWith(faults: readonly Diagnostic[], where: string, way?: string): void {
   const [first, ...others] = faults;
   if (!first) return;
   const hint = way ?? (others.length ? undefined : first.hint);
@@ -91,7 +91,7 @@ export function failWith(faults: readonly Fault[], where: string, way?: string):
 
 /** Collects all faults, so that they are reported together. */
 class PkiReader {
-  readonly faults: Fault[] = [];
+  readonly faults: Diagnostic[] = [];
   readonly #open: { readonly file: string; readonly mode: number }[] = [];
   readonly #store: PkiReading;
 
@@ -100,7 +100,7 @@ class PkiReader {
   }
 
   /** One warning for all files with wrong permissions: one command fixes them, and after a copy or `git clone` it is every key. */
-  get warnings(): readonly Fault[] {
+  get warnings(): readonly Diagnostic[] {
     const [first, ...more] = this.#open;
     if (!first) return [];
     const shown = this.#store.shown(first.file);

@@ -35,7 +35,7 @@ export interface Signer {
 }
 
 /** Certificates are backdated by this time, for nodes with slow clocks. */
-const BACKDATED = 5 * 60_000;
+export const BACKDATED_MS = 5 * 60_000;
 
 /** RFC 5280 section 4.1.2.5: the latest possible expiration. */
 const LAST_MOMENT = Date.UTC(9999, 11, 31, 23, 59, 59);
@@ -171,7 +171,7 @@ function signed(forge: Forge, contents: Contents): Pem {
     signatureAlgorithm(forge, contents.signer),
     contents.issuer,
     sequence(forge, [
-      time(forge, now.getTime() - BACKDATED),
+      time(forge, now.getTime() - BACKDATED_MS),
       time(forge, Math.min(now.getTime() + validity, contents.notAfter, LAST_MOMENT)),
     ]),
     contents.subject,

@@ -9,7 +9,7 @@ import {
   rmdirSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import {
   type AtomicFile,
   isTemporaryName,
@@ -93,7 +93,7 @@ function walk(root: string, below = ''): readonly string[] {
  */
 export function planDirectory(
   root: string,
-  all: readonly Bundle[],
+  all: readonly NodeFiles[],
   chosen: ReadonlySet<string>,
   banned: ReadonlySet<string> = new Set(),
 ) {
@@ -151,7 +151,7 @@ export function planDirectory(
  * @param bundles of the chosen nodes
  * @throws BootstrapError if a file cannot be written; a later run resumes from there
  */
-export async function writeDirectory(root: string, bundles: readonly Bundle[], plan: DirectoryPlan): Promise<void> {
+export async function writeDirectory(root: string, bundles: readonly NodeFiles[], plan: DirectoryPlan): Promise<void> {
   await makeDirectory(root, 0o700);
   const modes = new Map(bundles.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
   const writes: AtomicFile[] = plan.changes.flatMap(({ path, after }) =>
@@ -183,7 +183,7 @@ async function writeIndex(root: string, index: Index): Promise<void> {
 
 const isManifest = (path: string) => path.includes('/etc/kubernetes/manifests/');
 
-function makeDirectories(root: string, bundle: Bundle, umask: number): void {
+function makeDirectories(root: string, bundle: NodeFiles, umask: number): void {
   const modes = new Map(bundle.directories.map(({ path, mode }) => [path, mode]));
   // parents first; the root corresponds to `/`, which gets its mode if the user copies it to the machine
   const needed = new Map([['/', 0o755]]);
@@ -215,7 +215,7 @@ function removeEmptyDirectories(dir: string): void {
 }
 
 /** Keeps the entries of other nodes. Uses the bundles, not the changes, to be complete after an interrupted run. */
-function nextIndex(index: Index, bundles: readonly Bundle[], plan: DirectoryPlan): Index {
+function nextIndex(index: Index, bundles: readonly NodeFiles[], plan: DirectoryPlan): Index {
   const next: Record<string, string> = { ...index };
   for (const { kind, path } of plan.changes) if (kind === 'remove') delete next[path];
   for (const bundle of bundles) for (const file of bundle.files) next[bundle.node + file.path] = sha256(file.content);

@@ -3,7 +3,7 @@ import { type Flag, flagsIn, lastFlag, valuesByName, wordsOf } from '../kubernet
 import { parseDuration } from '../kubernetes/duration.ts';
 import { parseGoBool } from '../kubernetes/go-values.ts';
 import { containerOf, readManifest } from '../kubernetes/manifest.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { certificatesIn, shareAuthority } from '../pki/certificate.ts';
 import { below, isMap, type Json, listAt, textAt } from '../util/json.ts';
 import { listed } from '../util/text.ts';
@@ -31,7 +31,7 @@ type Flags = ReadonlyMap<string, readonly string[]>;
 
 /** The data that the checks use. */
 interface Subject {
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   /** `text` returns the content of a file that a flag refers to; '' if unknown. */
   readonly pods: ReadonlyMap<PodComponent, { readonly flags: Flags; readonly text: (flag: string) => string }>;
   readonly kubelet: ReturnType<typeof kubeletIn>;
@@ -45,7 +45,7 @@ export type ProxyConfig = Json | undefined;
  * Runs all checks of the benchmark that apply to a node, with its desired files or with those read from the node.
  * @param wanted the desired files, which also determine the role of the node
  */
-export function auditBundle(bundle: Bundle, proxy: ProxyConfig, wanted: Bundle = bundle): readonly Audited[] {
+export function auditNodeFiles(bundle: NodeFiles, proxy: ProxyConfig, wanted: NodeFiles = bundle): readonly Audited[] {
   const contents = new Map(bundle.files.map((file) => [file.path, file.content]));
   const pods = POD_COMPONENTS.flatMap((component) => {
     const data = readManifest(contents.get(manifestPath(component)) ?? '');
@@ -69,7 +69,7 @@ export function isKubeletUnit(path: string): boolean {
   return path === KUBELET_UNIT || (path.startsWith(`${KUBELET_UNIT}.d/`) && path.endsWith('.conf'));
 }
 
-function kubeletIn({ files }: Bundle) {
+function kubeletIn({ files }: NodeFiles) {
   if (!files.some(({ path }) => path === KUBELET_CONFIG)) return undefined;
   // systemd reads drop-ins in the order of their names, as sorted here, and uses the last command (systemd.unit(5))
   const units = files.filter(({ path }) => isKubeletUnit(path)).map(({ content }) => `${content}\n`);
@@ -96,9 +96,9 @@ function variables(container: Json | undefined): readonly Flag[] {
   });
 }
 
-type Finding = Omit<Audited, 'check'>;
+type AuditResult = Omit<Audited, 'check'>;
 
-function verdictOn(check: CisCheck, subject: Subject): Finding {
+function verdictOn(check: CisCheck, subject: Subject): AuditResult {
   const { on, op, path, manual } = check;
   if (op === 'review') return { verdict: 'review', found: 'must be checked manually' };
   if (path !== undefined) return verdictOnFiles(check, path, subject);
@@ -120,11 +120,11 @@ function givenFor(check: CisCheck, { bundle, pods, kubelet, proxy }: Subject): G
   const names = flag.split(',');
   if (on === 'kube-proxy') {
     if (proxy === null) return { found: 'its configuration cannot be read', isRight: undefined };
-    return proxy === undefined ? undefined : ofField(check, proxy, field ?? '');
+    return proxy === undefined ? undefined : auditField(check, proxy, field ?? '');
   }
   // checks with this value are about certificates, which contain the node name
   const own = value === '$node' ? { ...check, value: bundle.node } : check;
-  if (on === 'kubelet') return kubelet && ofKubelet(own, kubelet, names);
+  if (on === 'kubelet') return kubelet && auditKubelet(own, kubelet, names);
   const pod = pods.get(on as PodComponent);
   if (!pod) return undefined;
   const file = (name: string) => pod.flags.get(name)?.at(-1) ?? '';
@@ -144,14 +144,14 @@ function givenFor(check: CisCheck, { bundle, pods, kubelet, proxy }: Subject): G
     if (!document)
       return { found: `--${instead}=${file(instead)} takes precedence, and is not read here`, isRight: undefined };
     const types = listAt(document, inside).map((each) => textAt(each, 'type'));
-    return ofField(check, types.length ? { [inside]: types } : document, inside);
+    return auditField(check, types.length ? { [inside]: types } : document, inside);
   }
   const anonymous = flag === 'anonymous-auth' ? read('authentication-config') : undefined;
-  return whoIsAnonymous(below(anonymous, 'anonymous')) ?? ofFlags(check, pod.flags, names);
+  return whoIsAnonymous(below(anonymous, 'anonymous')) ?? auditFlags(check, pod.flags, names);
 }
 
 /** The settings of a kubelet. If an unread part may override them, the check does not pass. */
-function ofKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>, names: readonly string[]): Given {
+function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>, names: readonly string[]): Given {
   const { flag, field, value = '' } = check;
   const { flags, config, serves } = kubelet;
   // a flag with other feature gates does not override the ones in the configuration
@@ -161,9 +161,9 @@ function ofKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>, na
   const unread = kubelet.unread ?? (folder && `--config-dir=${folder}`);
   const given = (): Given => {
     if (check.serves && !serves) return { found: 'its server is disabled', isRight: true };
-    if (isFlag) return ofFlags(check, flags, names);
+    if (isFlag) return auditFlags(check, flags, names);
     // a configuration that contains the token for the static pod server is not read from the node
-    return config ? ofField(check, config, field) : { found: 'its configuration cannot be read', isRight: undefined };
+    return config ? auditField(check, config, field) : { found: 'its configuration cannot be read', isRight: undefined };
   };
   const { found, isRight } = given();
   if (!unread || !isRight) return { found, isRight };
@@ -176,7 +176,7 @@ const CONFIGURED: Readonly<Record<string, readonly [flag: string, field: string]
   'kube-scheduler profiling': ['config', 'enableProfiling'],
 };
 
-function ofFlags(check: CisCheck, flags: Flags, names: readonly string[]): Given {
+function auditFlags(check: CisCheck, flags: Flags, names: readonly string[]): Given {
   const found = names.map((name) => flagText(name, flags.get(name)?.join(',')));
   return { found: found.join(', '), isRight: names.every((name) => holds(check, flags.get(name)?.map(String))) };
 }
@@ -184,7 +184,7 @@ function ofFlags(check: CisCheck, flags: Flags, names: readonly string[]): Given
 const flagText = (name: string, value: string | undefined) => (value ? `--${name}=${value}` : `--${name} is not given`);
 
 /** The fields of a configuration, separated by commas. */
-function ofField(check: CisCheck, config: Json | undefined, fields: string): Given {
+function auditField(check: CisCheck, config: Json | undefined, fields: string): Given {
   const found = fields.split(',').map((field) => {
     const value = below(config, ...field.split('.'));
     const items = isMap(value) ? Object.entries(value).map(([name, item]) => `${name}=${item}`) : value;
@@ -276,7 +276,7 @@ function holds({ op, value = '' }: CisCheck, given: readonly string[] | undefine
   return (op.startsWith('unset-or-') && last === undefined) || operation.holds(last, value, items);
 }
 
-function verdictOnFiles(check: CisCheck, path: string, { bundle, pods, kubelet }: Subject): Finding {
+function verdictOnFiles(check: CisCheck, path: string, { bundle, pods, kubelet }: Subject): AuditResult {
   const named: Readonly<Record<string, string | undefined>> = {
     '$data-dir': pods.get('etcd')?.flags.get('data-dir')?.at(-1) ?? '',
     '$client-ca-file':

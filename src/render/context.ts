@@ -1,6 +1,6 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { Catalogue } from '../kubernetes/catalogue.ts';
-import type { Fault } from '../util/errors.ts';
+import type { Diagnostic } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
 import type { FlagUse } from './flag-use.ts';
 import type { PodComponent } from './layout.ts';
@@ -24,11 +24,11 @@ export interface NodeInput extends RenderContext {
 }
 
 /** Errors in valid documents, with which a component would not start or not work. */
-export function inSettings({ keepsSettings }: RenderContext, faults: readonly Fault[]): readonly Fault[] {
+export function inSettings({ keepsSettings }: RenderContext, faults: readonly Diagnostic[]): readonly Diagnostic[] {
   return keepsSettings ? asWarnings(faults) : faults;
 }
 
-export const asWarnings = (faults: readonly Fault[]): readonly Fault[] =>
+export const asWarnings = (faults: readonly Diagnostic[]): readonly Diagnostic[] =>
   faults.map((fault) => ({ ...fault, severity: 'warning' }));
 
 /** A static pod after overlay and patches, before it is stamped and written. */

@@ -1,5 +1,5 @@
 import { allNodes, type Cluster } from '../config/cluster.ts';
-import type { Fault } from '../util/errors.ts';
+import type { Diagnostic } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
 import { checkFlags } from './check/flags.ts';
 import { checkDelivered } from './check/mounts.ts';
@@ -52,7 +52,7 @@ export interface NodeDraft {
   readonly pkiFiles: readonly DraftFile[];
   /** All files except manifests and those of the user. */
   readonly files: readonly DraftFile[];
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
 }
 
 /**
@@ -62,7 +62,7 @@ export interface NodeDraft {
 export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
   const { cluster, node } = input;
   const isControlPlaneNode = node.role === 'control-plane';
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   const collect = <T>({ value, faults: found }: Checked<T>): T => {
     faults.push(...found);
     return value;
@@ -151,7 +151,7 @@ function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
   return { value, faults: [...faults, ...found, ...checkPodUrl(input, value)] };
 }
 
-type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly faults: readonly Fault[] };
+type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly faults: readonly Diagnostic[] };
 
 /** The last kubelet configuration for each filled template: thousands of workers have the same. */
 const configurations = new WeakMap<JsonMap, { readonly settings: string; readonly result: Configured }>();

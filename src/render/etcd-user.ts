@@ -1,7 +1,7 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { parseEtcdUrl } from '../kubernetes/addresses.ts';
 import { containerOf } from '../kubernetes/manifest.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { below } from '../util/json.ts';
 import type { PlannedPod } from './context.ts';
 import { ETCD_USER_FILE } from './layout.ts';
@@ -49,7 +49,7 @@ export function userDeclaration(pods: readonly PlannedPod[]): string | undefined
 }
 
 /** The bundle with the user's name instead of its number, as the machine reports it. */
-export function withNames(bundle: Bundle): Bundle {
+export function withNames(bundle: NodeFiles): NodeFiles {
   const declared = bundle.files.find(({ path }) => path === ETCD_USER_FILE)?.content.toString() ?? '';
   const [, user] = /^u etcd (\d+)/.exec(declared) ?? [];
   const named = bundle.directories.map((each) =>

@@ -1,5 +1,5 @@
 import { readManifest } from '../kubernetes/manifest.ts';
-import type { Bundle, BundleFile } from '../node-files/node-files.ts';
+import type { NodeFiles, NodeFile } from '../node-files/node-files.ts';
 import { isList, type Json, type JsonMap, sameJson } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { manifestPath } from './draft-node.ts';
@@ -19,7 +19,7 @@ export const ONLY_AT_FIRST: ReadonlySet<string> = new Set([
 const PATH = manifestPath('etcd');
 
 /** Keeps the node's current etcd manifest if it only differs in flags that its member ignores. */
-export function keepingFirstFlags(bundle: Bundle, now: Buffer | undefined): Bundle {
+export function keepingFirstFlags(bundle: NodeFiles, now: Buffer | undefined): NodeFiles {
   const there = now && readManifest(now);
   if (!there) return bundle;
   const essence = (pod: JsonMap) => unstampedPod(withFlags(pod, new Map()));
@@ -27,7 +27,7 @@ export function keepingFirstFlags(bundle: Bundle, now: Buffer | undefined): Bund
 }
 
 /** The bundle for a node whose member joins a running cluster. @param members `cp1=https://10.0.0.11:2380` for each */
-export function joining(bundle: Bundle, members: readonly string[]): Bundle {
+export function joining(bundle: NodeFiles, members: readonly string[]): NodeFiles {
   const flags = new Map([
     ['initial-cluster', members.join(',')],
     ['initial-cluster-state', 'existing'],
@@ -35,7 +35,7 @@ export function joining(bundle: Bundle, members: readonly string[]): Bundle {
   return withEtcd(bundle, (_, pod) => Buffer.from(emitYaml(restampPod(withFlags(pod, flags)))));
 }
 
-function withEtcd(bundle: Bundle, content: (file: BundleFile, pod: JsonMap) => Buffer): Bundle {
+function withEtcd(bundle: NodeFiles, content: (file: NodeFile, pod: JsonMap) => Buffer): NodeFiles {
   const files = bundle.files.map((file) => {
     const pod = file.path === PATH ? readManifest(file.content) : undefined;
     return pod ? { ...file, content: content(file, pod) } : file;

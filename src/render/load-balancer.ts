@@ -55,7 +55,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     health: formatHostPort(health),
     // hundreds of nodes may run these checks
     interval: cluster.loadBalancer.type === 'local' ? '10s' : '1s',
-    servers: cluster.nodes.map((each) => ({
+    servers: cluster.controlPlaneNodes.map((each) => ({
       name: each.name,
       place: formatHostPort({ host: advertiseAddress(each), port: securePort(each) }),
     })),
@@ -70,7 +70,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     health: `http://${formatHostPort(health)}/readyz`,
     held: `${endpoint.host}/${endpoint.host.includes(':') ? 128 : 32}`,
     node: node.name,
-    peers: cluster.nodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
+    peers: cluster.controlPlaneNodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
     // clusters in the same network, and other users of VRRP, should have different IDs
     router: (addressBytes(endpoint.host).at(-1) ?? 0) || 255,
   };

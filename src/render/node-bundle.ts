@@ -4,11 +4,11 @@ import type { Component } from '../kubernetes/component.ts';
 import { minorFacts } from '../kubernetes/facts.ts';
 import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/file-flags.ts';
 import {
-  type Bundle,
-  type BundleDirectory,
-  type BundleFile,
+  type NodeFiles,
+  type NodeDirectory,
+  type NodeFile,
   type FileEffect,
-  makeBundle,
+  makeNodeFiles,
 } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import type { Json, JsonMap } from '../util/json.ts';
@@ -38,11 +38,11 @@ import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
 import { podUrl } from './view/kubelet.ts';
 
-type PlainFile = Omit<BundleFile, 'effect'>;
+type PlainFile = Omit<NodeFile, 'effect'>;
 
 /** The result of rendering a node's plan. */
 interface NodeOutput {
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   /** Pods that its kubelet gets by URL. */
   readonly served: readonly JsonMap[];
 }
@@ -80,11 +80,11 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
     ...running.map(({ pod, podName, data }) => manifest(manifestFile(pod), emitYaml(data), podName)),
   ];
   const withEffects = [
-    ...files.map((file): BundleFile => ({ ...file, effect: effectOf(file.path, starts, kubelet) })),
+    ...files.map((file): NodeFile => ({ ...file, effect: effectOf(file.path, starts, kubelet) })),
     ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
   ];
   return {
-    bundle: makeBundle(node.name, directories(plan), [...withEffects, ...manifests]),
+    bundle: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
     served: own
       .filter(({ via, isStopped }) => via === 'http' && !isStopped)
       .sort((a, b) => (a.podName < b.podName ? -1 : 1))
@@ -93,7 +93,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
 }
 
 /** A manifest of a pod; without one, it is only stored. */
-const manifest = (path: string, text: string, pod?: string): BundleFile => ({
+const manifest = (path: string, text: string, pod?: string): NodeFile => ({
   path,
   content: Buffer.from(text),
   mode: 0o600,
@@ -114,8 +114,8 @@ function effectOf(
   return isForKubelet ? { kind: 'kubelet' } : { kind: 'none' };
 }
 
-function directories({ input: { cluster, node }, pods, staticPods, pkiFiles }: NodeDraft): readonly BundleDirectory[] {
-  const directory = (path: string, mode: number): BundleDirectory => ({ path, mode, owner: ROOT });
+function directories({ input: { cluster, node }, pods, staticPods, pkiFiles }: NodeDraft): readonly NodeDirectory[] {
+  const directory = (path: string, mode: number): NodeDirectory => ({ path, mode, owner: ROOT });
   const holds = (dir: string) => pkiFiles.some(({ path }) => isWithin(path, dir));
   const isStopped = staticPods.some((pod) => pod.isStopped && pod.via === 'file');
   const isEtcd = node.role === 'control-plane' && cluster.etcd.kind === 'local';

@@ -1,4 +1,4 @@
-import type { BundleFile } from '../node-files/node-files.ts';
+import type { NodeFile } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type JsonMap, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
@@ -12,7 +12,7 @@ import { machinesPlace } from './view/common.ts';
 import { bearer, podUrl } from './view/kubelet.ts';
 
 /** A file of a node, before its certificates and keys exist. */
-export interface DraftFile extends Omit<BundleFile, 'content' | 'effect'> {
+export interface DraftFile extends Omit<NodeFile, 'content' | 'effect'> {
   /** Undefined if the file is not needed, such as the key of an external CA. */
   readonly content: (pki: Pki) => string | undefined;
 }

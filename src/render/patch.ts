@@ -1,18 +1,18 @@
 import type { Patch, PatchTarget } from '../config/cluster.ts';
-import { errorAt, type Fault } from '../util/errors.ts';
+import { errorAt, type Diagnostic } from '../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, sameJson } from '../util/json.ts';
 
 interface Patched {
   readonly data: JsonMap;
   /** The patches that were applied, in order. */
   readonly applied: readonly Patch[];
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
 }
 
 /** Applies the patches for `target` to `data`, one after another; patches that fail are skipped and reported. */
 export function applyPatches(data: JsonMap, target: PatchTarget, patches: readonly Patch[]): Patched {
   const applied: Patch[] = [];
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   let patched = data;
   // maps that earlier merge patches have copied can be changed, which is faster with thousands of patches
   const own = new Set<Json>();

@@ -1,7 +1,7 @@
 import type { ClusterNode, Patch } from '../config/cluster.ts';
 import { childPath, locate, type Segment } from '../config/tree.ts';
 import type { FieldFinding } from '../kubernetes/kubelet-config.ts';
-import type { Fault, Located } from '../util/errors.ts';
+import type { Diagnostic, Located } from '../util/errors.ts';
 import { below, sameJson } from '../util/json.ts';
 import type { NodeInput } from './context.ts';
 import type { PlannedKubelet } from './draft-node.ts';
@@ -61,7 +61,7 @@ export function placedAtField(
   input: NodeInput,
   kubelet: Pick<PlannedKubelet, 'config' | 'unpatched' | 'flags'>,
   { path, ...finding }: FieldFinding,
-): Fault {
+): Diagnostic {
   const { catalogue, node } = input;
   const fieldOf = (name: string) => catalogue.find('kubelet', name)?.replacedBy?.split('.') ?? [''];
   const use = kubelet.flags.findLast(

@@ -1,5 +1,5 @@
 import type { Patch } from '../config/cluster.ts';
-import { BootstrapError, type Fault, warningAt } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, warningAt } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
 import { checkFlags } from './check/flags.ts';
 import { checkMounts } from './check/mounts.ts';
@@ -16,12 +16,12 @@ import { VIEWS } from './view/control-plane.ts';
 
 export interface Checked<T> {
   readonly value: T;
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
 }
 
 /** A pod whose errors can be traced back to the patch that causes them. */
 export interface PatchedPod extends PlannedPod {
-  readonly blaming: (check: (pod: PlannedPod) => readonly Fault[]) => readonly Fault[];
+  readonly blaming: (check: (pod: PlannedPod) => readonly Diagnostic[]) => readonly Diagnostic[];
 }
 
 /**
@@ -80,7 +80,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
 }
 
 /** All checks of a pod that matches the schema. */
-function checkPod(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   return inSettings(input, [
     ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
     ...checkMounts(input, pod),

@@ -1,6 +1,6 @@
 import { basename } from 'node:path/posix';
 import { at, fromJson, locate } from '../config/tree.ts';
-import { errorAt, type Fault } from '../util/errors.ts';
+import { errorAt, type Diagnostic } from '../util/errors.ts';
 import { below, listAt } from '../util/json.ts';
 import type { NodeInput, PlannedPod } from './context.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
@@ -10,7 +10,7 @@ import { templatePlace } from './template/template.ts';
 import { flagSources } from './view/control-plane.ts';
 
 /** Checks that a pod is a valid static pod with its own name, in the network of its node. */
-export function checkSchema(input: NodeInput, { component, data }: PlannedPod): readonly Fault[] {
+export function checkSchema(input: NodeInput, { component, data }: PlannedPod): readonly Diagnostic[] {
   const problem = (path: string, message: string, hint?: string) =>
     errorAt(settingOf(input, component, path), `${component}: ${path}${message}`, hint);
   if (data['kind'] !== 'Pod') return [problem('kind', ' must be "Pod"')];
@@ -64,7 +64,7 @@ function isCustomized({ node, templates }: NodeInput, component: PodComponent): 
 export function podFaults(
   { cluster, node }: Pick<NodeInput, 'cluster' | 'node'>,
   data: PlannedPod['data'],
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const { pods, faults } = readPodTrees([fromJson(data, '', { kind: 'default', rule: 'rendered' })]);
   const where = { via: 'file', node: node.name, minor: cluster.version.minor, byMirror: true } as const;
   return [...faults, ...pods.flatMap((pod) => checkPod(pod, where))].filter(({ severity }) => severity === 'error');

@@ -46,6 +46,6 @@ function viewOf({ cluster }: NodeInput): object {
   // do not include workers: a change of their static pods would restart all API servers
   return {
     apiVersion: minorFacts(cluster.version.minor).authenticationConfigVersion,
-    kubelets: cluster.nodes.map(({ name }) => `system:node:${name.toLowerCase()}`).sort(),
+    kubelets: cluster.controlPlaneNodes.map(({ name }) => `system:node:${name.toLowerCase()}`).sort(),
   };
 }

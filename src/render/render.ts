@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../config/cluster.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
-import { BootstrapError, type Fault, uniqueFaults } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, uniqueFaults } from '../util/errors.ts';
 import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
 import { planCluster } from './draft-node.ts';
@@ -13,10 +13,10 @@ import { hasApi } from './view/common.ts';
 
 export interface Rendered {
   /** One for each node: control-plane nodes first, then workers, in the order of the cluster file. */
-  readonly bundles: readonly Bundle[];
+  readonly bundles: readonly NodeFiles[];
   /** Only for nodes that get pods by URL, in the same order. */
   readonly served: readonly ServedNode[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** A file of the cluster directory. */
@@ -29,12 +29,12 @@ export interface ClusterFile {
  * Errors and warnings of all nodes that can be found without certificates and keys, without duplicates.
  * @param signs whether the key of the cluster CA is available
  */
-export function checkCluster(cluster: Cluster, context: RenderContext, signs = true): readonly Fault[] {
+export function checkCluster(cluster: Cluster, context: RenderContext, signs = true): readonly Diagnostic[] {
   return uniqueFaults(planCluster(cluster, context, signs).flatMap((plan) => plan.faults));
 }
 
 /** What can only be known when the processes run, such as whether a webhook responds, without duplicates. */
-export function notChecked(cluster: Cluster, context: RenderContext): readonly Fault[] {
+export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   return uniqueFaults(
     planCluster(cluster, context, true).flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) =>
       findUnknowns(

@@ -49,7 +49,7 @@ export async function drainNode(
   const podsToEvict = async (): Promise<readonly JsonMap[]> => {
     const pods = await evictablePods(api, node, signal);
     const losses = pods.filter((pod) => !isEnding(pod)).flatMap(lossOf);
-    if (!force) refuseLosses(node, losses);
+    if (!force) rejectLosses(node, losses);
     const news = losses.filter((loss) => !told.has(loss));
     for (const loss of news) told.add(loss);
     if (news.length) onOverride?.(news);
@@ -197,7 +197,7 @@ function lossOf(pod: JsonMap): readonly string[] {
   ];
 }
 
-function refuseLosses(node: string, losses: readonly string[]): void {
+function rejectLosses(node: string, losses: readonly string[]): void {
   if (!losses.length) return;
   const message = [`draining ${node} would lose pods or data:`, ...losses.map((loss) => `  ${loss}`)].join('\n');
   throw new BootstrapError('refused', message, { hint: 'move them first, or accept this with --force' });

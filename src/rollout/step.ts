@@ -17,14 +17,14 @@ import type { StepOutcome } from './take-steps.ts';
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
 /** Seconds for which a commit or rollback is retried on an unreachable node. */
-const ENDING = scaled(60);
+const COMMIT_RETRY_SECONDS = scaled(60);
 /** Seconds to wait for an unreachable node, which may have lost power. */
-const SILENCE = 20;
+const UNREACHABLE_SECONDS = 20;
 /** Timeout in seconds for a node to become healthy after a rollback. */
-const RECOVERY = scaled(120);
+const ROLLBACK_SECONDS = scaled(120);
 
 /** Milliseconds for which a restarted kubelet, and new pods on workers, must run without a problem. */
-export const SETTLE = 5000;
+export const SETTLE_MS = 5000;
 
 /** The update of one node to a revision that is already stored on it. */
 export interface Step {
@@ -113,7 +113,7 @@ export async function takeStep(given: StepContext, checks: NodeChecks, step: Ste
   }
   if (pending.length) {
     const what = `revision ${revision} does not work on ${node.name}: ${pending.join('; ')}`;
-    const message = [what, ...(await takeBack(context, checks, step, pending))].join('\n');
+    const message = [what, ...(await rollBackNode(context, checks, step, pending))].join('\n');
     const hint = 'correct cluster.yaml and run `bootstrap apply` again';
     return { kind: 'failed', error: new BootstrapError('failed', message, { hint }) };
   }
@@ -259,7 +259,7 @@ async function activateAndProve(
   };
   const ended = new AbortController();
   // a check of a node that has lost power would first wait for several timeouts
-  const silence = new Promise<never>((_, reject) => node.monitor(SILENCE, ended.signal).catch(reject));
+  const silence = new Promise<never>((_, reject) => node.monitor(UNREACHABLE_SECONDS, ended.signal).catch(reject));
   const pending = await waitFor(() => Promise.race([look(), silence]), {
     seconds: (later ? proofSeconds / 2 : proofSeconds) + (turn === 'kubelet' ? 0 : stopSeconds(step)),
     signal,
@@ -271,7 +271,7 @@ async function activateAndProve(
 }
 
 /** Rolls back a failed revision, if possible. @returns the last log lines of the failed components, and what happened to the node */
-async function takeBack(
+async function rollBackNode(
   { onEvent, signal, confirmSeconds }: StepContext,
   checks: NodeChecks,
   { node, plan, hasBefore, wasActive }: Step,
@@ -309,7 +309,7 @@ async function takeBack(
 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
 export function unhealthyAfterRollback(node: string, signal: AbortSignal): string {
-  const when = signal.aborted ? 'when this was interrupted' : `within ${RECOVERY} s`;
+  const when = signal.aborted ? 'when this was interrupted' : `within ${ROLLBACK_SECONDS} s`;
   return `${node} was rolled back, but did not become healthy ${when}: \`bootstrap status\` shows more`;
 }
 
@@ -319,7 +319,7 @@ export async function isHealthyAfterRollback(
   signal: AbortSignal,
 ): Promise<boolean> {
   try {
-    return !(await waitFor(() => checks.isBack(), { seconds: RECOVERY, pauseMs: 500, signal })).length;
+    return !(await waitFor(() => checks.isBack(), { seconds: ROLLBACK_SECONDS, pauseMs: 500, signal })).length;
   } catch {
     // its state is unknown, which is reported as not healthy
     return false;
@@ -333,7 +333,7 @@ export async function commitStep(
   began: number,
 ): Promise<void> {
   try {
-    await retried(name, () => agent.commit(revision));
+    await withRetries(name, () => agent.commit(revision));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${withoutNodeName(name, error)}`;
@@ -350,7 +350,7 @@ export async function keepStep(
   why: readonly string[],
 ): Promise<void> {
   onEvent({ kind: 'kept', node: name, why });
-  await retried(name, async () => {
+  await withRetries(name, async () => {
     // the kubelet may not have been restarted yet
     await agent.activate(revision, { kubelet: plan.kubelet, confirmSeconds: 0 });
     await agent.commit(revision, 'unproven');
@@ -359,10 +359,10 @@ export async function keepStep(
 
 /** Rolls back the unconfirmed revision of a node. Retries if the node is unreachable. */
 export const revertStep = ({ name, agent }: ManagedNode, why: string): Promise<void> =>
-  retried(name, () => agent.revert(why));
+  withRetries(name, () => agent.revert(why));
 
 /** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
-async function retried(node: string, act: () => Promise<void>): Promise<void> {
+async function withRetries(node: string, act: () => Promise<void>): Promise<void> {
   let last: BootstrapError | undefined;
   const look = async (): Promise<CheckResult> => {
     try {
@@ -377,7 +377,7 @@ async function retried(node: string, act: () => Promise<void>): Promise<void> {
   };
   // cannot be interrupted, because it leaves the node in a consistent state
   const { signal } = new AbortController();
-  const pending = await waitFor(look, { seconds: ENDING, signal });
+  const pending = await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });
   if (pending.length && last) throw last;
 }
 

@@ -4,7 +4,7 @@ import { revisionTrustPaths } from '../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
-import { CLOCK_LIMIT, isUnprovisioned, ROOM } from '../health/preflight/checks.ts';
+import { CLOCK_LIMIT_MS, isUnprovisioned, MIN_FREE_BYTES } from '../health/preflight/checks.ts';
 import { fileTexts } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
@@ -115,14 +115,14 @@ export function findBlockers(
   const { kubelet, disk, clock } = facts;
   const bringsUnit = bundle.files.some(({ path }) => path === KUBELET_UNIT);
   const skew = Math.round((clock - now) / 1000);
-  const far = Math.abs(skew) > CLOCK_LIMIT / 1000;
+  const far = Math.abs(skew) > CLOCK_LIMIT_MS / 1000;
   return [
     ...(kubelet.active === 'absent' && !bringsUnit && !packages
       ? ['kubelet.service does not exist: install the kubelet there, or set spec.packages, or spec.kubelet.installUnit']
       : []),
     ...(disk.writable ? [] : ['/var/lib/bootstrap cannot be written: is its file system read-only?']),
-    ...(disk.writable && disk.freeBytes < ROOM
-      ? [`only ${disk.freeBytes >> 20} MiB are free for /var/lib/bootstrap; ${ROOM >> 20} MiB are needed`]
+    ...(disk.writable && disk.freeBytes < MIN_FREE_BYTES
+      ? [`only ${disk.freeBytes >> 20} MiB are free for /var/lib/bootstrap; ${MIN_FREE_BYTES >> 20} MiB are needed`]
       : []),
     ...(far
       ? [

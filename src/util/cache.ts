@@ -1,11 +1,11 @@
 /** Number of results in a cache; `serve` runs for months. */
-const MOST = 1000;
+const MAX_ENTRIES = 1000;
 
 /** A cache for results that depend only on their key and are never changed. Errors are not kept. */
 export function newCache<T>(): (key: string, make: () => T) => T {
   const all = new Map<string, T>();
   return (key, make) => {
-    if (all.size >= MOST) all.clear();
+    if (all.size >= MAX_ENTRIES) all.clear();
     if (!all.has(key)) all.set(key, make());
     return all.get(key) as T;
   };

@@ -16,7 +16,7 @@ interface ErrorDetails {
   /** What the user can do about it; printed on a separate line. */
   readonly hint?: string;
   /** The individual faults, if the error summarizes several. */
-  readonly faults?: readonly Fault[];
+  readonly faults?: readonly Diagnostic[];
   /** The file that does not exist, as messages show it. */
   readonly missingFile?: string | undefined;
   /** The command works without `--node`. */
@@ -29,7 +29,7 @@ export class BootstrapError extends Error {
   override readonly name = 'BootstrapError';
   readonly code: ErrorCode;
   readonly hint: string | undefined;
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
   readonly missingFile: string | undefined;
   readonly needsAllNodes: boolean;
 
@@ -66,7 +66,7 @@ export interface Located {
 }
 
 /** A single error or warning with its place. */
-export interface Fault {
+export interface Diagnostic {
   readonly severity: 'error' | 'warning';
   /** Without place and path: `"10.0.0.999" is not an IP address`. */
   readonly message: string;
@@ -79,11 +79,11 @@ export interface Fault {
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
-export function errorAt(at: Located | undefined, message: string, hint?: string): Fault {
+export function errorAt(at: Located | undefined, message: string, hint?: string): Diagnostic {
   return { severity: 'error', message, ...(at && { at }), ...(hint && { hint }) };
 }
 
-export function warningAt(at: Located | undefined, message: string, hint?: string): Fault {
+export function warningAt(at: Located | undefined, message: string, hint?: string): Diagnostic {
   return { ...errorAt(at, message, hint), severity: 'warning' };
 }
 
@@ -93,11 +93,11 @@ export function placedError(at: Located | undefined, message: string, hint?: str
 }
 
 /** A fault without a place, which the caller adds. */
-export function error(message: string, hint?: string): Fault {
+export function error(message: string, hint?: string): Diagnostic {
   return errorAt(undefined, message, hint);
 }
 
-export function warning(message: string, hint?: string): Fault {
+export function warning(message: string, hint?: string): Diagnostic {
   return warningAt(undefined, message, hint);
 }
 
@@ -115,20 +115,20 @@ export function describeOrigin(origin: Origin): string {
 }
 
 /** Formats a fault: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */
-export function describeFault(fault: Fault): string {
+export function describeFault(fault: Diagnostic): string {
   const where = fault.at ? [describeOrigin(fault.at.origin), fault.at.path].filter(Boolean).join(': ') : '';
   const hint = fault.hint ? `; ${fault.hint}` : '';
   return `${where ? `${where}: ` : ''}${fault.message}${hint}`;
 }
 
 /** Removes duplicates (a cluster-wide value is checked once for every node) and sorts by position. */
-export function uniqueFaults(faults: readonly Fault[]): readonly Fault[] {
-  const seen = new Map<string, Fault>();
+export function uniqueFaults(faults: readonly Diagnostic[]): readonly Diagnostic[] {
+  const seen = new Map<string, Diagnostic>();
   for (const fault of faults) {
     const key = `${fault.severity} ${describeFault(fault)}`;
     if (!seen.has(key)) seen.set(key, fault);
   }
-  const place = (f: Fault) => (f.at && 'place' in f.at.origin ? f.at.origin.place : undefined);
+  const place = (f: Diagnostic) => (f.at && 'place' in f.at.origin ? f.at.origin.place : undefined);
   return [...seen.values()].sort((a, b) => {
     const [p, q] = [place(a), place(b)];
     if (!p || !q) return Number(!p) - Number(!q);

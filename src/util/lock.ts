@@ -22,8 +22,8 @@ const LOCK = '.bootstrap.lock';
  * How long the lock of a process that is not visible is valid after its last renewal: a process in a different container, or on another
  * machine that shares the directory. Milliseconds.
  */
-const LEASE = 180_000;
-const RENEWAL = 15_000;
+const LEASE_MS = 180_000;
+const RENEWAL_MS = 15_000;
 /** Temporary files that are older belong to killed commands. */
 const LEFT_SECONDS = 60;
 
@@ -58,7 +58,7 @@ function timeLeft({ pid, started, host, boot, namespace }: Holder, age: number):
   // earlier versions recorded only the host name, and do not renew their lock
   const isVisible = boot ? boot === here.boot && namespace === here.namespace : host === here.host;
   if (isVisible) return isRunning(pid, started) ? Number.POSITIVE_INFINITY : 0;
-  return boot === undefined ? Number.POSITIVE_INFINITY : Math.max(0, LEASE - age);
+  return boot === undefined ? Number.POSITIVE_INFINITY : Math.max(0, LEASE_MS - age);
 }
 
 /** Undefined if the lock does not exist or has invalid content. */
@@ -147,7 +147,7 @@ setInterval(() => require('node:fs').write(fd, '\\n', () => {}), every);`;
 /** Renews a lock in a separate thread until stopped, because rendering many nodes can block this one for minutes. */
 function renewed(file: string): () => void {
   const fd = openSync(file, 'a');
-  const worker = new Worker(RENEW, { eval: true, workerData: { fd, every: RENEWAL }, stdout: true, stderr: true });
+  const worker = new Worker(RENEW, { eval: true, workerData: { fd, every: RENEWAL_MS }, stdout: true, stderr: true });
   worker.unref();
   worker.on('error', () => undefined);
   let isStopped = false;

@@ -20,10 +20,10 @@ interface LogSettings {
 }
 
 /** Log files kept for each command, so that a frequent `status` does not delete the logs of `apply`. */
-const KEPT = 20;
+const KEPT_FILES = 20;
 
 /** Maximum length of a line: errors of many nodes are long. */
-const MOST = 4000;
+const MAX_LINE_LENGTH = 4000;
 
 let settings: LogSettings | undefined;
 let file: string | undefined;
@@ -49,7 +49,7 @@ export function logFile(): string | undefined {
  */
 export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
   if (!settings || LOG_LEVELS.indexOf(level) > LOG_LEVELS.indexOf(settings.level)) return;
-  const line = `${`+${((performance.now() - began) / 1000).toFixed(3)}`.padStart(9)}  ${oneLine(text, MOST)}`;
+  const line = `${`+${((performance.now() - began) / 1000).toFixed(3)}`.padStart(9)}  ${oneLine(text, MAX_LINE_LENGTH)}`;
   settings.live?.(line);
   try {
     file ??= settings.dir && newFile(settings.dir, settings.command);
@@ -112,7 +112,7 @@ function newFile(dir: string, command: string): string {
   const old = readdirSync(dir)
     .filter((each) => own.test(each))
     .sort();
-  for (const each of old.slice(0, Math.max(0, old.length - KEPT + 1))) rmSync(join(dir, each), { force: true });
+  for (const each of old.slice(0, Math.max(0, old.length - KEPT_FILES + 1))) rmSync(join(dir, each), { force: true });
   const now = new Date().toISOString();
   const path = join(dir, `${now.replaceAll(/[-:]|\.\d+/g, '')}-${process.pid}-${name}.log`);
   appendFileSync(path, `${now}  bootstrap ${command}\n`, { mode: 0o600 });

@@ -36,11 +36,11 @@ export interface WaitOptions {
 }
 
 /** The first pause after the result of a check has changed, in milliseconds: the next change often follows soon. */
-const FIRST_PAUSE = 200;
+const FIRST_PAUSE_MS = 200;
 /** The pause while a watch works. A connection can break unnoticed, so the check is still repeated. */
-const WATCHED_PAUSE = 5000;
+const WATCHED_PAUSE_MS = 5000;
 /** The shortest pause: changes often come in bursts. */
-const SHORTEST_PAUSE = 50;
+const SHORTEST_PAUSE_MS = 50;
 
 /**
  * Repeats a check until it succeeds, fails permanently, or times out. It always runs at least once.
@@ -77,13 +77,13 @@ export async function waitFor(look: () => Promise<CheckResult>, options: WaitOpt
       const now = performance.now();
       if (seen.kind === 'failed' || now >= end) return seen.pending;
       isWatching ??= watch?.(wake, ended.signal);
-      const polling = Math.min(pauseMs ?? 1000, Math.max(FIRST_PAUSE, (now - since) / 3));
+      const polling = Math.min(pauseMs ?? 1000, Math.max(FIRST_PAUSE_MS, (now - since) / 3));
       await pause(
-        Math.min(pauseMs === undefined && isWatching?.() ? WATCHED_PAUSE : polling, end - now),
+        Math.min(pauseMs === undefined && isWatching?.() ? WATCHED_PAUSE_MS : polling, end - now),
         changed.signal,
       );
       // many changes must not keep the API server and the nodes busy with checks
-      const rest = Math.min(polling, Math.max(SHORTEST_PAUSE, now - began)) - (performance.now() - now);
+      const rest = Math.min(polling, Math.max(SHORTEST_PAUSE_MS, now - began)) - (performance.now() - now);
       if (changed.signal.aborted && rest > 0) await pause(rest, signal);
     }
   } finally {

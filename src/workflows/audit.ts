@@ -2,12 +2,12 @@ import type { ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
-import { type Bundle, type BundleFile, makeBundle } from '../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { anyApi, type Connections, withConnections } from '../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import type { Run } from '../operation/run.ts';
-import { type Audited, auditBundle, isKubeletUnit, type ProxyConfig } from '../render/audit.ts';
+import { type Audited, auditNodeFiles, isKubeletUnit, type ProxyConfig } from '../render/audit.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { withNames } from '../render/etcd-user.ts';
@@ -32,7 +32,7 @@ interface AuditInput {
 
 /** The input of the checks. */
 interface Seen {
-  readonly bundles: readonly Bundle[];
+  readonly bundles: readonly NodeFiles[];
   readonly proxy: ProxyConfig;
 }
 
@@ -53,7 +53,7 @@ export function auditNodes(
     run.step('reading the nodes', async () => {
       const nodes = [...connections.controlPlane, ...connections.workers];
       const object = proxyObject(loaded, rendered);
-      const [proxy, ...bundles] = await Promise.all([object && liveProxy(connections, object), ...nodes.map(bundleOn)]);
+      const [proxy, ...bundles] = await Promise.all([object && liveProxy(connections, object), ...nodes.map(readNodeFiles)]);
       const wanted = { bundles: nodes.map(({ bundle }) => withNames(bundle)), proxy: configIn(object?.data) };
       return findingsOf({ bundles, proxy }, wanted);
     }),
@@ -81,7 +81,7 @@ const PATHS = CIS_CHECKS.flatMap(({ path }) => path?.split(',') ?? [])
   .map((path) => path.replace(/\/[^/]*\*.*/, '/**'));
 
 /** The current files of a node as a bundle. Secrets are not read: if their hash matches, the content is known. */
-async function bundleOn(node: ManagedNode): Promise<Bundle> {
+async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
   const { files, directories } = node.bundle;
   const known = new Map(files.map((file) => [file.path, file]));
   const isKnown = (path: string, hash: string) => {
@@ -98,10 +98,10 @@ async function bundleOn(node: ManagedNode): Promise<Bundle> {
   });
   const found = [...contact.facts.files].map(([path, { type, mode, owner, sha256: hash }]) => {
     const content = (isKnown(path, hash) ? known.get(path)?.content : contents.get(path)) ?? Buffer.alloc(0);
-    const file: BundleFile = { path, content, mode, owner, sensitive: false, effect: { kind: 'none' } };
+    const file: NodeFile = { path, content, mode, owner, sensitive: false, effect: { kind: 'none' } };
     return { type, file };
   });
-  return makeBundle(
+  return makeNodeFiles(
     node.name,
     found.filter(({ type }) => type === 'other').map(({ file: { path, mode, owner } }) => ({ path, mode, owner })),
     found.filter(({ type }) => type === 'file').map(({ file }) => file),
@@ -109,21 +109,21 @@ async function bundleOn(node: ManagedNode): Promise<Bundle> {
 }
 
 /** The files of a node after an `apply`, which keeps unmanaged files. */
-function given(bundle: Bundle, { directories, files }: Bundle): Bundle {
+function given(bundle: NodeFiles, { directories, files }: NodeFiles): NodeFiles {
   const both = <T extends { readonly path: string }>(some: readonly T[], over: readonly T[]) => [
     ...new Map([...some, ...over].map((each) => [each.path, each])).values(),
   ];
-  return makeBundle(bundle.node, both(bundle.directories, directories), both(bundle.files, files));
+  return makeNodeFiles(bundle.node, both(bundle.directories, directories), both(bundle.files, files));
 }
 
 function findingsOf(seen: Seen, wanted: Seen): readonly AuditFinding[] {
   const groups = new Map<string, AuditFinding>();
   for (const [i, shall] of wanted.bundles.entries()) {
     const bundle = seen.bundles[i] ?? shall;
-    const others = new Map(auditBundle(shall, wanted.proxy).map(({ check, ...other }) => [check, other]));
-    const after = bundle === shall ? [] : auditBundle(given(bundle, shall), wanted.proxy);
+    const others = new Map(auditNodeFiles(shall, wanted.proxy).map(({ check, ...other }) => [check, other]));
+    const after = bundle === shall ? [] : auditNodeFiles(given(bundle, shall), wanted.proxy);
     const mended = new Set(after.filter((each) => each.verdict === 'pass').map(({ check }) => check));
-    for (const audited of auditBundle(bundle, seen.proxy, shall)) {
+    for (const audited of auditNodeFiles(bundle, seen.proxy, shall)) {
       const { check, found } = audited;
       const other = others.get(check);
       // a missing file cannot pass

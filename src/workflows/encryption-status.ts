@@ -19,7 +19,7 @@ import type { PkiStore } from '../pki/store.ts';
 import { argValue } from '../render/flag-use.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { ownEncryption } from '../rollout/changes/etcd.ts';
-import type { ClusterChange } from '../rollout/changes/refusal.ts';
+import type { ClusterChange } from '../rollout/changes/rejection.ts';
 import { runningWith } from '../rollout/changes/running.ts';
 import { BootstrapError } from '../util/errors.ts';
 
@@ -158,7 +158,7 @@ export async function keepReading(
  * @param present the provider lists of the control-plane nodes
  * @throws BootstrapError `refused` if there is undecryptable data; `failed` if its key is missing in the cluster directory
  */
-export async function refuseUnread(
+export async function rejectUnread(
   store: PkiStore,
   where: string,
   unread: readonly ResourceEncryption[],

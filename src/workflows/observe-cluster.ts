@@ -95,8 +95,8 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
       since: journal.records[0]?.begun ?? '',
     },
     certValidity: cluster.pki.certValidityHours * 3.6e6,
-    endpoint: cluster.nodes.length ? cluster.endpoint && apiEndpoint(cluster) : undefined,
-    members: cluster.nodes.map(({ name }) => name),
+    endpoint: cluster.controlPlaneNodes.length ? cluster.endpoint && apiEndpoint(cluster) : undefined,
+    members: cluster.controlPlaneNodes.map(({ name }) => name),
   };
 }
 
@@ -107,7 +107,7 @@ export function observeThroughApi(
 ): Promise<ClusterObservation & Pick<RenderedDirectory, 'bundles'>> {
   const { cluster } = loaded;
   return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, bundles, outdated, unseen }) => {
-    const members = cluster.nodes.map(({ name }) => name);
+    const members = cluster.controlPlaneNodes.map(({ name }) => name);
     const [served, looks] = await run.step('looking at the endpoint', () =>
       Promise.all([
         servedThroughApi(place, members, run.signal),
@@ -153,7 +153,7 @@ const PODS_USE = 'whether pods can use cluster DNS, Services and the pod network
 
 /** Checks the endpoint, unless no kube-apiserver is ready. */
 async function looksOf(
-  { endpoint, nodes }: Cluster,
+  { endpoint, controlPlaneNodes: nodes }: Cluster,
   { nodeClients }: Connections,
   { identities }: RenderedDirectory,
   signal: AbortSignal,
@@ -177,7 +177,7 @@ function givenUpOn(nodes: readonly NodeState[], { trust }: DirectoryTrust): Read
 }
 
 async function etcdOf(
-  { nodes, etcd }: Cluster,
+  { controlPlaneNodes: nodes, etcd }: Cluster,
   machines: ReadonlySet<string>,
   { nodeClients }: Connections,
 ): Promise<EtcdObservation> {

@@ -1,6 +1,6 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
-import { type Finding, preflightFindings, unavailableImages } from '../health/preflight/checks.ts';
+import { type PreflightFinding, preflightFindings, unavailableImages } from '../health/preflight/checks.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { machinePackages } from '../machines/packages.ts';
@@ -23,7 +23,7 @@ export interface PreflightRequest {
   readonly loaded: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
   /** Asks the user before problems are fixed; undefined to fix nothing. @throws if the answer is no */
-  readonly confirm: ((fixable: readonly Finding[]) => Promise<void>) | undefined;
+  readonly confirm: ((fixable: readonly PreflightFinding[]) => Promise<void>) | undefined;
 }
 
 /** Runs the preflight checks on these machines. @param among the nodes that they must be able to connect to */
@@ -32,8 +32,8 @@ export async function runPreflight(
   machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
   signal: AbortSignal,
   among?: readonly ClusterNode[],
-): Promise<readonly Finding[]> {
-  const failed: Finding[] = [];
+): Promise<readonly PreflightFinding[]> {
+  const failed: PreflightFinding[] = [];
   const inspect = async ({ node, look }: (typeof machines)[number]) => {
     try {
       return [await look(questionsFor(cluster, node, among))];
@@ -50,7 +50,7 @@ export async function runPreflight(
 }
 
 /** Runs the preflight checks, and fixes what is safe to fix. @returns the remaining problems */
-export function preflight(run: Run, request: PreflightRequest): Promise<readonly Finding[]> {
+export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {
   const { space, loaded, chosen, confirm } = request;
   const { packageDir } = space;
   const { cluster, context, addons } = loaded;
@@ -94,7 +94,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
 async function fixAsChange(
   run: Run,
   { space, loaded, confirm }: PreflightRequest,
-  fixable: readonly Finding[],
+  fixable: readonly PreflightFinding[],
   fix: () => Promise<unknown>,
 ): Promise<unknown> {
   const { cluster } = loaded;
@@ -104,7 +104,7 @@ async function fixAsChange(
   });
   if (!rendered) return confirm?.(fixable).then(fix);
   const needed = new Set(fixable.map(({ node }) => node));
-  const machines = new Set([...cluster.nodes.map(({ name }) => name), ...needed]);
+  const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...needed]);
   const locks = ({ controlPlane, workers }: Connections) =>
     [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
   return withChange(run, { space, cluster, rendered, needed, machines, locks }, async (connections, record) => {

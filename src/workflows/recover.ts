@@ -18,7 +18,7 @@ import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { type Applied, type ApplyClusterRequest, apply, recovery } from './apply/apply.ts';
 import { unreadable } from './encryption-status.ts';
-import { type RestorePoint, readSnapshotFile, restore, unfinished } from './etcd/restore.ts';
+import { type RestorePoint, readSnapshotFile, restore, findUnfinishedRestore } from './etcd/restore.ts';
 import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn } from './etcd/snapshot.ts';
 
 /** The state of the etcd data, read from the machines without the API. */
@@ -75,7 +75,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const input = { space, cluster, rendered, needed: new Set<string>() };
   const { damage, file } = await withChange(run, input, async (connections) => {
     await refreshAll(connections);
-    await wake(run, connections);
+    await startLateMembers(run, connections);
     const found = await run.step('checking the etcd data', () => damageOf(cluster, connections));
     if (found.kind === 'away') throw mayLive(found.nodes);
     const snapshot = request.from ?? snapshotFor(space, found);
@@ -94,7 +94,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const isAwaited = damage.kind === 'unfinished' && damage.restore.state === 'awaited';
   if (damage.kind !== 'all' && !isAwaited) {
     const begun = damage.kind === 'unfinished' ? damage.begun : new Map<string, RestoreFacts>();
-    const isAnew = damage.kind === 'quorum' || damage.isShort || !unfinished([...begun.values()], sha256);
+    const isAnew = damage.kind === 'quorum' || damage.isShort || !findUnfinishedRestore([...begun.values()], sha256);
     // restoring only some of the members would create a second cluster
     const nodes = new Set([...begun.keys(), ...(isAnew ? damage.holders : [])]);
     await restore(run, { ...restored, nodes, isAnew });
@@ -104,7 +104,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const unread = await run.step('finding encrypted objects in the snapshot', () =>
     unreadable(cluster, rendered, snapshot, [lists]),
   );
-  const applied = await found(run, request, sha256, unread);
+  const applied = await createEmptyCluster(run, request, sha256, unread);
   if (unread.length)
     run.warn(
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
@@ -116,7 +116,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
 }
 
 /** Creates an empty cluster that can decrypt the content of the snapshot. */
-async function found(run: Run, request: RecoverRequest, sha256: string, unread: readonly ResourceEncryption[]) {
+async function createEmptyCluster(run: Run, request: RecoverRequest, sha256: string, unread: readonly ResourceEncryption[]) {
   const forget = await readAlso(openPkiStore(request.space.dir), unread);
   let isDecided = false;
   const onConfirmed = async () => {
@@ -139,7 +139,7 @@ const WAKE_SECONDS = scaled(30);
  * Starts members that did not start at boot because their disk was not mounted yet (templates/node/parts/boot.sh). If another
  * member's data is permanently lost, `apply` would wait for a quorum and never start them.
  */
-async function wake(run: Run, connections: Connections): Promise<void> {
+async function startLateMembers(run: Run, connections: Connections): Promise<void> {
   const { controlPlane, nodeClients } = connections;
   const looked = await Promise.all(
     controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
@@ -167,10 +167,10 @@ async function wake(run: Run, connections: Connections): Promise<void> {
 
 /** @throws BootstrapError `refused` if a restore would create a second cluster, or might lose the data of an unreachable member */
 export async function damageOf(
-  cluster: Pick<Cluster, 'nodes'>,
+  cluster: Pick<Cluster, 'controlPlaneNodes'>,
   { controlPlane, observer, unreachable }: Pick<Connections, 'controlPlane' | 'observer' | 'unreachable'>,
 ): Promise<EtcdDataState> {
-  const nodes = cluster.nodes.map(({ name }) => name);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const found = await survey({ controlPlane, nodes, hasOwnEtcd: true }, observer);
   const { members, leader, answering } = found.view.etcd;
   // a member that serves linearizable reads has a quorum, even if the other members are unreachable from here

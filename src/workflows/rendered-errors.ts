@@ -1,14 +1,14 @@
 import { join } from 'node:path';
 import { clusterFileError } from '../config/load.ts';
-import type { Bundle } from '../node-files/node-files.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { inventoryOf } from '../operation/cluster-directory.ts';
-import { type ClusterOptions, loadUnchecked, refuseOutside, type Workspace } from '../operation/load-cluster.ts';
+import { type ClusterOptions, loadUnchecked, rejectOutsidePaths, type Workspace } from '../operation/load-cluster.ts';
 import { availablePki, listPki } from '../pki/list.ts';
 import type { Pki } from '../pki/pki.ts';
 import { openPkiStore, readStored } from '../pki/store.ts';
 import { renderCluster } from '../render/render.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../render/stamp.ts';
-import { BootstrapError, type Fault } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic } from '../util/errors.ts';
 import type { CertifiableCluster } from './certs/load.ts';
 
 interface Judgement {
@@ -31,7 +31,7 @@ export async function judgeErrors(
 ): Promise<Judgement> {
   const { cluster, context, errors } = loaded;
   if (!errors.length) return { rejection: undefined, isRenewalDue: false };
-  refuseOutside(space, join(space.dir, 'nodes'));
+  rejectOutsidePaths(space, join(space.dir, 'nodes'));
   const inventory = inventoryOf(space, cluster);
   const store = openPkiStore(space.dir);
   const { certificates } = listPki(inventory, store, { now: new Date(), within: renewBefore });
@@ -50,12 +50,12 @@ export async function judgeErrors(
 
 /** The files of the nodes without the value that has this error; undefined if it cannot be left out. */
 async function renderWithout(
-  { at }: Fault,
+  { at }: Diagnostic,
   space: Workspace,
   options: ClusterOptions,
   { context }: CertifiableCluster,
   pki: Pki,
-): Promise<readonly Bundle[] | undefined> {
+): Promise<readonly NodeFiles[] | undefined> {
   if (!at?.path.startsWith('spec.')) return undefined;
   try {
     const { cluster } = await loadUnchecked(space, { ...options, set: [...(options.set ?? []), `${at.path}=null`] });
@@ -70,7 +70,7 @@ async function renderWithout(
  * Whether `nodes/` contains the lines that a value adds to the files. Other lines may be from another version of bootstrap.
  * @returns undefined if it adds no lines, `nodes/` lacks these files, or contains only some of the lines
  */
-function isRendered({ dir }: Workspace, bundles: readonly Bundle[], without: readonly Bundle[]): boolean | undefined {
+function isRendered({ dir }: Workspace, bundles: readonly NodeFiles[], without: readonly NodeFiles[]): boolean | undefined {
   const found = bundles.flatMap(({ node, files }) => {
     const others = without.find((each) => each.node === node)?.files ?? [];
     return files.flatMap(({ path, content }) => {

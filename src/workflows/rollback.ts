@@ -7,7 +7,7 @@ import {
 } from '../health/generations.ts';
 import { factsRequest, type ManagedNode, type WorkerNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
-import { revisionBundle } from '../machines/revisions.ts';
+import { revisionFiles } from '../machines/revisions.ts';
 import { NO_LOCKS, withChange } from '../operation/change.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import type { Connections } from '../operation/connections.ts';
@@ -68,7 +68,7 @@ async function rollbackConnected(run: Run, request: RollbackRequest, all: Connec
     planRollout(run, { ...request, onlyFiles: true, deliver }, resolved, ROLL_BACK),
   );
   const { plan, surveyed, unreached } = found;
-  for (const [node, { expired }] of surveyed) if (chosen.has(node)) refuseExpired(node, expired);
+  for (const [node, { expired }] of surveyed) if (chosen.has(node)) rejectExpired(node, expired);
   request.show(plan, unreached, new Map([...targets].map(([node, { revision }]) => [node, revision])));
   if (request.dryRun || !planChanges(plan)) return { plan, revisions: new Map(), objects: [], unreached };
   await request.confirm();
@@ -81,7 +81,7 @@ async function rollbackConnected(run: Run, request: RollbackRequest, all: Connec
     const resumed = interrupted.get(node.name);
     const revision = request.to ?? (resumed?.newest === newest ? resumed.revision : before(facts));
     const kept = facts.revisions.find(({ number }) => number === revision);
-    const bundle = kept && revision !== undefined ? await revisionBundle(node.agent, revision) : undefined;
+    const bundle = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
     if (!kept || !bundle || revision === undefined) throw noRevision(node.name, request.to, facts, trust);
     const files = await node.agent.read(revisionTrustPaths([revision]));
     if (revisionsWithRemovedTrust(files, [revision], trust.trust).length)
@@ -111,7 +111,7 @@ async function rollbackConnected(run: Run, request: RollbackRequest, all: Connec
 }
 
 /** The certificates in an old revision may have expired since it was applied. */
-function refuseExpired(node: string, { wanted: [path] }: Expired): void {
+function rejectExpired(node: string, { wanted: [path] }: Expired): void {
   if (path === undefined) return;
   const message = `${node} cannot be rolled back: certificates of that revision have expired, such as ${path}`;
   const hint = 'restore the previous cluster file and run `bootstrap apply`, which installs valid certificates';

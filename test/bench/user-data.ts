@@ -32,7 +32,7 @@ type Sizes = (provider: ProviderName, format: Format) => Promise<{ readonly byte
 async function sizesOf(algorithm: string, serviceAccount: string): Promise<Sizes> {
   const spec = specOf(algorithm, serviceAccount);
   const cluster = clusterOf(file(spec));
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   const [bundle] = await realBundles(spec);
   if (!node || !bundle) throw new Error('the spec has no nodes');
   return async (provider, format) => {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { historyText } from '../../src/cli/commands/history.ts';
 import type { ApiClient } from '../../src/clients/api-client.ts';
 import { withConnections } from '../../src/operation/connections.ts';
-import { historyIn, recorded, withRevisions } from '../../src/operation/history.ts';
+import { historyIn, recordInHistory, withRevisions } from '../../src/operation/history.ts';
 import { startRun } from '../../src/operation/run.ts';
 import { emptyDir } from '../support/cli.ts';
 
@@ -23,9 +23,9 @@ function site(data: Record<string, string> = {}) {
 test('a change is in the history while it runs, and then with its result', async () => {
   const { data, at } = site({ generations: 'kept' });
   const changes = () => ({ revisions: { cp1: 2, cp2: 2 }, restarted: ['kube-scheduler'], objects: 0 });
-  const during = await recorded({ ...at, changes }, async () => historyText(historyIn({ data })));
+  const during = await recordInHistory({ ...at, changes }, async () => historyText(historyIn({ data })));
   expect(during).toMatch(/not finished: the command was killed, or is still running$/);
-  const failed = recorded(at, () => Promise.reject(new Error('cp3: the disk\nis full')));
+  const failed = recordInHistory(at, () => Promise.reject(new Error('cp3: the disk\nis full')));
   await expect(failed).rejects.toThrow('the disk');
   const [, first, second, ...more] = historyText(historyIn({ data })).split('\n');
   expect(first).toMatch(/ {2}cp1 and cp2 are at revision 2; restarted kube-scheduler$/);
@@ -42,7 +42,7 @@ test('a change is listed as failed if its command fails afterwards', async () =>
     run,
     input as unknown as Parameters<typeof withConnections>[1],
     async ({ onFailure }) => {
-      await recorded({ ...at, onFailure, changes: () => ({ revisions: { cp1: 1 } }) }, async () => undefined);
+      await recordInHistory({ ...at, onFailure, changes: () => ({ revisions: { cp1: 1 } }) }, async () => undefined);
       throw new Error('pods cannot use the cluster');
     },
   );
@@ -54,7 +54,7 @@ test('a change is listed as failed if its command fails afterwards', async () =>
 test('the last 50 changes are kept', async () => {
   const old = Array.from({ length: 60 }, (_, i) => [`change-2026-01-01T00.00.${i + 10}`, '{}']);
   const { data, at } = site(Object.fromEntries([['generations', 'kept'], ...old]));
-  await recorded(at, async () => undefined);
+  await recordInHistory(at, async () => undefined);
   expect(Object.keys(data)).toHaveLength(51);
   expect(historyIn({ data })).toHaveLength(1);
 });
@@ -62,7 +62,7 @@ test('the last 50 changes are kept', async () => {
 test('a change is carried out without an API', async () => {
   const { at } = site();
   const silent = { api: () => Promise.reject(new Error('connection refused')) };
-  expect(await recorded({ ...at, apis: [silent] }, async () => 'done')).toBe('done');
+  expect(await recordInHistory({ ...at, apis: [silent] }, async () => 'done')).toBe('done');
 });
 
 test('revisions on the nodes complete the history', () => {

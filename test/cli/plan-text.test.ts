@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../src/cli/output/plan-text.ts';
-import type { Bundle } from '../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
@@ -44,7 +44,7 @@ function onRecord(name: string, text: string): void {
     if (!line.startsWith('      ')) expect(line.length, line).toBeLessThanOrEqual(80);
 }
 
-const bundlesOf = async (more: object = {}, controlPlane = 3): Promise<readonly Bundle[]> =>
+const bundlesOf = async (more: object = {}, controlPlane = 3): Promise<readonly NodeFiles[]> =>
   (await render(specOf(controlPlane, more))).bundles;
 const bundles = await bundlesOf();
 const nodes = bundles.map((bundle) => nodeWith(bundle));

@@ -51,7 +51,7 @@ describe('spec.dns and spec.proxy', () => {
 
 describe('component settings of a node', () => {
   it('do not change the cluster-wide ones', () => {
-    const { common, nodes } = clusterOf(
+    const { common, controlPlaneNodes: nodes } = clusterOf(
       file(
         'nodes: [{name: cp1, addresses: [10.0.0.11], kubelet: {config: {maxPods: 9}}, apiServer: {bindPort: 7443}}]\nkubelet: {config: {podPidsLimit: 100}}',
       ),

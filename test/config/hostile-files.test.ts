@@ -4,7 +4,7 @@ import { parse, stringify } from 'yaml';
 import { loadCluster } from '../../src/config/load.ts';
 import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../src/config/schema.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
-import { BootstrapError, describeFault, type Fault } from '../../src/util/errors.ts';
+import { BootstrapError, describeFault, type Diagnostic } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';
 import { contextFor, fakePki } from '../render/fixtures.ts';
 
@@ -107,7 +107,7 @@ function rightFor(here: SchemaNode & Choices, depth: number): fc.Arbitrary<Json>
 const folders = [{ path: new URL('../../profiles', import.meta.url).pathname, shown: 'profiles' }];
 const PLACED = /^(cluster\.yaml|profiles\/[\w-]+\.yaml):\d+:\d+: \S/s;
 
-function expectPlaced(faults: readonly Fault[]): void {
+function expectPlaced(faults: readonly Diagnostic[]): void {
   for (const fault of faults) {
     const line = describeFault(fault);
     expect(line).toMatch(PLACED);

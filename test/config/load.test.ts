@@ -203,11 +203,11 @@ describe('a valid cluster file', () => {
       certValidityHours: 8760,
       mustBeEncrypted: false,
     });
-    expect(cluster.nodes[0]?.taints).toEqual([{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }]);
+    expect(cluster.controlPlaneNodes[0]?.taints).toEqual([{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }]);
   });
 
   test('keeps the spelling of numbers in flags', () => {
-    const { nodes } = clusterOf(
+    const { controlPlaneNodes: nodes } = clusterOf(
       file(
         `${ONE}\napiServer: {extraArgs: {a: 1.10, b: 0x1F, c: 30, d: true, e: null, f: [1, two], g: 9007199254740993}}`,
       ),
@@ -224,7 +224,7 @@ describe('a valid cluster file', () => {
   });
 
   test('a node’s own block is merged into the cluster-wide one and keeps its line number', () => {
-    const { nodes } = clusterOf(
+    const { controlPlaneNodes: nodes } = clusterOf(
       file(`
 apiServer: {extraArgs: {v: 2, profiling: false}}
 controlPlaneEndpoint: api.example.com
@@ -251,12 +251,12 @@ nodes:
   test('a field without a value means the same as a missing field, and removes the value of a profile', () => {
     expect(clusterOf(file(`${ONE}\nnetworking:\ncontrollerManager: ~`)).networking.dnsDomain).toBe('cluster.local');
     const small = clusterOf(file(`profiles: [single, small]\n${ONE}\nscheduler: ~`));
-    expect(small.nodes[0]?.scheduler.resources).toBeUndefined();
-    expect(small.nodes[0]?.controllerManager.resources).toBeDefined();
+    expect(small.controlPlaneNodes[0]?.scheduler.resources).toBeUndefined();
+    expect(small.controlPlaneNodes[0]?.controllerManager.resources).toBeDefined();
   });
 
   test('--set accepts YAML, lists, quoted keys and text', () => {
-    const { nodes, networking } = clusterOf(file(ONE), {
+    const { controlPlaneNodes: nodes, networking } = clusterOf(file(ONE), {
       sets: [
         'spec.nodes[0].labels["example.com/zone"]=a',
         'spec.networking={dnsDomain: corp.example}',
@@ -269,7 +269,7 @@ nodes:
   });
 
   test('anchors and merge keys are supported', () => {
-    const { nodes } = clusterOf(
+    const { controlPlaneNodes: nodes } = clusterOf(
       file(
         `x: &x\n${ONE}`.replace(
           'x: &x\n',
@@ -302,7 +302,7 @@ describe('special cases', () => {
       { path: new URL('../../profiles', import.meta.url).pathname, shown: 'profiles' },
     ];
     const cluster = clusterOf(file(ONE), { profiles: ['small'], profileFolders });
-    expect([cluster.imageRepository, cluster.nodes[0]?.scheduler.resources]).toEqual([
+    expect([cluster.imageRepository, cluster.controlPlaneNodes[0]?.scheduler.resources]).toEqual([
       'registry.lab.example',
       { requests: { cpu: '25m', memory: '32Mi' } },
     ]);

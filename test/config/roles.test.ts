@@ -9,7 +9,7 @@ const FOUR = file(`${THREE}\n  - ${HOST}`);
 describe('a host with "role: worker"', () => {
   test('is not a control-plane node, has no taint, and does not count as an etcd member', () => {
     expect(faultsOf(FOUR)).toEqual([]);
-    const { nodes, workers } = clusterOf(FOUR);
+    const { controlPlaneNodes: nodes, workers } = clusterOf(FOUR);
     expect(nodes.map(({ name, index }) => [name, index])).toEqual([
       ['cp1', 0],
       ['cp2', 1],
@@ -28,7 +28,7 @@ patches:
   - {target: kube-apiserver, patch: {metadata: {labels: {a: b}}}}
 staticPods:
   - {manifest: {kind: Pod}}`;
-    const { nodes, workers } = clusterOf(file(`${THREE}\n  - ${HOST}${more}`));
+    const { controlPlaneNodes: nodes, workers } = clusterOf(file(`${THREE}\n  - ${HOST}${more}`));
     const [host] = workers;
     expect(host?.files.map(({ path }) => path)).toEqual(['/etc/motd']);
     expect(nodes[0]?.files.map(({ path }) => path)).toEqual(['/etc/kubernetes/encryption.yaml']);
@@ -52,7 +52,7 @@ staticPods:
   });
 
   test('can be the only node on which a pod is stopped', () => {
-    const { nodes, workers } = clusterOf(
+    const { controlPlaneNodes: nodes, workers } = clusterOf(
       file(`${THREE}\n  - ${HOST}\nstaticPods:\n  - {manifest: {kind: Pod}, stopped: [node01]}`),
     );
     expect(nodes.map(({ staticPods }) => staticPods[0]?.isStopped)).toEqual([false, false, false]);

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { clusterOf, faultsOf, file, THREE } from '../support/spec.ts';
 
 const here = fileURLToPath(new URL('../..', import.meta.url));
-const nodesOf = (spec: string) => clusterOf(file(spec), { trusted: true }).nodes;
+const nodesOf = (spec: string) => clusterOf(file(spec), { trusted: true }).controlPlaneNodes;
 
 describe('the connection to a node', () => {
   test('uses ssh to its first address, with all settings from ssh_config', () => {

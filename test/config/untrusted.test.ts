@@ -115,7 +115,7 @@ describe('an untrusted cluster file', () => {
 
   test('can do all of this with --trust-cluster-file', () => {
     const dir = site({ ssh_config: 'ProxyCommand x' });
-    const { nodes } = load(dir, 'ssh: {configFile: ssh_config}\nfiles: [{path: /etc/a, source: ../ci-secret}]', {
+    const { controlPlaneNodes: nodes } = load(dir, 'ssh: {configFile: ssh_config}\nfiles: [{path: /etc/a, source: ../ci-secret}]', {
       trusted: true,
     });
     expect(String(nodes[0]?.files[0]?.content)).toBe('hush');
@@ -150,7 +150,7 @@ Host gcloud
   IgnoreUnknown UseKeychain
 `;
     expect(said(text)).toEqual([]);
-    const [node] = load(site({ ssh_config: text }), 'ssh: {configFile: ssh_config}').nodes;
+    const [node] = load(site({ ssh_config: text }), 'ssh: {configFile: ssh_config}').controlPlaneNodes;
     expect(node?.ssh.config).toBe(text);
   });
 

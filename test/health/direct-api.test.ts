@@ -2,7 +2,7 @@ import type { RequestListener } from 'node:http';
 import { describe, expect, it } from 'vitest';
 import { type RetryOptions, retryFor } from '../../src/clients/api-retry.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
-import { apiAddresses, findApi, refuseUnknownEndpoint, type SeenApi } from '../../src/health/find-api.ts';
+import { apiAddresses, findApi, rejectUnknownEndpoint, type SeenApi } from '../../src/health/find-api.ts';
 import type { Pki } from '../../src/pki/pki.ts';
 import { clusterOf, fakePki, specOf } from '../render/fixtures.ts';
 import { failureOf } from './failure-of.ts';
@@ -167,10 +167,10 @@ describe('a new endpoint', () => {
     const knowing = await server(authority, { dnsNames: ['kubernetes', 'localhost'] }, ready);
     const other = await server(authority, FIRST, ready);
     const { signal } = new AbortController();
-    await refuseUnknownEndpoint(clusterAt(knowing, knowing, 1, 2), signal);
-    const nowhere = await failureOf(refuseUnknownEndpoint(clusterAt(1, knowing, 1, 2), signal));
+    await rejectUnknownEndpoint(clusterAt(knowing, knowing, 1, 2), signal);
+    const nowhere = await failureOf(rejectUnknownEndpoint(clusterAt(1, knowing, 1, 2), signal));
     expect(nowhere.message).toBe('no server responds at localhost:1, so clients are not switched to it');
-    const failure = await failureOf(refuseUnknownEndpoint(clusterAt(knowing, knowing, other, 1), signal));
+    const failure = await failureOf(rejectUnknownEndpoint(clusterAt(knowing, knowing, other, 1), signal));
     expect(failure.code).toBe('refused');
     expect(failure.message).toBe(
       `clients cannot be switched to localhost: the certificate of 127.0.0.1:${other} (cp2) is not valid for it`,

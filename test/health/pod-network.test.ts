@@ -402,7 +402,7 @@ test('a node itself connects, with bash, and sends each request in one packet', 
   ];
   closed.close();
   await once(closed, 'close');
-  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).nodes;
+  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).controlPlaneNodes;
   const transport = openTransport(node as ClusterNode, '/nowhere');
   const packageDir = new URL('../..', import.meta.url).pathname;
   const [resolved, ...others] = (await probeFrom(transport, targets, { packageDir, signal })) ?? [];

@@ -41,7 +41,7 @@ test('the factor lengthens the timeout of requests', async () => {
 
 test('the factor lengthens the timeout of scripts on nodes, and they can read it', async () => {
   vi.stubEnv('BOOTSTRAP_NODE_ROOT', '/nowhere');
-  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).nodes;
+  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).controlPlaneNodes;
   if (!node) throw new Error('no node');
   const transport = openTransport(node, '/nowhere');
   onTestFinished(() => transport.close());

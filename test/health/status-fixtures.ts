@@ -5,7 +5,7 @@ import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import type { EtcdMemberView, EtcdView } from '../../src/health/quorum.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
-import { type Bundle, bundleDigest, makeBundle } from '../../src/node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest, makeNodeFiles } from '../../src/node-files/node-files.ts';
 import type { Certificate } from '../../src/pki/certificate.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
 
@@ -15,13 +15,13 @@ export const DAY = 86_400_000;
 const HEALTHY: Health = { ok: true, failing: [], seen: 'ok' };
 export const REFUSED: Health = { ok: false, failing: [], seen: 'connection refused' };
 
-export function bundleOf(node: string, content = 'a'): Bundle {
+export function bundleOf(node: string, content = 'a'): NodeFiles {
   const file = { path: '/etc/kubernetes/x', content: Buffer.from(content), mode: 0o600, owner: 'root:root' };
-  return makeBundle(node, [], [{ ...file, sensitive: false, effect: { kind: 'none' } }]);
+  return makeNodeFiles(node, [], [{ ...file, sensitive: false, effect: { kind: 'none' } }]);
 }
 
 export function facts(node: string, change: Partial<NodeFacts> = {}): NodeFacts {
-  const digest = bundleDigest(bundleOf(node));
+  const digest = nodeFilesDigest(bundleOf(node));
   const revision = { at: '2026-11-20T09:00:00Z', by: 'ann@desk' };
   return {
     hostname: node,

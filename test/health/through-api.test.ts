@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { type ApiView, addressesIn, nodeThroughApi } from '../../src/health/through-api.ts';
-import { type Bundle, makeBundle } from '../../src/node-files/node-files.ts';
+import { type NodeFiles, makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { stampPod } from '../../src/render/stamp.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
@@ -19,9 +19,9 @@ const manifest = (flag: string) =>
     'x',
   );
 
-const bundleOf = (pod: JsonMap): Bundle => {
+const bundleOf = (pod: JsonMap): NodeFiles => {
   const file = { path: PATH, content: Buffer.from(emitYaml(pod)), mode: 0o600, owner: 'root:root', sensitive: false };
-  return makeBundle('cp1', [], [{ ...file, effect: { kind: 'manifest', pod: 'kube-scheduler' } }]);
+  return makeNodeFiles('cp1', [], [{ ...file, effect: { kind: 'manifest', pod: 'kube-scheduler' } }]);
 };
 
 /** As the API has it: with what the kubelet and the apiserver add. */
@@ -85,11 +85,11 @@ test('status reports missing pods', () => {
   const bundle = bundleOf(manifest('--v=2'));
   const other = { ...manifest('x'), metadata: { name: 'kube-vip', labels: { tier: 'control-plane' } } } as JsonMap;
   const more = bundleOf(other).files.map((file) => ({ ...file, path: '/etc/kubernetes/manifests/kube-vip.yaml' }));
-  const wanted = makeBundle('cp1', [], [...bundle.files, ...more]);
+  const wanted = makeNodeFiles('cp1', [], [...bundle.files, ...more]);
   const node = nodeThroughApi(view(manifest('--v=2')), wanted);
   const about = { name: 'x', kubernetesVersion: 'v1.36.2', endpoint: undefined, members: ['cp1'] };
   const seen = { ...about, nodes: [node], etcd: { kind: 'external' } } as const;
-  const problems = (bundles: readonly Bundle[]) => statusOf(seen, bundles, 0).problems.map(({ code }) => code);
+  const problems = (bundles: readonly NodeFiles[]) => statusOf(seen, bundles, 0).problems.map(({ code }) => code);
   expect(problems([bundle])).not.toContain('not-applied');
   expect(problems([wanted])).toContain('not-applied');
 });

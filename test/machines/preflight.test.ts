@@ -267,7 +267,7 @@ test('announces what spec.packages changes on a Red Hat machine, and accepts the
       ['firewall', [['firewalld', '']]],
       ['silent', [[peer, '2380']]],
     ]);
-  const [first = '', second = '', third = ''] = cluster.nodes.map(({ addresses }) => addresses[0]);
+  const [first = '', second = '', third = ''] = cluster.controlPlaneNodes.map(({ addresses }) => addresses[0]);
   const looks = { cp1: redHat(second), cp2: redHat(third), cp3: new Map([['silent', [[first, '2380']]]]) };
   const withPackages = (packages: Spec) =>
     findings(looks, clusterOf(specOf(3, { networking: { plugin: 'flannel' }, packages })));
@@ -329,7 +329,7 @@ test('does not wait long for a name server that does not respond', () => {
 });
 
 test('fails for a machine that cannot be inspected, and still reports the others', async () => {
-  const machines = cluster.nodes.map((node) => ({
+  const machines = cluster.controlPlaneNodes.map((node) => ({
     node,
     look: async (): Promise<MachineReport> => {
       if (node.name === 'cp2') throw new BootstrapError('unreachable', 'cp2: nothing was heard for 60 s and more');
@@ -422,7 +422,7 @@ test('treats a peer with a closed port as reachable, but not one that packets do
 });
 
 test('connects each machine to the peers that it will need', () => {
-  const [cp1] = cluster.nodes;
+  const [cp1] = cluster.controlPlaneNodes;
   if (!cp1) throw new Error('there are three');
   const { ports, peers, name } = questionsFor(cluster, cp1);
   expect(ports).toEqual([10250, 6443, 10257, 10259, 2379, 2380]);
@@ -432,5 +432,5 @@ test('connects each machine to the peers that it will need', () => {
   expect(name).toBe('lb.example.com');
   const local = clusterOf(specOf(3, { loadBalancer: { type: 'local' } }));
   // only users connect there
-  expect(local.nodes.map((node) => questionsFor(local, node).name)).toEqual([undefined, undefined, undefined]);
+  expect(local.controlPlaneNodes.map((node) => questionsFor(local, node).name)).toEqual([undefined, undefined, undefined]);
 });

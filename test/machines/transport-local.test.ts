@@ -11,7 +11,7 @@ afterEach(() => vi.unstubAllEnvs());
 
 function thisMachine(root: string | undefined = emptyDir()): Transport {
   vi.stubEnv('BOOTSTRAP_NODE_ROOT', root);
-  const [node] = clusterOf(file('nodes: [{name: cp1, addresses: [10.0.0.11], transport: local}]')).nodes;
+  const [node] = clusterOf(file('nodes: [{name: cp1, addresses: [10.0.0.11], transport: local}]')).controlPlaneNodes;
   if (!node) throw new Error('no node');
   return openTransport(node, '/nowhere');
 }

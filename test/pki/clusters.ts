@@ -41,7 +41,7 @@ export function testCluster(options: ClusterOptions = {}): Cluster {
     version: options.version ?? { text: 'v1.36.2', minor: 36, patch: 2 },
     loadBalancer: { type: 'external', interface: undefined, keepalivedImage: undefined, shutdownDelay: '30s' },
     endpoint: options.endpoint === undefined ? undefined : { host: options.endpoint, port: 6443 },
-    nodes: nodes as unknown as readonly ClusterNode[],
+    controlPlaneNodes: nodes as unknown as readonly ClusterNode[],
     workers: (options.workers ?? []).map((name) => ({
       name,
       role: 'worker',

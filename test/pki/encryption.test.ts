@@ -14,7 +14,7 @@ import {
   settle,
   writingOf,
 } from '../../src/pki/encryption.ts';
-import { begun, entered, type Journal, type Phase, phasesOf, rolledBack } from '../../src/pki/rotation/journal.ts';
+import { begun, enterPhase, type Journal, type Phase, phasesOf, rolledBack } from '../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../src/pki/store.ts';
 import { temporaryDirectory } from './tools.ts';
 
@@ -35,7 +35,7 @@ async function through(from: ResourceEncryption | undefined, to: ResourceEncrypt
   for (const phase of phases)
     states.push([
       phase,
-      linesOf(await ensureEncryption([], entered(first, phase, NOW), openPlainStore(dir), randomBytes)),
+      linesOf(await ensureEncryption([], enterPhase(first, phase, NOW), openPlainStore(dir), randomBytes)),
     ]);
   return Object.fromEntries(states);
 }
@@ -85,7 +85,7 @@ test('keys are generated once, are readable only by their owner, and are kept af
 
   const from = await writingOf(SECRETBOX, store, randomBytes);
   const to = await writingOf(SECRETBOX, store, randomBytes, await makeKey(store, randomBytes));
-  const journal: Journal = entered(begun(['encryption'], NOW, { from, to }), 'encrypt', NOW);
+  const journal: Journal = enterPhase(begun(['encryption'], NOW, { from, to }), 'encrypt', NOW);
   await retireOthers(store, journal);
   await settle(store, journal);
   const next = await ensureEncryption([SECRETBOX], undefined, store, randomBytes);
@@ -95,7 +95,7 @@ test('keys are generated once, are readable only by their owner, and are kept af
   expect(existsSync(join(folder, `${old}.key`))).toBe(true);
 
   // after a rollback, the other one is no longer needed
-  const back = rolledBack(entered(begun(['encryption'], NOW, { from: to, to: from }), 'encrypt', NOW), NOW);
+  const back = rolledBack(enterPhase(begun(['encryption'], NOW, { from: to, to: from }), 'encrypt', NOW), NOW);
   await settle(store, back);
   expect(linesOf(await ensureEncryption([SECRETBOX], undefined, store, randomBytes))).toEqual(linesOf(next));
 });
@@ -103,7 +103,7 @@ test('keys are generated once, are readable only by their owner, and are kept af
 test('API servers can use old keys again if a snapshot needs them, until everything is rewritten', async () => {
   const store = openPlainStore(temporaryDirectory());
   const from = await writingOf(SECRETBOX, store, randomBytes);
-  await settle(store, entered(begun(['encryption'], NOW, { from }), 'encrypt', NOW));
+  await settle(store, enterPhase(begun(['encryption'], NOW, { from }), 'encrypt', NOW));
   const present = await ensureEncryption([], undefined, store, randomBytes);
   expect(linesOf(present)).toEqual([]);
 
@@ -120,9 +120,9 @@ test('API servers can use old keys again if a snapshot needs them, until everyth
 
   const to = await writingOf(SECRETBOX, store, randomBytes);
   const next = begun(['encryption'], NOW, { to });
-  const last = entered(next, 'distrust', NOW);
+  const last = enterPhase(next, 'distrust', NOW);
   const linesIn = async (state: Journal) => linesOf(await ensureEncryption([], state, store, randomBytes));
-  expect(await linesIn(entered(next, 'encrypt', NOW))).toEqual([`secrets ${to.provider} identity ${from.provider}`]);
+  expect(await linesIn(enterPhase(next, 'encrypt', NOW))).toEqual([`secrets ${to.provider} identity ${from.provider}`]);
   // etcd can also be lost in the last phase
   expect(await linesIn(last)).toEqual([`secrets ${to.provider} ${from.provider} identity`]);
   await retireOthers(store, last);

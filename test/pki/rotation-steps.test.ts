@@ -3,16 +3,16 @@ import {
   begun,
   canRollBack,
   current,
-  entered,
+  enterPhase,
   following,
   type Journal,
   lastDeployed,
   markWorkersDone,
   nextAction,
   parseJournal,
-  placed,
-  proven,
-  resumed,
+  markPlaced,
+  markVerified,
+  markResumed,
   rolledBack,
   type Subject,
 } from '../../src/pki/rotation/journal.ts';
@@ -29,17 +29,17 @@ function walk(from: Journal): readonly string[] {
     const phase = (move === 'enter' && following(journal)) || current(journal).phase;
     moves.push(move === 'end' ? move : `${move} ${phase}`);
     if (move === 'end') return moves;
-    if (move === 'place') journal = placed(journal, at(minute));
-    else if (move === 'prove') journal = proven(journal, at(minute));
-    else journal = entered(journal, phase, at(minute));
+    if (move === 'place') journal = markPlaced(journal, at(minute));
+    else if (move === 'prove') journal = markVerified(journal, at(minute));
+    else journal = enterPhase(journal, phase, at(minute));
   }
   throw new Error('it never ends');
 }
 
 function inPhase(phase: 'trust' | 'issue' | 'distrust', how: 'begun' | 'placed' | 'proven' = 'begun'): Journal {
-  const journal = entered(begun(ALL, at(0)), phase, at(1));
+  const journal = enterPhase(begun(ALL, at(0)), phase, at(1));
   if (how === 'begun') return journal;
-  return how === 'placed' ? placed(journal, at(2)) : proven(placed(journal, at(2)), at(3));
+  return how === 'placed' ? markPlaced(journal, at(2)) : markVerified(markPlaced(journal, at(2)), at(3));
 }
 
 test('each phase is installed and verified before the next one starts', () => {
@@ -97,28 +97,28 @@ test('a worker completes a phase when this is recorded, and the previous phase b
   expect(current(some).workers).toEqual(['w1', 'w2']);
   const stored = { ...some, settings: 'digest' };
   expect(parseJournal(JSON.stringify(stored), 'rotation.json')).toEqual(stored);
-  expect(current(entered(some, 'issue', at(5))).workers).toBeUndefined();
+  expect(current(enterPhase(some, 'issue', at(5))).workers).toBeUndefined();
 });
 
 test('processes get time to reload after the last change of files', () => {
-  expect(lastDeployed(placed(inPhase('trust'), at(7)))).toBe(at(7).getTime());
-  expect(lastDeployed(entered(placed(inPhase('trust'), at(7)), 'issue', at(9)))).toBe(at(7).getTime());
+  expect(lastDeployed(markPlaced(inPhase('trust'), at(7)))).toBe(at(7).getTime());
+  expect(lastDeployed(enterPhase(markPlaced(inPhase('trust'), at(7)), 'issue', at(9)))).toBe(at(7).getTime());
 });
 
 test('before the old key is removed, a new run repeats the last phase and its verification', () => {
-  const encrypt = entered(begun(['encryption'], at(0), {}), 'encrypt', at(1));
-  const done = proven(placed(encrypt, at(2)), at(3));
+  const encrypt = enterPhase(begun(['encryption'], at(0), {}), 'encrypt', at(1));
+  const done = markVerified(markPlaced(encrypt, at(2)), at(3));
   const moves = ['place encrypt', 'prove encrypt', 'enter distrust', 'place distrust', 'prove distrust', 'end'];
-  expect(walk(resumed(done, at(4)))).toEqual(moves);
-  expect(walk(resumed(rolledBack(done, at(4)), at(5)))[0]).toBe('place trust');
+  expect(walk(markResumed(done, at(4)))).toEqual(moves);
+  expect(walk(markResumed(rolledBack(done, at(4)), at(5)))[0]).toBe('place trust');
   // even if some nodes already work without it, because a rollback is no longer possible
-  const dropping = entered(done, 'distrust', at(4));
-  expect(walk(resumed(dropping, at(5)))).toEqual(moves);
-  expect(canRollBack(resumed(dropping, at(5)))).toBe(false);
-  expect(resumed(placed(dropping, at(5)), at(6))).toEqual(placed(dropping, at(5)));
-  expect(walk(resumed(entered(rolledBack(done, at(4)), 'prepare', at(5)), at(6)))[0]).toBe('place trust');
+  const dropping = enterPhase(done, 'distrust', at(4));
+  expect(walk(markResumed(dropping, at(5)))).toEqual(moves);
+  expect(canRollBack(markResumed(dropping, at(5)))).toBe(false);
+  expect(markResumed(markPlaced(dropping, at(5)), at(6))).toEqual(markPlaced(dropping, at(5)));
+  expect(walk(markResumed(enterPhase(rolledBack(done, at(4)), 'prepare', at(5)), at(6)))[0]).toBe('place trust');
   // no key is removed next
-  const trust = proven(placed(entered(begun(['encryption'], at(0), {}), 'trust', at(1)), at(2)), at(3));
-  expect(walk(resumed(trust, at(4)))[0]).toBe('enter encrypt');
-  expect(resumed(inPhase('issue', 'proven'), at(4))).toEqual(inPhase('issue', 'proven'));
+  const trust = markVerified(markPlaced(enterPhase(begun(['encryption'], at(0), {}), 'trust', at(1)), at(2)), at(3));
+  expect(walk(markResumed(trust, at(4)))[0]).toBe('enter encrypt');
+  expect(markResumed(inPhase('issue', 'proven'), at(4))).toEqual(inPhase('issue', 'proven'));
 });

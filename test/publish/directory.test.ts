@@ -11,14 +11,14 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { type Bundle, makeBundle } from '../../src/node-files/node-files.ts';
+import { type NodeFiles, makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { planDirectory, writeDirectory } from '../../src/publish/directory.ts';
 
 const KEY = '/etc/kubernetes/pki/ca.key';
 
-function bundle(node: string, content: string): Bundle {
+function bundle(node: string, content: string): NodeFiles {
   const file = { path: KEY, content: Buffer.from(content), mode: 0o600, owner: 'root:root', sensitive: true } as const;
-  return makeBundle(node, [], [{ ...file, effect: { kind: 'none' } }]);
+  return makeNodeFiles(node, [], [{ ...file, effect: { kind: 'none' } }]);
 }
 
 describe('the directory with the files of all nodes', () => {
@@ -28,7 +28,7 @@ describe('the directory with the files of all nodes', () => {
   });
   afterEach(() => rmSync(join(root, '..'), { recursive: true }));
 
-  async function write(...bundles: readonly Bundle[]) {
+  async function write(...bundles: readonly NodeFiles[]) {
     const plan = planDirectory(root, bundles, new Set(bundles.map(({ node }) => node)));
     expect(plan.foreign).toEqual([]);
     await writeDirectory(root, bundles, plan);
@@ -58,7 +58,7 @@ describe('the directory with the files of all nodes', () => {
   it('loses banned files, even if they are unmanaged', async () => {
     await write(bundle('cp1', 'a'));
     writeFileSync(join(root, `cp1${KEY}`), 'a key of before');
-    const bare = makeBundle('cp1', [], []);
+    const bare = makeNodeFiles('cp1', [], []);
     const plan = (banned?: ReadonlySet<string>) => planDirectory(root, [bare], new Set(['cp1']), banned);
     expect(plan().strays).toEqual([`cp1${KEY}`]);
     await writeDirectory(root, [bare], plan(new Set([KEY])));

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
 import { CIS_CHECKS } from '../../src/kubernetes/cis-checks.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
-import type { Bundle } from '../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import type { Authority } from '../../src/pki/pki.ts';
 import { issueAuthority } from '../../src/pki/x509.ts';
-import { type Audited, auditBundle, remedyFor, type Verdict } from '../../src/render/audit.ts';
+import { type Audited, auditNodeFiles, remedyFor, type Verdict } from '../../src/render/audit.ts';
 import { withNames } from '../../src/render/etcd-user.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { describeFault } from '../../src/util/errors.ts';
@@ -21,7 +21,7 @@ async function authority(commonName: string): Promise<Authority> {
 }
 const [ofCluster, ofEtcd] = await Promise.all([authority('kubernetes'), authority('etcd-ca')]);
 
-async function bundlesOf(spec: string, etcd = ofEtcd): Promise<readonly Bundle[]> {
+async function bundlesOf(spec: string, etcd = ofEtcd): Promise<readonly NodeFiles[]> {
   const cluster = clusterOf(file(spec));
   const pki = fakePki(cluster);
   const authorities = new Map([...pki.authorities, ['kubernetes', ofCluster], ['etcd', etcd]] as const);
@@ -30,7 +30,7 @@ async function bundlesOf(spec: string, etcd = ofEtcd): Promise<readonly Bundle[]
 
 async function audited(spec: string): Promise<readonly Audited[]> {
   const [first] = await bundlesOf(spec);
-  return first ? auditBundle(withNames(first), {}) : [];
+  return first ? auditNodeFiles(withNames(first), {}) : [];
 }
 
 const fileFor = (block: string, flag: string, content: string) =>
@@ -177,7 +177,7 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
     const spoilt = bundle.files.map((each) =>
       each.path.endsWith('/scheduler.conf') ? { ...each, mode: 0o640, owner: 'kube:kube' } : each,
     );
-    const found = auditBundle({ ...bundle, files: spoilt }, {}).filter(({ check }) => /^1\.1\.1[56]$/.test(check.id));
+    const found = auditNodeFiles({ ...bundle, files: spoilt }, {}).filter(({ check }) => /^1\.1\.1[56]$/.test(check.id));
     expect(found.map(({ verdict, found: what }) => [verdict, what])).toEqual([
       ['fail', 'mode 0640: /etc/kubernetes/scheduler.conf'],
       ['fail', 'owner kube:kube: /etc/kubernetes/scheduler.conf'],
@@ -194,7 +194,7 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
     for (const profile of ['ha', 'hardened']) {
       const verdicts = (etcd: Authority) =>
         bundlesOf(`profiles: [${profile}]\n${THREE}`, etcd).then(([bundle]) =>
-          auditBundle(bundle as Bundle, {}).find(({ check }) => check.id === '2.7'),
+          auditNodeFiles(bundle as NodeFiles, {}).find(({ check }) => check.id === '2.7'),
         );
       expect(await verdicts(ofEtcd)).toMatchObject({ verdict: 'pass' });
       const shared = await verdicts(ofCluster);
@@ -220,7 +220,7 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
     const [one] = bundle?.files ?? [];
     if (!bundle || !one) throw new Error('nothing was rendered');
     const network = { ...one, path: '/etc/cni/net.d/10-own.conflist', mode: 0o600, owner: 'root:root' };
-    const found = auditBundle({ ...bundle, files: [...bundle.files, network] }, {});
+    const found = auditNodeFiles({ ...bundle, files: [...bundle.files, network] }, {});
     expect(found.find(({ check }) => check.id === '1.1.9')).toMatchObject({
       verdict: 'review',
       found: 'mode 0600: /etc/cni/net.d/10-own.conflist; /var/lib/cni/networks/** was not checked',
@@ -231,7 +231,7 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
     const joined = await bundlesOf(
       `profiles: [hardened]\n${THREE}\n  - {name: w1, role: worker, addresses: [10.0.0.21]}`,
     );
-    const found = auditBundle(joined[3] as Bundle, {});
+    const found = auditNodeFiles(joined[3] as NodeFiles, {});
     expect(found.every(({ check }) => check.id.startsWith('4.'))).toBe(true);
     expect(idsOf(found, 'fail')).toEqual([]);
     const alone = await audited('nodes: [{name: w1, role: worker, addresses: [10.0.0.21]}]');

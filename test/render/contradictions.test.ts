@@ -287,7 +287,7 @@ describe('a field of the kubelet', () => {
       }),
     );
     const context = await contextFor(cluster);
-    const [node] = cluster.nodes;
+    const [node] = cluster.controlPlaneNodes;
     if (!node) throw new Error('no node');
     const explain = (...path: readonly string[]) => explainKubeletField(cluster, node, context, path);
     expect(explain('maxPods')).toMatchObject({

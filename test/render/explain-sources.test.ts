@@ -69,7 +69,7 @@ function clusterWith(profiles: string, spec: string, ...sets: readonly string[])
 
 /** `kubelet --node-ip` → its values on the first node. */
 async function flagsOf(cluster: Cluster): Promise<ReadonlyMap<string, string>> {
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   if (!node) throw new Error('no node');
   const { pods, kubelet } = draftNode({ ...(await contextFor(cluster)), cluster, node }, true);
   const found = new Map<string, string>();
@@ -108,7 +108,7 @@ test.each(Object.entries(PROFILES))(
   'explain names what decides a flag, and nothing else: %s',
   async (profiles, spec) => {
     const cluster = clusterWith(profiles, spec);
-    const [node] = cluster.nodes;
+    const [node] = cluster.controlPlaneNodes;
     if (!node) throw new Error('no node');
     const context = await contextFor(cluster);
     const wrong: string[] = [];
@@ -137,7 +137,7 @@ test.each(Object.entries(PROFILES))(
 test('a flag of the kubelet that is not given is explained by the field that has taken its place', async () => {
   const explained = async (profiles: string) => {
     const cluster = clusterWith(profiles, MANY);
-    const [node] = cluster.nodes;
+    const [node] = cluster.controlPlaneNodes;
     return node && explainFlag(cluster, node, 'kubelet', 'max-pods', await contextFor(cluster)).origin;
   };
   expect(await explained('ha, small')).toMatchObject({

@@ -8,7 +8,7 @@ import { clusterOf, contextFor, specOf } from './fixtures.ts';
 
 async function explain(component: PodComponent | 'kubelet', flag: string, more: object = {}): Promise<FlagExplanation> {
   const cluster = clusterOf(specOf(1, more));
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   if (!node) throw new Error('no node');
   return explainFlag(cluster, node, component, flag, await contextFor(cluster));
 }

@@ -2,14 +2,14 @@ import { parse } from 'yaml';
 import { allNodes, type Cluster } from '../../src/config/cluster.ts';
 import { loadCluster } from '../../src/config/load.ts';
 import { loadCatalogue } from '../../src/kubernetes/catalogue.ts';
-import type { Bundle, BundleFile } from '../../src/node-files/node-files.ts';
+import type { NodeFiles, NodeFile } from '../../src/node-files/node-files.ts';
 import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../../src/pki/pki.ts';
 import type { RenderContext } from '../../src/render/context.ts';
 import type { PodComponent, ServedNode } from '../../src/render/layout.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import type { TemplateSet } from '../../src/render/template/template.ts';
-import { describeFault, type Fault } from '../../src/util/errors.ts';
+import { describeFault, type Diagnostic } from '../../src/util/errors.ts';
 import { type Pem, SecretPem, SecretText } from '../../src/util/secret.ts';
 
 /** A PEM block in form only: what stands in it is the name of what it stands for. */
@@ -101,9 +101,9 @@ export async function contextFor(
 export interface Output {
   readonly cluster: Cluster;
   readonly context: RenderContext;
-  readonly bundles: readonly Bundle[];
+  readonly bundles: readonly NodeFiles[];
   readonly served: readonly ServedNode[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** Renders a spec with a fake PKI. */
@@ -121,7 +121,7 @@ export async function faultsOf(spec: object | string): Promise<readonly string[]
 }
 
 /** One file of the first node, or of another. */
-export function fileOf({ bundles }: Output, path: string, node = 0): BundleFile {
+export function fileOf({ bundles }: Output, path: string, node = 0): NodeFile {
   const file = bundles[node]?.files.find((candidate) => candidate.path === path);
   if (!file) throw new Error(`${path} is not rendered; there are ${bundles[node]?.files.map((f) => f.path).join(' ')}`);
   return file;

@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseDocument } from 'yaml';
 import type { Cluster, ClusterNode, ComponentSettings, ExtraArg } from '../../src/config/cluster.ts';
-import type { Bundle } from '../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import type { RenderContext } from '../../src/render/context.ts';
 import { draftNode } from '../../src/render/draft-node.ts';
 import { nodeOutput } from '../../src/render/node-bundle.ts';
@@ -82,7 +82,7 @@ function withStrings(next: () => string): Cluster {
     ...cluster,
     name: next(),
     endpoint: { host: next(), port: 6443 },
-    nodes: cluster.nodes.map(node),
+    controlPlaneNodes: cluster.controlPlaneNodes.map(node),
     networking: {
       serviceSubnets: ['10.96.0.0/12'],
       podSubnets: [next()],
@@ -95,9 +95,9 @@ function withStrings(next: () => string): Cluster {
   };
 }
 
-function bundlesOf(hostile: Cluster): readonly Bundle[] {
+function bundlesOf(hostile: Cluster): readonly NodeFiles[] {
   const pki = fakePki(hostile);
-  return hostile.nodes.map((node) => nodeOutput(draftNode({ ...context, cluster: hostile, node }, true), pki).bundle);
+  return hostile.controlPlaneNodes.map((node) => nodeOutput(draftNode({ ...context, cluster: hostile, node }, true), pki).bundle);
 }
 
 const isYaml = (path: string) => path.endsWith('.yaml') || path.endsWith('.conf');
@@ -109,7 +109,7 @@ function shape(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, shape(inner)]));
 }
 
-function shapes(bundles: readonly Bundle[], version: '1.1' | '1.2'): unknown {
+function shapes(bundles: readonly NodeFiles[], version: '1.1' | '1.2'): unknown {
   return bundles.map((bundle) =>
     bundle.files
       .filter(({ path }) => isYaml(path) && !path.startsWith('/etc/systemd'))
@@ -139,12 +139,12 @@ describe('hostile strings in every field', () => {
   });
 
   it("never change the number of words in the kubelet's command", () => {
-    const lines = (bundle: Bundle | undefined) =>
+    const lines = (bundle: NodeFiles | undefined) =>
       bundle?.files
         .find(({ path }) => path.endsWith('20-bootstrap.conf'))
         ?.content.toString()
         .split('\n') ?? [];
-    const words = (bundle: Bundle | undefined) =>
+    const words = (bundle: NodeFiles | undefined) =>
       lines(bundle)
         .filter((line) => line.startsWith('    '))
         .map((line) => readSystemdWord(line.trim().replace(/ \\$/, '')).split('=')[0]);

@@ -34,7 +34,7 @@ describe('the templates of this program', () => {
       v6,
     ]) {
       const output = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));
-      const [node] = output.cluster.nodes;
+      const [node] = output.cluster.controlPlaneNodes;
       if (!node) throw new Error('no node');
       for (const { path, content } of output.bundles[0]?.files ?? []) {
         if (!path.includes('/manifests/')) continue;

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
-import type { Bundle } from '../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';
@@ -12,14 +12,14 @@ import { contextFor, fakePki } from './fixtures.ts';
 const POLICIES = '/etc/kubernetes/policy/';
 const hardened = (more = '') => clusterOf(file(`profiles: [ha, hardened]\n${THREE}\n${more}`));
 
-async function bundleOf(more = ''): Promise<Bundle> {
+async function bundleOf(more = ''): Promise<NodeFiles> {
   const cluster = hardened(more);
   const { bundles, warnings } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
   expect(warnings.map(describeFault)).toEqual([]);
-  return bundles[0] as Bundle;
+  return bundles[0] as NodeFiles;
 }
 
-const policiesIn = ({ files }: Bundle) => files.filter(({ path }) => path.startsWith(POLICIES));
+const policiesIn = ({ files }: NodeFiles) => files.filter(({ path }) => path.startsWith(POLICIES));
 
 async function faultsWith(name: string, text: string): Promise<readonly string[]> {
   const template = { name: `policy/${name}.yaml`, file: `templates/policy/${name}.yaml.hbs`, text };
@@ -92,13 +92,13 @@ describe('the documents of templates/policy', () => {
     const spec = `${THREE}\n${worker}`.replace('W1', 'w1');
     const cluster = clusterOf(file(`profiles: [hardened]\n${spec}\nstaticPods: [{manifest: ${pod}, nodes: [w1]}]`));
     const { bundles } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
-    expect(policiesIn(bundles[0] as Bundle)[0]?.content.toString()).not.toContain('system:node:w1');
+    expect(policiesIn(bundles[0] as NodeFiles)[0]?.content.toString()).not.toContain('system:node:w1');
   });
 });
 
 describe('spec.leastPrivilege', () => {
   const KEYS = /\.key$/;
-  const seen = ({ files }: Bundle, component: string) =>
+  const seen = ({ files }: NodeFiles, component: string) =>
     files.flatMap(({ path }) => {
       const [, part, name = ''] = /pki\/for\/([^/]+)\/(.*)/.exec(path) ?? [];
       return part === component && KEYS.test(name) ? [name] : [];

@@ -320,7 +320,7 @@ describe('explain', () => {
     const [node] = cluster.workers;
     if (!node) throw new Error('no node');
     const context = await contextFor(cluster);
-    const isJoined = cluster.nodes.length > 0;
+    const isJoined = cluster.controlPlaneNodes.length > 0;
     expect(explainFlag(cluster, node, 'kubelet', 'kubeconfig', context)).toMatchObject(
       isJoined
         ? { values: ['/etc/kubernetes/kubelet.conf'], origin: { kind: 'template' } }

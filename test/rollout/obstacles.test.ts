@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import type { MachinePackages } from '../../src/machines/packages.ts';
-import { makeBundle } from '../../src/node-files/node-files.ts';
+import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { findBlockers } from '../../src/rollout/survey.ts';
 import { bareNode } from './plan/plan-fixtures.ts';
 
 const NOW = Date.parse('2026-11-23T12:00:00Z');
-const withoutNodeName = makeBundle('cp1', [], []);
-const withUnit = makeBundle(
+const withoutNodeName = makeNodeFiles('cp1', [], []);
+const withUnit = makeNodeFiles(
   'cp1',
   [],
   [

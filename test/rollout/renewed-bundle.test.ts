@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test } from 'vitest';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
-import type { Bundle, BundleFile } from '../../src/node-files/node-files.ts';
-import { hasSameFiles, renewedBundle, withCertificates } from '../../src/rollout/renewed-bundle.ts';
+import type { NodeFiles, NodeFile } from '../../src/node-files/node-files.ts';
+import { hasSameFiles, renewedFiles, withCertificates } from '../../src/rollout/renewed-files.ts';
 import {
   apply,
   type makeBox as Box,
@@ -21,7 +21,7 @@ const pod = (name: string, flag: string) =>
   );
 
 /** The files of a node as rendered by a release, with certificates issued at the same time. */
-function rendered(release: string, issue: string, more: readonly BundleFile[] = []): Bundle {
+function rendered(release: string, issue: string, more: readonly NodeFile[] = []): NodeFiles {
   return bundle([
     file('/etc/kubernetes/pki/apiserver.crt', `certificate ${issue}\n`),
     file('/etc/kubernetes/pki/apiserver.key', `key ${issue}\n`, { mode: 0o600 }),
@@ -33,7 +33,7 @@ function rendered(release: string, issue: string, more: readonly BundleFile[] = 
   ]);
 }
 
-const managed = (box: ReturnType<typeof Box>, wanted: Bundle) =>
+const managed = (box: ReturnType<typeof Box>, wanted: NodeFiles) =>
   ({
     name: 'cp1',
     bundle: wanted,
@@ -48,26 +48,26 @@ test('a renewal replaces certificates and keys on a node, and keeps the files of
   box.write(CONFIG, 'changed by hand\n', 0o600);
   const desired = rendered('new', 'second', [file('/etc/example/new', 'of new\n')]);
 
-  const found = await renewedBundle(managed(box, desired));
+  const found = await renewedFiles(managed(box, desired));
   expect(found && hasSameFiles(found, desired)).toBe(false);
   await apply(box.agent(), found ?? desired);
 
   const kept = rendered('old', 'second');
   expect(tree(box)).toEqual({ ...wholly(kept), [CONFIG]: '600 changed by hand\n' });
-  const again = await renewedBundle(managed(box, desired));
+  const again = await renewedFiles(managed(box, desired));
   expect(again && hasSameFiles(again, found ?? desired)).toBe(true);
 });
 
 test('a machine without any revision has nothing to renew', async () => {
   const box = makeBox();
   onTestFinished(() => box.remove());
-  expect(await renewedBundle(managed(box, rendered('new', 'second')))).toBeUndefined();
+  expect(await renewedFiles(managed(box, rendered('new', 'second')))).toBeUndefined();
   expect(tree(box)).toEqual({});
 });
 
 test('a pod restarts only if it reads a renewed certificate at startup, with its manifest otherwise unchanged', () => {
   const node = (release: string, issue: string) => {
-    const pods = ['etcd', 'kube-scheduler'].map((name): BundleFile => {
+    const pods = ['etcd', 'kube-scheduler'].map((name): NodeFile => {
       return { ...pod(name, release), effect: { kind: 'manifest', pod: name } };
     });
     return bundle([file('/etc/kubernetes/pki/etcd/ca-bundle.crt', issue, { kind: 'pods' }), ...pods]);

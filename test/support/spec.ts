@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { inspectCluster, type LoadOptions, loadCluster } from '../../src/config/load.ts';
-import { BootstrapError, describeFault, type Fault } from '../../src/util/errors.ts';
+import { BootstrapError, describeFault, type Diagnostic } from '../../src/util/errors.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 
@@ -22,7 +22,7 @@ export function clusterOf(text: string, extra: Extra = {}): Cluster {
 }
 
 /** All faults of a cluster file. */
-export function clusterFaults(text: string, extra: Extra = {}): readonly Fault[] {
+export function clusterFaults(text: string, extra: Extra = {}): readonly Diagnostic[] {
   return inspectCluster(options(text, extra)).faults;
 }
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { ETCD_MANIFEST } from '../../src/health/managed-node.ts';
 import type { EtcdMemberView } from '../../src/health/quorum.ts';
-import { makeBundle } from '../../src/node-files/node-files.ts';
+import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { damageOf } from '../../src/workflows/recover.ts';
 import { member } from '../health/status-fixtures.ts';
 import { fakeCluster } from '../rollout/control-plane/control-plane-fixtures.ts';
@@ -39,7 +39,7 @@ spec:
     const content = Buffer.from(manifest(node.name));
     const effect = { kind: 'manifest', pod: 'etcd' } as const;
     const file = { path: ETCD_MANIFEST, content, mode: 0o600, owner: 'root:root', sensitive: false, effect };
-    return { ...node, bundle: makeBundle(node.name, [], [file]) };
+    return { ...node, bundle: makeNodeFiles(node.name, [], [file]) };
   });
   const cluster = { nodes: nodes.map(({ node }) => node) };
   return damageOf(cluster, { controlPlane: nodes, observer, unreachable: new Map() });

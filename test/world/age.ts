@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, lstatSync, readdirSync, readFileSync, renameSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { bundleDigest, makeBundle } from '../../src/node-files/node-files.ts';
+import { nodeFilesDigest, makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { readCertificate } from '../../src/pki/certificate.ts';
 import { type LeafEntry, pkiInventory } from '../../src/pki/inventory.ts';
 import { privateKey } from '../../src/pki/keys.ts';
@@ -93,8 +93,8 @@ function correctDigest(revision: string): void {
       : [],
   );
   const shared = { sensitive: false, effect: { kind: 'none' } } as const;
-  const digest = bundleDigest(
-    makeBundle(
+  const digest = nodeFilesDigest(
+    makeNodeFiles(
       '',
       [],
       files.map((file) => ({ ...file, ...shared })),

@@ -38,7 +38,7 @@ export async function validate(options: CommonOptions): Promise<number> {
   return found instanceof BootstrapError ? EXIT_STATUS[found.code] : 0;
 }
 
-function describe({ nodes, version, profiles }: Cluster): string {
+function describe({ controlPlaneNodes: nodes, version, profiles }: Cluster): string {
   return `${count(nodes.length, 'node')}, Kubernetes ${version.text}${profiles.length ? `, ${profiles.join(' + ')}` : ''}`;
 }
 

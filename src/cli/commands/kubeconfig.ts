@@ -46,7 +46,7 @@ export async function kubeconfig({ out, validityPeriod, ...options }: Kubeconfig
     );
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
   const authority = authorityOf(rendered.identities, 'kubernetes');
-  refuseShared(authority, cluster, rendered);
+  rejectShared(authority, cluster, rendered);
   const now = new Date();
   const pair = await issueReader(authority, name, { now, validity, serial: randomBytes(16) });
   const text = personKubeconfig(loaded.context, cluster, name, authority, pair);
@@ -54,7 +54,7 @@ export async function kubeconfig({ out, validityPeriod, ...options }: Kubeconfig
   const { notAfter } = readCertificate(pair.certificate);
   if (out === undefined) io.document(Buffer.from(text));
   else {
-    refuseOther(out, text);
+    rejectOther(out, text);
     await keepOutOfGit(space.dir, resolve(out));
     await writeFileAtomic(resolve(out), text, 0o600);
     const data = { file: out, user: readerUser(name), group: READERS, notAfter: isoTime(notAfter) };
@@ -68,7 +68,7 @@ export async function kubeconfig({ out, validityPeriod, ...options }: Kubeconfig
  * etcd has no access control here: every client with a certificate of a trusted CA can read and delete all data.
  * @throws BootstrapError `refused` if etcd trusts the cluster CA
  */
-function refuseShared(
+function rejectShared(
   { certificate }: Authority,
   { etcd }: Cluster,
   { identities, bundles }: Pick<RenderedDirectory, 'identities' | 'bundles'>,
@@ -87,7 +87,7 @@ function refuseShared(
 }
 
 /** Only an earlier kubeconfig of the same user may be overwritten. @throws BootstrapError `usage` */
-function refuseOther(out: string, text: string): void {
+function rejectOther(out: string, text: string): void {
   const contextIn = (content: string) => textAt(readManifest(content), 'current-context');
   if (existsSync(out) && contextIn(readFileSync(out, 'utf8')) !== contextIn(text))
     throw new BootstrapError('usage', `${out} exists, and is not a kubeconfig of this user`, {

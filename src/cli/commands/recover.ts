@@ -10,7 +10,7 @@ import { restoreSummary } from './etcd/restore.ts';
 export async function recover(options: ApplyOptions & { readonly from?: string }): Promise<number> {
   const opened = await openCluster(options);
   const { io, space, cluster } = opened;
-  const nodes = cluster.nodes.map(({ name }) => name);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   return applyOpened(opened, options, (run, request) =>
     recoverNow(run, {

@@ -28,7 +28,7 @@ import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, type Fault, systemErrorReason, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, systemErrorReason, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { grouped, listed } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -82,7 +82,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
       written,
       warnings: [...rendered.warnings],
       holds: {
-        controlPlane: cluster.nodes.some(({ name }) => chosen.has(name)),
+        controlPlane: cluster.controlPlaneNodes.some(({ name }) => chosen.has(name)),
         secrets: files.some(({ sensitive }) => sensitive),
         authority: files.some(({ path }) => path === `${PKI}/ca.key`),
         token,
@@ -137,7 +137,7 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
   metadata: ['block pods from the metadata service', 'pods can read its keys'],
 };
 
-function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Fault[] {
+function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Diagnostic[] {
   const nodes = grouped(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
   const fix = secrets.kind === 'inline' ? 'use --secrets fetch' : 'make it smaller';
   return [...nodes].map(([addition, names]) => {
@@ -148,7 +148,7 @@ function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): 
 }
 
 /** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
-function olderFiles(written: readonly Written[], out: string, { show }: OpenedCluster['space']): readonly Fault[] {
+function olderFiles(written: readonly Written[], out: string, { show }: OpenedCluster['space']): readonly Diagnostic[] {
   const older = written.flatMap(({ made: { node, document } }) =>
     ['yaml', 'mime']
       .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])

@@ -4,7 +4,7 @@ import {
   BootstrapError,
   describeFault,
   describeOrigin,
-  type Fault,
+  type Diagnostic,
   type Located,
   uniqueFaults,
 } from '../../util/errors.ts';
@@ -182,7 +182,7 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
   });
 }
 
-export function reportFaults(faults: readonly Fault[], io: Io): void {
+export function reportFaults(faults: readonly Diagnostic[], io: Io): void {
   for (const fault of uniqueFaults(faults)) {
     const line = describeFault(fault);
     io.err(
@@ -226,7 +226,7 @@ export function placeData({ path, origin }: Located): { readonly [key: string]: 
   return { ...(path && { path }), ...('place' in origin ? { ...origin.place } : { source: describeOrigin(origin) }) };
 }
 
-export function faultData(fault: Fault): { readonly [key: string]: Json } {
+export function faultData(fault: Diagnostic): { readonly [key: string]: Json } {
   return {
     severity: fault.severity,
     message: fault.message,

@@ -13,7 +13,7 @@ import { type ApplyOptions, bootSeconds, confirm, requireConfirmation } from './
 
 /** `apply --objects`: connects only to the API, not to machines. */
 export async function objectsAlone(options: ApplyOptions, planFile?: string): Promise<number> {
-  refuseCombination(options, planFile);
+  rejectCombination(options, planFile);
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
@@ -59,7 +59,7 @@ export async function objectsAlone(options: ApplyOptions, planFile?: string): Pr
 }
 
 /** @throws BootstrapError `usage` for options that do not apply to API objects */
-function refuseCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions, planFile: string | undefined): void {
+function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions, planFile: string | undefined): void {
   const clash = (what: string, hint: string) =>
     new BootstrapError('usage', `--objects and ${what} cannot be used together`, { hint });
   if (planFile !== undefined) throw clash('a plan file', 'a saved plan includes the control-plane nodes');

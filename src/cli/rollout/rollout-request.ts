@@ -87,10 +87,10 @@ export interface ApplyOptions extends RolloutOptions {
 }
 
 /** Seconds to read the logs of a failing container and roll back, before the node rolls back automatically. */
-const MARGIN = 60;
+const MARGIN_SECONDS = 60;
 
 /** Default timeout for a new cluster, in seconds. */
-const BOOT = 15 * 60;
+const BOOT_SECONDS = 15 * 60;
 
 /** @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm */
 export function rolloutTimes(options: RolloutOptions): RolloutTimes {
@@ -100,8 +100,8 @@ export function rolloutTimes(options: RolloutOptions): RolloutTimes {
   const proofSeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
   const confirmSeconds = Math.ceil(parseTime('--confirm-timeout', confirmTimeout) / 1000);
   if (proofSeconds < 1) throw new BootstrapError('usage', `--timeout ${timeout}: must be at least 1s`);
-  if (confirmSeconds < proofSeconds + MARGIN) {
-    const what = `--confirm-timeout ${confirmTimeout} must be at least ${MARGIN} s longer than --timeout (${timeout})`;
+  if (confirmSeconds < proofSeconds + MARGIN_SECONDS) {
+    const what = `--confirm-timeout ${confirmTimeout} must be at least ${MARGIN_SECONDS} s longer than --timeout (${timeout})`;
     throw new BootstrapError('usage', what, {
       hint: 'otherwise a node would roll back while its new revision is still being checked',
     });
@@ -129,7 +129,7 @@ function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
 
 /** Seconds for control-plane nodes that start together, or from user-data. @throws BootstrapError `usage` */
 export function bootSeconds({ timeout }: Pick<RolloutOptions, 'timeout'>): number {
-  return timeout === undefined ? scaled(BOOT) : Math.ceil(parseTime('--timeout', timeout) / 1000);
+  return timeout === undefined ? scaled(BOOT_SECONDS) : Math.ceil(parseTime('--timeout', timeout) / 1000);
 }
 
 interface Consent {

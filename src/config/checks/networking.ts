@@ -8,11 +8,11 @@ import {
   overlaps,
   unusableAddress,
 } from '../../kubernetes/addresses.ts';
-import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { asList, asStrings, asText, at, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, not overlapping each other or the nodes, with matching IP families. */
-export function* checkNetworking(spec: MapTree): Generator<Fault> {
+export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   const port = at(spec, ['networking', 'vxlanPort']);
   if (port && asText(at(spec, ['networking', 'plugin'])) !== 'flannel')
     yield errorAt(port, 'has no effect without flannel', 'add `plugin: flannel`');
@@ -23,7 +23,7 @@ export function* checkNetworking(spec: MapTree): Generator<Fault> {
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);
 }
 
-function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): Generator<Fault> {
+function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): Generator<Diagnostic> {
   for (const cidr of services) {
     const why = unusableAddress(addressText(cidr.first, cidr.family));
     if (why) yield errorAt(tree, `${cidr.text} starts with ${why}`);
@@ -45,7 +45,7 @@ function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): G
   yield errorAt(tree, message, `the API server needs the same family for both: put an ${family} range first${hint}`);
 }
 
-function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]): Generator<Fault> {
+function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]): Generator<Diagnostic> {
   for (const pod of pods) {
     yield* checkHostBits(tree, pod);
     for (const service of services)
@@ -59,14 +59,14 @@ function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]
   }
 }
 
-function* checkHostBits(tree: Tree, cidr: Cidr): Generator<Fault> {
+function* checkHostBits(tree: Tree, cidr: Cidr): Generator<Diagnostic> {
   const network = `${addressText(cidr.first, cidr.family)}/${cidr.bits}`;
   const [address = ''] = cidr.text.split('/');
   if (network === cidr.text || !isAddress(address) || contains({ ...cidr, last: cidr.first }, address)) return;
   yield warningAt(tree, `${cidr.text} has host bits set`, `the network is ${network}`);
 }
 
-function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]): Generator<Fault> {
+function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]): Generator<Diagnostic> {
   const list = at(node, ['addresses']);
   for (const tree of asList(list)) {
     const text = asText(tree) ?? '';

@@ -1,10 +1,10 @@
 import { canonicalHost, type Family, familyOf, isAddress, unusableAddress } from '../../kubernetes/addresses.ts';
-import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { controlPlaneTrees } from '../cluster.ts';
 import { asList, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';
 
 /** Names and addresses of the nodes: unique, usable, with matching IP families. */
-export function* checkNodes(spec: MapTree): Generator<Fault> {
+export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
   const list = at(spec, ['nodes']);
   if (!list) {
     const message = 'is missing: a cluster needs at least one node';
@@ -26,7 +26,7 @@ export function* checkNodes(spec: MapTree): Generator<Fault> {
 }
 
 /** Reports duplicates. Addresses are compared by value: `fd00::1` equals `fd00:0::1`. */
-function* duplicates(values: readonly Tree[], what: string): Generator<Fault> {
+function* duplicates(values: readonly Tree[], what: string): Generator<Diagnostic> {
   const first = new Map<string, Tree>();
   for (const value of values) {
     const text = asText(value);
@@ -39,7 +39,7 @@ function* duplicates(values: readonly Tree[], what: string): Generator<Fault> {
 }
 
 /** @param first the first node, whose addresses decide the order of the IP families */
-function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Fault> {
+function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Diagnostic> {
   const addresses = asList(at(node, ['addresses']));
   for (const tree of addresses) {
     const text = asText(tree) ?? '';
@@ -66,7 +66,7 @@ function families(node: Tree | undefined): readonly Family[] {
 }
 
 /** At most one node can be the machine that `bootstrap` runs on. */
-function* checkTransport(spec: MapTree, nodes: readonly Tree[]): Generator<Fault> {
+function* checkTransport(spec: MapTree, nodes: readonly Tree[]): Generator<Diagnostic> {
   const common = at(spec, ['transport']);
   const [first, second] = nodes.filter((node) => asText(at(node, ['transport']) ?? common) === 'local');
   if (!first || !second) return;
@@ -74,7 +74,7 @@ function* checkTransport(spec: MapTree, nodes: readonly Tree[]): Generator<Fault
   yield errorAt(at(second, ['transport']) ?? common ?? second, message, 'remove it from one of them');
 }
 
-function* duplicateTaints(node: Tree): Generator<Fault> {
+function* duplicateTaints(node: Tree): Generator<Diagnostic> {
   const seen = new Set<string>();
   for (const taint of asList(at(node, ['taints']))) {
     const [name, effect] = [asText(at(taint, ['key'])), asText(at(taint, ['effect']))];
@@ -86,7 +86,7 @@ function* duplicateTaints(node: Tree): Generator<Fault> {
 }
 
 /** An even number of etcd members tolerates no more failures than one member less. */
-function* checkMembers(spec: MapTree, nodes: Tree): Generator<Fault> {
+function* checkMembers(spec: MapTree, nodes: Tree): Generator<Diagnostic> {
   const count = controlPlaneTrees(spec).length;
   if (count === 0 || at(spec, ['etcd', 'external'])) return;
   if (count % 2 === 0) {

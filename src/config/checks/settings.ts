@@ -9,13 +9,13 @@ import {
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
 import { parseVersion } from '../../kubernetes/version.ts';
-import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
 import { asList, asNumber, asObject, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';
 
 /** Combinations of settings that the schema cannot check. */
-export function* checkSettings(spec: MapTree): Generator<Fault> {
+export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkUpgrade(spec);
   yield* checkEndpoint(spec);
   yield* checkLoadBalancer(spec);
@@ -31,7 +31,7 @@ export function* checkSettings(spec: MapTree): Generator<Fault> {
 }
 
 /** Components can emulate an older minor version. Kubernetes supports and tests this only for the previous one. */
-function* checkUpgrade(spec: MapTree): Generator<Fault> {
+function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const [tree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
   if (tree && soak && !since)
     yield errorAt(soak, 'has no effect: spec.upgrade.since is missing', 'set it to the start time of the upgrade');
@@ -41,7 +41,7 @@ function* checkUpgrade(spec: MapTree): Generator<Fault> {
   yield errorAt(tree, message, 'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `--undo` first');
 }
 
-function* checkEndpoint(spec: MapTree): Generator<Fault> {
+function* checkEndpoint(spec: MapTree): Generator<Diagnostic> {
   const nodes = controlPlaneTrees(spec);
   const tree = at(spec, ['controlPlaneEndpoint']);
   if (!tree) {
@@ -71,7 +71,7 @@ function ownerOf(nodes: readonly Tree[], address: string): Tree | undefined {
  * kube-vip and keepalived assign an address to a machine. kube-vip does not translate ports, so the port must be that of the API
  * server. keepalived is combined with HAProxy, which needs its own port.
  */
-function* checkLoadBalancer(spec: MapTree): Generator<Fault> {
+function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
   const [type, bgp, delay] = ['type', 'bgp', 'shutdownDelay'].map((name) => at(spec, ['loadBalancer', name]));
   const kind = asText(type);
   if ((parseDuration(asText(delay) ?? '') ?? 0) > 600_000)
@@ -102,7 +102,7 @@ function* checkLoadBalancer(spec: MapTree): Generator<Fault> {
     yield errorAt(tree, `port ${port} must be that of the API servers (${bindPort}) with kube-vip`);
 }
 
-function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Fault> {
+function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Diagnostic> {
   // RFC 6286: router IDs have 32 bits; the IPv4 address of each node is used
   yield* nodesWithout(spec, 4, 'has no IPv4 address, which BGP needs as the router ID');
   // kube-vip announces to a router only addresses of the family of their connection (pkg/bgp/peers.go)
@@ -114,14 +114,14 @@ function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Fault> {
   for (const router of others) yield say(router, message, `use the router's ${family} address`);
 }
 
-function* nodesWithout(spec: MapTree, family: 4 | 6, message: string): Generator<Fault> {
+function* nodesWithout(spec: MapTree, family: 4 | 6, message: string): Generator<Diagnostic> {
   for (const node of controlPlaneTrees(spec)) {
     const hasAddress = asStrings(at(node, ['addresses'])).some((address) => familyOf(address) === family);
     if (!hasAddress) yield errorAt({ path: `${node.path}.addresses`, origin: node.origin }, message);
   }
 }
 
-function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bindPort: number): Generator<Fault> {
+function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bindPort: number): Generator<Diagnostic> {
   const hint = `use ${formatHostPort({ host, port: bindPort === 8443 ? 6443 : 8443 })}`;
   const inUse = `port ${port} is in use: the API servers on the same machines listen on it, so HAProxy cannot`;
   const privileged = `port ${port} is privileged: HAProxy does not run as root and cannot listen on it`;
@@ -132,7 +132,7 @@ function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bind
   yield* nodesWithout(spec, family, message);
 }
 
-function* checkEtcd(spec: MapTree): Generator<Fault> {
+function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
   const external = at(spec, ['etcd', 'external']);
   if (!external) return;
   const [own, backup] = [at(spec, ['etcd', 'local']), at(spec, ['etcd', 'backup'])];
@@ -158,7 +158,7 @@ function* checkEtcd(spec: MapTree): Generator<Fault> {
     yield errorAt(external, '"caFile" is missing: the API server needs the CA of an https endpoint');
 }
 
-function* checkPackages(spec: MapTree): Generator<Fault> {
+function* checkPackages(spec: MapTree): Generator<Diagnostic> {
   const field = (...path: readonly string[]) => at(spec, ['packages', ...path]);
   const [repository, key, kubelet, containerd] = ['repository', 'key', 'kubelet', 'containerd'].map((name) =>
     field(name),
@@ -175,7 +175,7 @@ function* checkPackages(spec: MapTree): Generator<Fault> {
     yield errorAt(containerd, `"${source ? 'sha256' : 'source'}" is missing: one needs the other`);
 }
 
-function* checkEncryption(spec: MapTree): Generator<Fault> {
+function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
   const encryption = at(spec, ['encryption']);
   const [provider, kms] = [asText(at(encryption, ['provider'])), at(encryption, ['kms'])];
   if (!encryption || provider === undefined) return;
@@ -189,7 +189,7 @@ function* checkEncryption(spec: MapTree): Generator<Fault> {
   }
 }
 
-function* checkValidity(spec: MapTree): Generator<Fault> {
+function* checkValidity(spec: MapTree): Generator<Diagnostic> {
   const [caTree, certTree] = [at(spec, ['pki', 'caValidity']), at(spec, ['pki', 'certValidity'])];
   const [ca, cert] = [parseDuration(asText(caTree) ?? ''), parseDuration(asText(certTree) ?? '')];
   if (ca === undefined || cert === undefined) return;
@@ -206,7 +206,7 @@ const nodeNames = (spec: MapTree): readonly string[] =>
   asList(at(spec, ['nodes'])).flatMap((node) => asText(at(node, ['name'])) ?? []);
 
 /** Checks the node names in `patches`, `files` and `staticPods`. */
-function* checkNodeLists(spec: MapTree): Generator<Fault> {
+function* checkNodeLists(spec: MapTree): Generator<Diagnostic> {
   const names = nodeNames(spec);
   const entries = ['patches', 'files', 'staticPods'].flatMap((key) => asList(at(spec, [key])));
   for (const tree of entries.flatMap((entry) => [at(entry, ['nodes']), at(entry, ['stopped'])]).flatMap(asList)) {
@@ -217,7 +217,7 @@ function* checkNodeLists(spec: MapTree): Generator<Fault> {
 }
 
 /** Reports paths that are used twice on the same node, and directories that contain other files than CA certificates. */
-function* checkFiles(spec: MapTree): Generator<Fault> {
+function* checkFiles(spec: MapTree): Generator<Diagnostic> {
   const names = nodeNames(spec);
   const seen = new Map<string, Tree>();
   for (const file of asList(at(spec, ['files']))) {
@@ -236,7 +236,7 @@ function* checkFiles(spec: MapTree): Generator<Fault> {
 }
 
 /** `spec.proxy.config`: names and types. An unknown name is only a warning: a newer kube-proxy may have the field. */
-function* checkProxy(spec: MapTree): Generator<Fault> {
+function* checkProxy(spec: MapTree): Generator<Diagnostic> {
   const config = ['proxy', 'config'];
   const own = ['apiVersion', 'kind'].flatMap((key) => at(spec, [...config, key]) ?? []);
   for (const tree of own) yield errorAt(tree, 'is set by bootstrap', 'remove it');
@@ -245,7 +245,7 @@ function* checkProxy(spec: MapTree): Generator<Fault> {
 }
 
 /** Settings that have no effect on workers, or in a cluster without control-plane nodes. */
-function* checkRoles(spec: MapTree): Generator<Fault> {
+function* checkRoles(spec: MapTree): Generator<Diagnostic> {
   const workers = asList(at(spec, ['nodes'])).filter(isWorker);
   for (const block of ['apiServer', 'controllerManager', 'scheduler', 'etcd']) {
     const message = 'has no effect: a node with "role: worker" runs no control plane components';
@@ -258,7 +258,7 @@ function* checkRoles(spec: MapTree): Generator<Fault> {
 }
 
 /** Static pods by URL need a server, and a reasonable polling interval. */
-function* checkServe(spec: MapTree): Generator<Fault> {
+function* checkServe(spec: MapTree): Generator<Diagnostic> {
   const serve = at(spec, ['serve']);
   for (const entry of serve ? [] : asList(at(spec, ['staticPods']))) {
     const via = at(entry, ['via']);

@@ -1,4 +1,4 @@
-import { errorAt, type Fault, type Located } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { asText, at, isNull, type MapTree, type Tree } from '../tree.ts';
 import { type Kind, KUBEADM_FIELDS, UNSUPPORTED_KINDS } from './fields.ts';
@@ -24,7 +24,7 @@ const VERSIONS: ReadonlyMap<string, readonly string[]> = new Map([
 
 /** Sorts the documents of a kubeadm configuration by kind. */
 export function sortDocuments(trees: readonly Tree[]) {
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   const notCarried: NotCarried[] = [];
   const documents = new Map<string, MapTree>();
   const joins: KubeadmDocument[] = [];
@@ -56,7 +56,7 @@ export function sortDocuments(trees: readonly Tree[]) {
   };
 }
 
-function kindFault(tree: Tree): Fault | undefined {
+function kindFault(tree: Tree): Diagnostic | undefined {
   if (tree.kind !== 'map') return errorAt(tree, 'is not a map with apiVersion and kind');
   const [versionTree, kindTree] = [at(tree, ['apiVersion']), at(tree, ['kind'])];
   const [version, kind] = [asText(versionTree), asText(kindTree)];

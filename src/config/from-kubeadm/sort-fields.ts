@@ -1,5 +1,5 @@
 import { parseDuration } from '../../kubernetes/duration.ts';
-import { errorAt, type Fault, type Located } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import {
   asList,
@@ -35,7 +35,7 @@ export interface NotCarried {
 /** What the conversion reports; filled while it runs. */
 export interface Conversion {
   readonly notCarried: NotCarried[];
-  readonly faults: Fault[];
+  readonly faults: Diagnostic[];
   /** The command-line option that overrides a field of the cluster file. */
   readonly setBy: (path: string) => string | undefined;
 }

@@ -1,6 +1,6 @@
 import { dirname } from 'node:path/posix';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import type { BundleFile } from '../../node-files/node-files.ts';
+import type { NodeFile } from '../../node-files/node-files.ts';
 import type { Inventory } from '../../pki/inventory.ts';
 import type { ListedCertificate, ListedPki } from '../../pki/list.ts';
 import type { Authority, KeyPair, NodeLeaf, Pki } from '../../pki/pki.ts';
@@ -54,7 +54,7 @@ export function certificateInventory(
   const placement = placementOf(cluster, inventory, context, signs);
   const uses = new Map(plans.map((plan) => [nameOf(plan), fileUses(plan)]));
   // the same on all control-plane nodes; workers do not have it
-  const anyControlPlaneNode = cluster.nodes[0]?.name ?? '';
+  const anyControlPlaneNode = cluster.controlPlaneNodes[0]?.name ?? '';
   const keyFiles = placement.get(anyControlPlaneNode)?.get(SERVICE_ACCOUNT_PLACE) ?? [];
   const keys = { ...listed.serviceAccount, change: onChange(keyFiles, uses.get(anyControlPlaneNode) ?? []) };
   const selfRotating = new Set(
@@ -89,7 +89,7 @@ export function placesOf(
 }
 
 /** Users of certificates that are on no node: the static pod server, and users with a kubeconfig. */
-function ofDirectory(name: string, { nodes }: Cluster): Pick<CertificateRow, 'uses' | 'change'> {
+function ofDirectory(name: string, { controlPlaneNodes: nodes }: Cluster): Pick<CertificateRow, 'uses' | 'change'> {
   if (name === 'serve') {
     const text = 'reload when `bootstrap apply` has updated the server';
     const change: OnChange = { kind: 'reload', restarts: [], seconds: undefined, text };
@@ -133,7 +133,7 @@ export function certificateName(path: string): string {
 }
 
 /** A file of a node that contains a certificate or key. */
-export type PlacedFile = Pick<BundleFile, 'path' | 'effect' | 'sensitive'>;
+export type PlacedFile = Pick<NodeFile, 'path' | 'effect' | 'sensitive'>;
 
 /** The files of each certificate and key, by node, then by `leafPlace`, `authorityPlace` or `SERVICE_ACCOUNT_PLACE`. */
 export type Placement = ReadonlyMap<string, ReadonlyMap<string, readonly PlacedFile[]>>;

@@ -1,6 +1,6 @@
 import { flagsIn, lastFlag, wordsOf } from '../../kubernetes/command-line.ts';
 import { containerOf, readManifest } from '../../kubernetes/manifest.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Certificate } from '../../pki/certificate.ts';
 import type { NodeClient } from '../node-client.ts';
 import type { NodeComponent } from '../node-state.ts';
@@ -41,7 +41,7 @@ export async function allServed(
 
 /** The certificates that clients verify: of the API server and etcd, if their manifests contain a file. */
 export async function servedToClients(
-  { files }: Bundle,
+  { files }: NodeFiles,
   nodeClient: NodeClient,
 ): Promise<readonly ServedCertificate[]> {
   const served = await Promise.all(

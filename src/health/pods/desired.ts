@@ -1,18 +1,18 @@
 import { readManifest } from '../../kubernetes/manifest.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
 import { below, type JsonMap } from '../../util/json.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from '../manifest.ts';
 import type { ManifestText } from '../process.ts';
 
-export function manifestsOf({ files }: Bundle): readonly ManifestText[] {
+export function manifestsOf({ files }: NodeFiles): readonly ManifestText[] {
   return files.flatMap(({ path, content, effect }) =>
     effect.kind === 'manifest' ? [{ path, text: content.toString() }] : [],
   );
 }
 
 /** The pods declared in a bundle's manifests. */
-export function desiredPods({ node, files }: Bundle): readonly DesiredPod[] {
+export function desiredPods({ node, files }: NodeFiles): readonly DesiredPod[] {
   return files.flatMap(({ content, effect }) => {
     if (effect.kind !== 'manifest') return [];
     const { pod, digest, containers } = manifestPod(readManifest(content));
@@ -20,13 +20,13 @@ export function desiredPods({ node, files }: Bundle): readonly DesiredPod[] {
   });
 }
 
-export function kubeletConfigIn({ files }: Bundle): JsonMap | undefined {
+export function kubeletConfigIn({ files }: NodeFiles): JsonMap | undefined {
   const file = files.find(({ path }) => path === KUBELET_CONFIG);
   return file && readManifest(file.content);
 }
 
 /** The loopback port of the kubelet's health endpoint; undefined if the bundle does not set it, or it is disabled. */
-export function kubeletHealthPort(bundle: Bundle): number | undefined {
+export function kubeletHealthPort(bundle: NodeFiles): number | undefined {
   const config = kubeletConfigIn(bundle);
   // a flag takes precedence over the file
   if (!config || bundle.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz')))

@@ -2,7 +2,7 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS, type ServedNode } from '../../render/layout.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
 import { manifestFile, podNameOf, stoppedFile } from '../../render/static-pods/static-pod.ts';
@@ -15,7 +15,7 @@ import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from '../manifes
 import { isReached, type NodeState, type NodesReached, type ReachedNode, readNode, readNodes } from '../node-state.ts';
 import { type MirrorPod, mirrorPodOf } from './mirror-pod.ts';
 import { KUBELET_LINES } from './problems.ts';
-import type { Wanted } from './state.ts';
+import type { DesiredPods } from './state.ts';
 import { judgePod, type PodVerdict } from './verdict.ts';
 
 /** The observed state of the user's pods. Whatever could not be checked is marked as unknown. */
@@ -66,7 +66,7 @@ export interface DeclaredPod {
  */
 export function declaredPods(
   cluster: Cluster,
-  bundles: readonly Bundle[],
+  bundles: readonly NodeFiles[],
   served: readonly ServedNode[],
 ): readonly DeclaredPod[] {
   return allNodes(cluster).flatMap((node) => {
@@ -110,7 +110,7 @@ export interface ObservePodsInput extends NodesReached {
   readonly nodes: readonly string[];
   /** Undefined if the cluster has no control-plane nodes; `why` if no kube-apiserver responds. */
   readonly api: ApiClient | { readonly why: string } | undefined;
-  readonly wanted: Wanted;
+  readonly wanted: DesiredPods;
   readonly published: ObservedPods['published'];
 }
 
@@ -164,7 +164,7 @@ function mirrorEntry(pod: JsonMap): readonly (readonly [string, MirrorSeen])[] {
 }
 
 /** Errors and log lines of pods that do not run correctly; empty if all do, or if the node cannot be read. */
-async function logsOf(agent: NodeAgent, state: ReachedNode, wanted: Wanted, mirrors: MirrorsSeen) {
+async function logsOf(agent: NodeAgent, state: ReachedNode, wanted: DesiredPods, mirrors: MirrorsSeen) {
   const { node, manifests } = state;
   const ours = new Set(wanted.manifests.get(node)?.values());
   const mine = new Map(wanted.declared.filter((pod) => pod.node === node).map((pod) => [pod.podName, pod]));

@@ -11,7 +11,7 @@ import { instancesOf, judgePod, type PodVerdict } from './verdict.ts';
 export const KUBELET_LINES = 500;
 
 /** Milliseconds. The kubelet retries a failing pod about every ten seconds, and logs the reason each time. */
-const RECENTLY = 60_000;
+const RECENT_MS = 60_000;
 
 /**
  * Why pods do not run, according to the container runtime: an image that cannot be pulled, a sandbox that cannot be created, a
@@ -90,7 +90,7 @@ export function lastKubeletError(
   const lines = log.split('\n');
   const now = Math.max(...lines.map(timeIn));
   const line = lines.findLast(
-    (each) => /^[EW]/.test(each) && each.includes(mark) && now - timeIn(each) <= RECENTLY && isMeant(each),
+    (each) => /^[EW]/.test(each) && each.includes(mark) && now - timeIn(each) <= RECENT_MS && isMeant(each),
   );
   return line === undefined ? '' : oneLine(reasonIn(read(line).text));
 }

@@ -8,7 +8,7 @@ import { type DeclaredPod, fileOn, type MirrorSeen, type MirrorsSeen, type Obser
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
 import { instancesOf, type PodVerdict } from './verdict.ts';
 
-export interface Wanted {
+export interface DesiredPods {
   readonly declared: readonly DeclaredPod[];
   /** Node → path → pod of every manifest that the node should have, including those of the control plane. */
   readonly manifests: ReadonlyMap<string, ReadonlyMap<string, string>>;
@@ -18,13 +18,13 @@ export interface Wanted {
  * Compares the user's pods in the cluster file, the manifests of the nodes, the running containers and the mirror pods.
  * Pure; anything may be missing in what was observed.
  */
-export function comparePods(wanted: Wanted, seen: ObservedPods): PodComparison {
+export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodComparison {
   const found = seen.nodes.flatMap((state) => {
     const declared = wanted.declared.filter(({ node }) => node === state.node);
     const pods = isReached(state)
       ? [
-          ...declared.map((pod) => ofDeclared(pod, state, seen)),
-          ...ofOthers(declared, wanted.manifests.get(state.node) ?? new Map(), state, seen),
+          ...declared.map((pod) => compareDeclaredPod(pod, state, seen)),
+          ...compareOtherPods(declared, wanted.manifests.get(state.node) ?? new Map(), state, seen),
         ]
       : unreachable(declared, state, seen);
     return pods.map((pod) => ({ ...pod, node: state.node }));
@@ -98,7 +98,7 @@ interface Source {
   readonly digest?: string | undefined;
 }
 
-function ofDeclared(declared: DeclaredPod, seen: ReachedNode, all: ObservedPods): Compared {
+function compareDeclaredPod(declared: DeclaredPod, seen: ReachedNode, all: ObservedPods): Compared {
   const { podName, via } = declared;
   const source = via === 'http' ? sourceByUrl(declared, seen, all.published) : sourceByFile(declared, seen);
   const instances = instancesOf(seen.runtime, nameOnNode(podName, seen.node));
@@ -171,7 +171,7 @@ function otherFile(path: string, node: string): Problem {
 }
 
 /** Pods and manifests on a node that the cluster file does not declare. */
-function ofOthers(
+function compareOtherPods(
   declared: readonly DeclaredPod[],
   wanted: ReadonlyMap<string, string>,
   seen: ReachedNode,

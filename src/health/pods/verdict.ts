@@ -12,10 +12,10 @@ import type { MirrorPod } from './mirror-pod.ts';
 const MAX_RESTARTS = 3;
 
 /** Milliseconds after which a pod whose containers do not all exist counts as failed. */
-const CREATION = 60_000;
+const CREATION_MS = 60_000;
 
 /** Milliseconds after which a pod that is not ready counts as failed; the same limit as in kubeadm. */
-const READINESS = 4 * 60_000;
+const READINESS_MS = 4 * 60_000;
 
 /** Temporary reasons for waiting. All others (CrashLoopBackOff, ErrImagePull, …) are errors. */
 const PASSING = new Set(['ContainerCreating', 'PodInitializing']);
@@ -123,7 +123,7 @@ function judgeMirror({ name, digest }: Omit<DesiredPod, 'component'>, { mirrors,
     if (waitingReason !== undefined && !PASSING.has(waitingReason)) return 'waiting';
     if (phase === 'Failed' || phase === 'Succeeded') return 'exited';
     if (ready) return 'running';
-    return isWithin(READINESS, startedAt, now) === false ? 'waiting' : 'starting';
+    return isWithin(READINESS_MS, startedAt, now) === false ? 'waiting' : 'starting';
   })();
   return { ...UNKNOWN, ...(state === 'running' && !isOld ? {} : count), state, isOld };
 }
@@ -147,7 +147,7 @@ function judgeRuntime(
   if (!pod) return { ...UNKNOWN, state: 'absent', hasOther };
   const names = containers.length ? containers : pod.containers.map((container) => container.name);
   const lacking = lackingOf(pod, names, before?.pods.find(({ uid }) => uid === pod.uid)?.containers ?? []);
-  const isYoung = isWithin(CREATION, pod.createdAt, now) === true;
+  const isYoung = isWithin(CREATION_MS, pod.createdAt, now) === true;
   const state = ((): PodState => {
     if (!pod.ready) return 'down';
     if (lacking.some((each) => each.state === 'exited')) return 'exited';
@@ -168,7 +168,7 @@ function judgeRuntime(
     pod,
     lacking,
     hasOther,
-    isYoung: isYoung || isWithin(CREATION, since, now) === true,
+    isYoung: isYoung || isWithin(CREATION_MS, since, now) === true,
   };
 }
 

@@ -14,7 +14,7 @@ import { below } from '../../util/json.ts';
 import { grouped, listed } from '../../util/text.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause trouble later. */
-export interface Finding {
+export interface PreflightFinding {
   readonly node: string;
   readonly severity: 'error' | 'warning';
   readonly what: string;
@@ -36,15 +36,15 @@ const PROCESSORS = 2;
 /** For images and logs of a control plane; the kubelet evicts pods below 10 % free space. */
 const DISK_KIB = 5 * GIB;
 /** etcd's recommendation for the 99th percentile, in microseconds (etcd.io/docs, "What does the etcd warning…"). */
-const SYNC = 10_000;
-const SKEW = 1000;
-/** Certificates are valid from five minutes before they are issued (src/pki/issue.ts), minus some time for the transfer. */
-export const CLOCK_LIMIT = 4 * 60_000;
+const FSYNC_MICROSECONDS = 10_000;
+const CLOCK_WARNING_MS = 1000;
+/** Certificates are valid from five minutes before they are issued (src/pki/x509.ts), minus some time for the transfer. */
+export const CLOCK_LIMIT_MS = 4 * 60_000;
 /** Disk space in bytes for revisions, and for etcd in its first minutes. */
-export const ROOM = 64 << 20;
+export const MIN_FREE_BYTES = 64 << 20;
 
 /** The problems of single machines, and of machines in combination; errors first. */
-export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly Finding[] {
+export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
   const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
   const machines = looks.flatMap((look): Machine[] => {
     const node = nodes.get(look.node);
@@ -54,16 +54,16 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
   const found = [
     ...machines.flatMap((machine) => {
       const { node } = machine;
-      const own: Finding[] = [];
+      const own: PreflightFinding[] = [];
       const say: Say = (severity, what, hint, fix) => void own.push({ node: node.name, severity, what, hint, fix });
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
       const said = { ...machine, opening, say, error, warn };
-      for (const check of [ofPrograms, ofKernel, ofOthers, ofFirewalls, ofHardware]) check(said);
+      for (const check of [checkPrograms, checkKernel, checkConflictsAndNetwork, checkFirewalls, checkHardware]) check(said);
       return own;
     }),
-    ...shared(looks, 'machine-id', 'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`'),
-    ...shared(looks, 'mac', 'give each machine its own: in the same network, packets would arrive at the wrong one'),
+    ...findDuplicates(looks, 'machine-id', 'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`'),
+    ...findDuplicates(looks, 'mac', 'give each machine its own: in the same network, packets would arrive at the wrong one'),
   ];
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
 }
@@ -76,7 +76,7 @@ export function unavailableImages(
   node: string,
   { missing, unreachable, architecture }: NodeImages,
   bundle: OfflineBundle | undefined,
-): readonly Finding[] {
+): readonly PreflightFinding[] {
   const images = missing.filter((image) => !bundle?.has(image, architecture) && unreachable.has(registryOf(image)));
   if (!images.length) return [];
   const what = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
@@ -85,7 +85,7 @@ export function unavailableImages(
 }
 
 /** Combines the same problem of several machines, with all their names in `node`. */
-export function together(found: readonly Finding[]): readonly Finding[] {
+export function together(found: readonly PreflightFinding[]): readonly PreflightFinding[] {
   const groups = grouped(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
   return [...groups.values()].flatMap((same) =>
     same.slice(0, 1).map((each) => ({ ...each, node: listed(same.map(({ node }) => node)) })),
@@ -93,21 +93,21 @@ export function together(found: readonly Finding[]): readonly Finding[] {
 }
 
 /** A line for each problem with its solution, beginning with the names of its machines. */
-export function findingLines(found: readonly Finding[]): readonly string[] {
+export function findingLines(found: readonly PreflightFinding[]): readonly string[] {
   return together(found).map(
     ({ node, what, hint, fix }) => `${node}: ${what}: ${hint}${fix ? ', or `bootstrap preflight --fix`' : ''}`,
   );
 }
 
-type Report = (what: string, hint: string, fix?: Finding['fix']) => void;
-type Say = (severity: Finding['severity'], ...finding: Parameters<Report>) => void;
+type Report = (what: string, hint: string, fix?: PreflightFinding['fix']) => void;
+type Say = (severity: PreflightFinding['severity'], ...finding: Parameters<Report>) => void;
 
 interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reading> {
   readonly cluster: Cluster;
   readonly node: ClusterNode;
 }
 
-interface Said extends Machine {
+interface CheckContext extends Machine {
   /** Addresses of the machines whose firewall will be opened. */
   readonly opening: ReadonlySet<string>;
   readonly say: Say;
@@ -126,24 +126,24 @@ function reading({ lines }: MachineReport) {
 }
 
 /** Whether spec.packages will still install the kubelet or containerd, so that missing parts are not a problem. */
-function brings({ cluster: { packages }, node, value }: Machine): boolean {
+function willInstallPackages({ cluster: { packages }, node, value }: Machine): boolean {
   if (!packages) return false;
   return value('kubelet', 2) === '' || (node.kubelet.criSocket.includes('containerd') && value('runtime') === '');
 }
 
 /** Whether installing the packages will open the firewall of this machine. */
 const opensFirewalld = (machine: Machine): boolean =>
-  brings(machine) &&
+  willInstallPackages(machine) &&
   machine.cluster.packages?.openFirewalld === true &&
   machine.all('firewall').some(([name]) => name === 'firewalld');
 
-function ofPrograms(said: Said): void {
+function checkPrograms(said: CheckContext): void {
   const { cluster, node, value, say, error } = said;
   const { criSocket, installUnit } = node.kubelet;
   const [containerd, why] = [value('runtime'), value('runtime', 1)];
   const [unit, version] = [value('kubelet'), value('kubelet', 2)];
   const isContainerd = criSocket.includes('containerd');
-  ofContainerd(said);
+  checkContainerd(said);
   for (const [file, problem] of said.all('containerd-invalid'))
     said.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
   // spec.packages replaces it by the version that it sets
@@ -178,13 +178,13 @@ function ofPrograms(said: Said): void {
 }
 
 /** Settings that do not suit the kubelet or the pod network; installing packages adapts them as well. */
-function ofContainerd(said: Said): void {
+function checkContainerd(said: CheckContext): void {
   const { cluster, node, has, all, value, say, error } = said;
-  if (!has('containerd') || brings(said)) return;
+  if (!has('containerd') || willInstallPackages(said)) return;
   const [file = '', access, cri, systemdCgroup, finds, plugins, runtime = 'runc'] = all('containerd')[0] ?? [];
   const needsPlugins = cluster.networking.plugin === 'flannel';
   const isSystemd = cgroupDriver(node) !== 'cgroupfs';
-  const change = (severity: Finding['severity'], what: string, setting: string) => {
+  const change = (severity: PreflightFinding['severity'], what: string, setting: string) => {
     const create = access === 'missing' ? `\`containerd config default >${file}\`, ` : '';
     const edit = `${create}${setting} in ${file}, then \`systemctl restart containerd\``;
     const copy = `${file} is read-only: ${setting} in a copy, and start containerd with \`--config\` and its path`;
@@ -222,10 +222,10 @@ function ofContainerd(said: Said): void {
     );
 }
 
-function ofKernel(said: Said): void {
+function checkKernel(said: CheckContext): void {
   const { cluster, node, value, has, say, error, warn } = said;
   const { plugin, podSubnets, serviceSubnets } = cluster.networking;
-  if (has('swap') && refusesSwap(node) && brings(said))
+  if (has('swap') && refusesSwap(node) && willInstallPackages(said))
     warn(
       'swap will be disabled permanently, because the kubelet does not start with it',
       'to keep it, set spec.kubelet.config.failSwapOn to false',
@@ -237,11 +237,11 @@ function ofKernel(said: Said): void {
       'swap',
     );
   // most pod networks configure both, as does the kubelet's unit for flannel, and the package installation
-  const seesTo = plugin === 'flannel' || brings(said);
+  const seesTo = plugin === 'flannel' || willInstallPackages(said);
   if (value('forward') === '0' && !seesTo)
     warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
   const [release, dnf] = [value('no-bridge-filter'), value('no-bridge-filter', 1)];
-  if (release && (plugin === 'flannel' || !cluster.proxy.disabled) && !(dnf && brings(said)))
+  if (release && (plugin === 'flannel' || !cluster.proxy.disabled) && !(dnf && willInstallPackages(said)))
     error(
       `its kernel has no module br_netfilter, which Services need`,
       dnf
@@ -271,7 +271,7 @@ function ofKernel(said: Said): void {
       'create a file with different name servers, and set spec.kubelet.config.resolvConf to its path',
     );
   const isPermitted = cluster.packages?.permissiveSelinux;
-  if (has('selinux') && isPermitted && brings(said))
+  if (has('selinux') && isPermitted && willInstallPackages(said))
     warn(
       'SELinux will be switched to permissive mode permanently',
       'to keep it, remove spec.packages.permissiveSelinux',
@@ -287,7 +287,7 @@ function ofKernel(said: Said): void {
 }
 
 /** Problems with earlier installations, other processes and the network. */
-function ofOthers({ cluster, node, value, has, all, say, error, warn, opening }: Said): void {
+function checkConflictsAndNetwork({ cluster, node, value, has, all, say, error, warn, opening }: CheckContext): void {
   // a kubelet that was just installed may already be running
   const isOwn = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
   const taken = all('taken').flatMap(([port = '']) => (isOwn(port) ? [] : [port]));
@@ -326,7 +326,7 @@ function ofOthers({ cluster, node, value, has, all, say, error, warn, opening }:
 }
 
 /** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
-function ofFirewalls(said: Said): void {
+function checkFirewalls(said: CheckContext): void {
   const { cluster, node, all, warn } = said;
   const { podSubnets } = cluster.networking;
   const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
@@ -366,12 +366,12 @@ function ofFirewalls(said: Said): void {
 /** The configuration file of our flannel in the container runtime (templates/cluster/flannel.yaml.hbs). */
 const FLANNEL = '10-flannel.conflist';
 
-function ofHardware({ cluster, node, value, skew, uncertainty, say, error, warn }: Said): void {
+function checkHardware({ cluster, node, value, skew, uncertainty, say, error, warn }: CheckContext): void {
   const isLess = (word: string, limit: number) => value(word) !== '' && Number(value(word)) < limit;
   const off = Math.abs(skew) - uncertainty;
-  if (off > SKEW)
+  if (off > CLOCK_WARNING_MS)
     say(
-      off > CLOCK_LIMIT ? 'error' : 'warning',
+      off > CLOCK_LIMIT_MS ? 'error' : 'warning',
       `its clock is ${Math.round(Math.abs(skew) / 1000)} s ${skew < 0 ? 'behind' : 'ahead of'} this machine's, but certificates and etcd need correct clocks`,
       '`timedatectl set-ntp true`',
     );
@@ -379,7 +379,7 @@ function ofHardware({ cluster, node, value, skew, uncertainty, say, error, warn 
     error('/var/lib is not writable', '`findmnt -T /var/lib` shows whether its file system is read-only');
   else if (isLess('free', DISK_KIB))
     say(
-      isLess('free', ROOM / 1024) ? 'error' : 'warning',
+      isLess('free', MIN_FREE_BYTES / 1024) ? 'error' : 'warning',
       `only ${Math.round(Number(value('free')) / MIB)} MiB are free in /var/lib`,
       'it is needed for images, logs and etcd data',
     );
@@ -387,7 +387,7 @@ function ofHardware({ cluster, node, value, skew, uncertainty, say, error, warn 
   if (isLess('memory', MEMORY_KIB)) warn('it has less than 1700 MB of memory', 'a control plane needs more');
   if (isLess('processors', PROCESSORS)) warn('it has one processor', 'a control plane needs two');
   const sync = Number(value('sync'));
-  if (cluster.etcd.kind === 'local' && sync > SYNC)
+  if (cluster.etcd.kind === 'local' && sync > FSYNC_MICROSECONDS)
     warn(
       `its disk takes ${Math.round(sync / 1000)} ms for a write that etcd waits for`,
       'etcd needs less than 10 ms: give it its own disk, an SSD',
@@ -395,7 +395,7 @@ function ofHardware({ cluster, node, value, skew, uncertainty, say, error, warn 
 }
 
 /** Values that must be unique to each machine; cloned machines share them. */
-function shared(looks: readonly MachineReport[], word: 'machine-id' | 'mac', hint: string): readonly Finding[] {
+function findDuplicates(looks: readonly MachineReport[], word: 'machine-id' | 'mac', hint: string): readonly PreflightFinding[] {
   const found = looks.flatMap(({ node, lines }) => {
     const values = new Set((lines.get(word) ?? []).flatMap(([value]) => value || []));
     return [...values].map((value) => [value, node] as const);

@@ -1,3 +1,4 @@
+import { BACKDATED_MS } from '../../pki/x509.ts';
 import { basename } from 'node:path/posix';
 import { begunRestore, startsAtBoot } from '../../machines/node-facts.ts';
 import { POD_COMPONENTS } from '../../render/layout.ts';
@@ -260,10 +261,8 @@ function logs(node: string, component: NodeComponent): string {
 }
 
 /** etcd warns above this limit: "the clock difference against peer … is too high" (rafthttp, probing_status.go). */
-const LIMIT = 1000;
+const CLOCK_WARNING_MS = 1000;
 
-/** Certificates are backdated by this time: a node whose clock is further behind rejects new ones. */
-const BACKDATED = 5 * 60_000;
 
 /**
  * The difference between the node's clock and this machine's. The node's clock was read at some time between sending and
@@ -275,8 +274,8 @@ export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
   // small negative numbers are rounded to -0, which JSON does not have
   const milliseconds = Math.round(contact.facts.clock - (sent + received) / 2) + 0;
   const uncertainty = Math.ceil(Math.abs(received - sent) / 2);
-  const isOff = Math.abs(milliseconds) - uncertainty > LIMIT;
-  return { milliseconds, uncertainty, isOff, perhapsOff: !isOff && Math.abs(milliseconds) > LIMIT };
+  const isOff = Math.abs(milliseconds) - uncertainty > CLOCK_WARNING_MS;
+  return { milliseconds, uncertainty, isOff, perhapsOff: !isOff && Math.abs(milliseconds) > CLOCK_WARNING_MS };
 }
 
 /** `1.4 s ahead (± 0.2 s)`, `3 s behind this machine's`. */
@@ -297,14 +296,14 @@ export function clockProblems(
   const skews = off.map(({ clock }) => clock.milliseconds);
   const spread = Math.max(...skews) - Math.min(...skews);
   const slack = 2 * Math.max(...off.map(({ clock }) => clock.uncertainty));
-  if (off.length > 1 && off.length === clocks.length && spread - slack <= LIMIT) {
+  if (off.length > 1 && off.length === clocks.length && spread - slack <= CLOCK_WARNING_MS) {
     const skew = { ...first.clock, milliseconds: -first.clock.milliseconds };
     const what = `the clock of this machine is ${skewInWords(skew, 'those of all nodes')}`;
     const hint = 'correct it: certificates issued here depend on it';
     return [problem('warning', 'clock', what, hint)];
   }
   return off.map(({ node, clock }) => {
-    const severity = Math.abs(clock.milliseconds) - clock.uncertainty > BACKDATED ? 'error' : 'warning';
+    const severity = Math.abs(clock.milliseconds) - clock.uncertainty > BACKDATED_MS ? 'error' : 'warning';
     const what = `its clock is ${skewInWords(clock, "this machine's")}: etcd leases and certificates depend on it`;
     const hint = `synchronize it with chrony or systemd-timesyncd; \`timedatectl status\` on ${node} shows which one is running`;
     return problem(severity, 'clock', what, hint, { node });

@@ -1,5 +1,5 @@
 import { releaseOf, skewOf } from '../../kubernetes/version.ts';
-import { type Bundle, bundleDigest } from '../../node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
 import { isRecorded } from '../drift.ts';
@@ -26,7 +26,7 @@ import {
  * @param bundles the desired files according to the cluster file; nodes without one are not compared
  * @param now milliseconds since the epoch, by this machine's clock
  */
-export function statusOf(observed: ClusterObservation, bundles: readonly Bundle[], now: number): Status {
+export function statusOf(observed: ClusterObservation, bundles: readonly NodeFiles[], now: number): Status {
   const there = new Map(observed.nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
   const wanted = new Map(bundles.map((bundle) => [bundle.node, keepingFirstFlags(bundle, there.get(bundle.node))]));
   const nodes = observed.nodes.map((node) => nodeStatus(node, observed.etcd, wanted.get(node.node), now));
@@ -122,7 +122,7 @@ function nothingApplied(nodes: readonly NodeState[]): Problem {
   return problem('error', 'nothing-applied', `nothing has been applied to ${listed(names, 5)} yet`, hint);
 }
 
-function nodeStatus(observed: NodeState, etcd: EtcdObservation, wanted: Bundle | undefined, now: number): NodeStatus {
+function nodeStatus(observed: NodeState, etcd: EtcdObservation, wanted: NodeFiles | undefined, now: number): NodeStatus {
   const { node, isWorker, contact, drift, strays, kubeletVersion } = observed;
   const facts = contact.kind === 'reached' ? contact.facts : undefined;
   return {
@@ -152,15 +152,15 @@ function nodeStatus(observed: NodeState, etcd: EtcdObservation, wanted: Bundle |
   };
 }
 
-function revisionStatus({ contact, contents }: NodeState, bundle: Bundle | undefined): RevisionStatus {
+function revisionStatus({ contact, contents }: NodeState, bundle: NodeFiles | undefined): RevisionStatus {
   if (contact.kind !== 'reached') {
     const none = undefined;
-    const wanted = contact.kind === 'api' && bundle ? runsAsWanted(bundle, contents) : none;
+    const wanted = contact.kind === 'api' && bundle ? runsAsDesired(bundle, contents) : none;
     return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
   }
   const { current, revisions, transaction, lock, reverted } = contact.facts;
   const revision = revisions.find(({ number }) => number === current);
-  const isWanted = bundle && (revision?.digest === bundleDigest(bundle) || isRecorded(bundle, contact.facts));
+  const isWanted = bundle && (revision?.digest === nodeFilesDigest(bundle) || isRecorded(bundle, contact.facts));
   return {
     current,
     // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/publish/user-data/payload.ts)
@@ -177,7 +177,7 @@ function revisionStatus({ contact, contents }: NodeState, bundle: Bundle | undef
 }
 
 /** Compares only pods; undefined if none were found. */
-function runsAsWanted({ files }: Bundle, seen: ReadonlyMap<string, Buffer>): boolean | undefined {
+function runsAsDesired({ files }: NodeFiles, seen: ReadonlyMap<string, Buffer>): boolean | undefined {
   if (!seen.size) return undefined;
   const wanted = new Map(files.map(({ path, content }) => [path, content]));
   return (

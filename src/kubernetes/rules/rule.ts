@@ -1,4 +1,4 @@
-import type { Fault } from '../../util/errors.ts';
+import type { Diagnostic } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { type Problem, readProblem } from '../problem.ts';
@@ -14,7 +14,7 @@ export type FlagRules = Readonly<Record<string, Readonly<Record<string, FlagChec
 export type FieldRules = Readonly<Record<string, FieldChecks>>;
 
 /** A problem at another place, or with more than a text. */
-export interface Flaw extends Pick<Fault, 'message' | 'hint' | 'dependsOnNode'> {
+export interface Flaw extends Pick<Diagnostic, 'message' | 'hint' | 'dependsOnNode'> {
   /** Below the checked value: `['rules', 0, 'level']`. */
   readonly at: Path;
   /** The program starts anyway. */
@@ -41,14 +41,14 @@ export type FieldCheck = Check<Json | undefined, JsonMap>;
 export type FieldChecks = Readonly<Record<string, FieldCheck | readonly FieldCheck[]>>;
 
 /** What is wrong, reported where the flag or the field is set. */
-export interface Finding extends Fault {
+export interface Finding extends Diagnostic {
   readonly flag: string;
   /** For the kubelet: the field of KubeletConfiguration, if the value comes from there. */
   readonly field?: Path;
   readonly file?: string;
 }
 
-const faultOf = ({ at, isHarmless, ...flaw }: Flaw): Fault => ({
+const faultOf = ({ at, isHarmless, ...flaw }: Flaw): Diagnostic => ({
   ...flaw,
   severity: isHarmless || flaw.dependsOnNode ? 'warning' : 'error',
 });

@@ -1,4 +1,4 @@
-import { error, type Fault, warning } from '../../util/errors.ts';
+import { error, type Diagnostic, warning } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
 import { obstacles } from '../assess.ts';
 import { type Certificate, noCertificate, readCertificate, subjectText } from '../certificate.ts';
@@ -30,7 +30,7 @@ export interface Accepted {
   }[];
   /** Files that were ignored, and why. */
   readonly notes: readonly string[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 interface AcceptedLeaf {
@@ -46,8 +46,8 @@ interface AcceptedLeaf {
 
 /** What is reported about the files. */
 interface Report {
-  readonly faults: Fault[];
-  readonly warnings: Fault[];
+  readonly faults: Diagnostic[];
+  readonly warnings: Diagnostic[];
   readonly notes: string[];
 }
 

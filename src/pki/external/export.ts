@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { makeDirectory, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, error, type Fault } from '../../util/errors.ts';
+import { BootstrapError, error, type Diagnostic } from '../../util/errors.ts';
 import type { SecretPem } from '../../util/secret.ts';
 import type { Certificate } from '../certificate.ts';
 import type { AuthorityEntry, Inventory } from '../inventory.ts';
@@ -28,7 +28,7 @@ export async function exportAuthorities(
   directory: string,
 ): Promise<readonly ExportedAuthority[]> {
   const stored = readStoredPki(inventory, store);
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   const sources = names.flatMap((name) => {
     const { entry, certificate, key } = stored.authorities.get(name) ?? {};
     if (entry && certificate && key) return [{ entry, certificate, key }];

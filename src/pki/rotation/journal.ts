@@ -73,7 +73,7 @@ export function following(journal: Journal): Phase | undefined {
 }
 
 /** Whether `phase` is `other` or a later one. */
-export function reached(phase: Phase, other: Phase): boolean {
+export function hasReached(phase: Phase, other: Phase): boolean {
   return PHASES.indexOf(phase) >= PHASES.indexOf(other);
 }
 
@@ -145,7 +145,7 @@ export function nextAction(journal: Journal): 'place' | 'prove' | 'enter' | 'end
   return following(journal) ? 'enter' : 'end';
 }
 
-export function entered(journal: Journal, phase: Phase, now: Date): Journal {
+export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
   return { ...journal, records: [...journal.records, { phase, begun: now.toISOString() }] };
 }
 
@@ -154,21 +154,21 @@ export function entered(journal: Journal, phase: Phase, now: Date): Journal {
  * then a node may have been rolled back or etcd restored from a snapshot. So the phase that rewrites all resources is repeated, which
  * changes nothing if this did not happen. It is not repeated once all nodes work without the old encryption.
  */
-export function resumed(journal: Journal, now: Date): Journal {
+export function markResumed(journal: Journal, now: Date): Journal {
   if (!journal.encryption) return journal;
   const { phase, placed: isPlaced } = current(journal);
   const next = following(journal);
-  if (next && removesTrust(journal, next)) return entered(journal, phase, now);
+  if (next && removesTrust(journal, next)) return enterPhase(journal, phase, now);
   const isWritten = journal.records.some((record) => record.phase === 'encrypt');
   const before = following({ ...journal, direction: journal.direction === 'back' ? 'forward' : 'back' });
-  return removesTrust(journal, phase) && !isPlaced && isWritten && before ? entered(journal, before, now) : journal;
+  return removesTrust(journal, phase) && !isPlaced && isWritten && before ? enterPhase(journal, before, now) : journal;
 }
 
-export function placed(journal: Journal, now: Date): Journal {
+export function markPlaced(journal: Journal, now: Date): Journal {
   return withLast(journal, { placed: now.toISOString() });
 }
 
-export function proven(journal: Journal, now: Date): Journal {
+export function markVerified(journal: Journal, now: Date): Journal {
   return withLast(journal, { proven: now.toISOString() });
 }
 
@@ -185,7 +185,7 @@ function withLast(journal: Journal, more: Partial<PhaseRecord>): Journal {
  * Whether a rollback is possible: the old one is trusted everywhere until the first node removes its trust.
  */
 export function canRollBack(journal: Journal): boolean {
-  return journal.direction === 'back' || !journal.records.some(({ phase }) => reached(phase, 'distrust'));
+  return journal.direction === 'back' || !journal.records.some(({ phase }) => hasReached(phase, 'distrust'));
 }
 
 /** Reverses the direction. The previous phase undoes a partially completed one. */
@@ -193,7 +193,7 @@ export function rolledBack(journal: Journal, now: Date): Journal {
   if (journal.direction === 'back') return journal;
   const back: Journal = { ...journal, direction: 'back' };
   const before = following(back);
-  return before ? entered(back, before, now) : back;
+  return before ? enterPhase(back, before, now) : back;
 }
 
 /** Whether no node has files of the rotation yet. */
@@ -214,7 +214,7 @@ export function removesTrust({ direction }: Journal, phase: Phase): boolean {
 }
 
 /** During a rotation, the files of a CA are not in their usual places. */
-export function refuseDuringRotation(store: PkiStore, what: 'exported' | 'imported'): void {
+export function rejectDuringRotation(store: PkiStore, what: 'exported' | 'imported'): void {
   if (!store.read(JOURNAL)) return;
   throw new BootstrapError('refused', `a rotation is in progress: CA keys cannot be ${what} until it is complete`, {
     hint: '`bootstrap certs rotate-ca --status` shows its progress',

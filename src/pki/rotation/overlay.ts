@@ -5,7 +5,7 @@ import { AUTHORITY_PATHS } from '../inventory.ts';
 import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
 import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
 import type { PkiStore, StoredFile } from '../store.ts';
-import { current, JOURNAL, type Journal, type Phase, parseJournal, reached } from './journal.ts';
+import { current, JOURNAL, type Journal, type Phase, parseJournal, hasReached } from './journal.ts';
 
 /** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
 export const NEW = 'rotation/new';
@@ -31,7 +31,7 @@ export function withRotation(store: PkiStore): PkiStore {
     const isTokenKey = subject === 'service-account';
     const path = isTokenKey ? 'sa' : AUTHORITY_PATHS[subject];
     // also in the phase `sign`, which replaces `issue` for the service account key
-    if (reached(phase, 'issue'))
+    if (hasReached(phase, 'issue'))
       for (const file of isTokenKey ? ['sa.key'] : [`${path}.crt`, `${path}.key`])
         views.set(file, () => store.read(`${NEW}/${file}`));
     if (phase !== 'prepare')

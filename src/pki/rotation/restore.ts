@@ -6,7 +6,7 @@ import { publicPem } from '../keys.ts';
 import { pemBlocks } from '../pem-blocks.ts';
 import type { AuthorityName } from '../pki.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
-import { begun, entered, type Journal, type Phase, phasesOf, placed, proven, reached, rolledBack } from './journal.ts';
+import { begun, enterPhase, type Journal, type Phase, phasesOf, markPlaced, markVerified, hasReached, rolledBack } from './journal.ts';
 import { NEW, readJournal } from './overlay.ts';
 
 /** The state of a rotation on the control-plane nodes. */
@@ -54,9 +54,9 @@ export function restoredJournal(store: PkiStore, own: Trust, seen: TrustOnNodes,
   if (phase === 'distrust' && files.length)
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
   const known = readJournal(store);
-  if (known && !files.length) return { journal: { ...entered(known, phase, now), settings: '' }, files };
-  const past = phasesOf(subjects).filter((each) => each !== 'prepare' && reached(phase, each));
-  const journal = past.reduce((all, each) => proven(placed(entered(all, each, now), now), now), begun(subjects, now));
+  if (known && !files.length) return { journal: { ...enterPhase(known, phase, now), settings: '' }, files };
+  const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
+  const journal = past.reduce((all, each) => markVerified(markPlaced(enterPhase(all, each, now), now), now), begun(subjects, now));
   return { journal: { ...rolledBack(journal, now), settings: '' }, files };
 }
 
@@ -86,7 +86,7 @@ function stateIn(phase: Phase, own: Trust, pairs: readonly Pair[]): Trust {
     );
   const others = [...own].filter((line) => !isOfPair(line));
   const lines = pairs.flatMap(({ name, old, fresh }) => {
-    const used = reached(phase, 'issue') ? fresh : old;
+    const used = hasReached(phase, 'issue') ? fresh : old;
     const elsewhere = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
     return [
       ...(phase === 'distrust' ? [] : [`${name} trusts ${old}`]),

@@ -34,15 +34,15 @@ interface ServerOptions {
 
 /** Milliseconds for a client to send its request, and the interval at which this is checked. */
 const REQUEST_TIMEOUT_MS = 10_000;
-const CHECK = 5000;
+const CHECK_MS = 5000;
 /** Milliseconds after which a connection is closed if the client does not read its response; twice as long if it has read a part. */
-const STALLED = 30_000;
+const STALLED_MS = 30_000;
 /** The length of the queue for new connections, as in Linux (net.core.somaxconn). */
 const BACKLOG = 4096;
 /** File descriptors that are reserved for reading and watching files. */
 const OTHER_FILES = 64;
 /** Milliseconds for new connections to send a request while the server stops. */
-const LAST_QUESTION = 1000;
+const LAST_REQUEST_MS = 1000;
 
 /**
  * Starts the HTTPS server that kubelets poll. It does not request client certificates, because the kubelet has none for this
@@ -56,7 +56,7 @@ export async function startServer(options: ServerOptions) {
       keepAliveTimeout: Math.max(60, options.pollSeconds * 3) * 1000,
       headersTimeout: REQUEST_TIMEOUT_MS,
       requestTimeout: REQUEST_TIMEOUT_MS,
-      connectionsCheckingInterval: CHECK,
+      connectionsCheckingInterval: CHECK_MS,
       handshakeTimeout: REQUEST_TIMEOUT_MS,
       maxHeaderSize: 8192,
       noDelay: true,
@@ -66,7 +66,7 @@ export async function startServer(options: ServerOptions) {
       respond(options, request, response, isClosing);
     },
   );
-  server.setTimeout(STALLED);
+  server.setTimeout(STALLED_MS);
   // too many connections must not use up the file descriptors that are needed to read the directory
   const files = openFilesLimit();
   if (files !== undefined) server.maxConnections = Math.max(1, files - OTHER_FILES);
@@ -102,7 +102,7 @@ export async function startServer(options: ServerOptions) {
       const idle = setInterval(() => server.closeIdleConnections(), 100);
       const mute = setTimeout(() => {
         for (const socket of silent) socket.destroy();
-      }, LAST_QUESTION);
+      }, LAST_REQUEST_MS);
       const end = setTimeout(() => server.closeAllConnections(), milliseconds);
       await closed;
       clearInterval(idle);

@@ -113,9 +113,9 @@ function attempt<T>(file: string, work: () => T): T {
 }
 
 /** Milliseconds for which the last valid snapshot is served while the directory is being changed. */
-const GRACE = 2000;
+const GRACE_MS = 2000;
 /** Milliseconds between two checks. An unchanged index is recognized by its hash, so this also works on network file systems. */
-const INTERVAL = 250;
+const INTERVAL_MS = 250;
 /** Reading twenty thousand lists takes a second: the pause is then longer, this many times the duration. */
 const PAUSE_FACTOR = 4;
 
@@ -150,14 +150,14 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
       failed += 1;
       doubtSince ??= performance.now();
       const why = errorText(error);
-      if (!last || performance.now() - doubtSince >= GRACE) become({ kind: 'doubt', why });
+      if (!last || performance.now() - doubtSince >= GRACE_MS) become({ kind: 'doubt', why });
     }
   };
   const look = () => {
     clearTimeout(timer);
     const began = performance.now();
     read();
-    timer = setTimeout(look, Math.max(INTERVAL, (performance.now() - began) * PAUSE_FACTOR));
+    timer = setTimeout(look, Math.max(INTERVAL_MS, (performance.now() - began) * PAUSE_FACTOR));
   };
   look();
   return {

@@ -2,7 +2,7 @@ import { type Cluster, type ClusterNode, holdsAddress } from '../../config/clust
 import { type Generation, generationsText } from '../../pki/generation.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
 import { FLEX_VOLUME_HINT, needsWritableUsr } from '../../render/machine-options.ts';
-import { type Fault, warning } from '../../util/errors.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
 import type { InstallScripts } from './first-boot.ts';
@@ -101,7 +101,7 @@ function blockingLine(address: string): string {
 }
 
 /** Warnings about settings of the cluster that do not work with this format or provider. */
-export function unsupportedSettings(cluster: Cluster, format: Format, name: ProviderName): readonly Fault[] {
+export function unsupportedSettings(cluster: Cluster, format: Format, name: ProviderName): readonly Diagnostic[] {
   const { packages, bundle, loadBalancer } = cluster;
   const { title, virtualIp } = PROVIDERS[name];
   const isLocal = [packages?.kubelet.kind, packages?.containerd.kind].includes('file');
@@ -117,7 +117,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
       : !bundle && isLocal
         ? [noPackages('packages from files on this machine', 'use a URL as their source')]
         : []),
-    ...(format === 'ignition' && cluster.nodes.some((node) => needsWritableUsr(cluster, node))
+    ...(format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))
       ? [
           warning(
             'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS',

@@ -1,5 +1,5 @@
 import { basename } from 'node:path/posix';
-import type { BundleDirectory, BundleFile } from '../../node-files/node-files.ts';
+import type { NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
 import { inPlacingOrder } from '../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../render/layout.ts';
 import type { Json } from '../../util/json.ts';
@@ -55,7 +55,7 @@ function document(ignition: object, contents: IgnitionContents | object): Buffer
 function contentsOf({ machine, secrets, scripts, payload, packed }: IgnitionInput): IgnitionContents {
   if (secrets.kind === 'fetch' || (secrets.kind === 'inline' && packed))
     return firstBootContents(firstBootFiles(machine, secrets, payload, scripts), machine.hostname);
-  return bundleContents(machine, secrets.kind === 'inline', scripts);
+  return nodeFileContents(machine, secrets.kind === 'inline', scripts);
 }
 
 type Entry = Readonly<Record<string, Json>>;
@@ -74,7 +74,7 @@ const HOSTNAME = '/etc/hostname';
  * only files that may be installed before the secrets. With SELinux, Ignition labels all files according to the machine's policy
  * (internal/exec/util/selinux.go).
  */
-function bundleContents(machine: Machine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
+function nodeFileContents(machine: Machine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
   const { files, directories } = isWhole ? machine.bundle : withoutSecrets(machine.bundle);
   // similar files next to each other, and each copy after its original: gzip only finds repetitions within 32 KiB
   const entries = inPlacingOrder(files).flatMap((file) => [
@@ -113,7 +113,7 @@ function firstBootContents(files: readonly FirstBootFile[], hostname: string | u
 }
 
 /** Modes are decimal. The user must exist on the machine; the default is root. */
-function directoryEntry({ path, mode, owner }: BundleDirectory): Entry {
+function directoryEntry({ path, mode, owner }: NodeDirectory): Entry {
   return { path, mode, ...owned(owner) };
 }
 
@@ -136,7 +136,7 @@ function hostnameEntries(hostname: string | undefined): readonly Entry[] {
 }
 
 /** Whether Ignition can write this file as a unit: units always have mode 0644 and belong to root. */
-function isKubeletUnit({ path, mode }: BundleFile): boolean {
+function isKubeletUnit({ path, mode }: NodeFile): boolean {
   return (path === KUBELET_UNIT || path === KUBELET_DROP_IN) && mode === 0o644;
 }
 
@@ -144,7 +144,7 @@ function isKubeletUnit({ path, mode }: BundleFile): boolean {
  * A path must not be both a file and a unit (config/v3_4/types/config.go: ErrPathConflictsSystemd). If the unit has no contents
  * here, it is in the image or among the files, and `enabled` becomes a preset.
  */
-function kubeletEntry(files: readonly BundleFile[], enabled: boolean): Entry {
+function kubeletEntry(files: readonly NodeFile[], enabled: boolean): Entry {
   const text = (path: string) =>
     files
       .filter(isKubeletUnit)

@@ -4,7 +4,7 @@ import { readYaml } from '../../config/read-yaml.ts';
 import { asList, asText, at, locate, type MapTree, type Tree } from '../../config/tree.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
-import { BootstrapError, errorAt, type Fault, type Located, warningAt } from '../../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
@@ -14,7 +14,7 @@ import { FIRST_BOOT_DIR } from './first-boot.ts';
 export interface Own {
   readonly type: string;
   readonly content: string;
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
   readonly config?: MapTree;
 }
 
@@ -60,7 +60,7 @@ function readCloudConfig(file: string, text: string): MapTree {
   throw new BootstrapError('usage', `${file}: cannot be used as a cloud-config`, { faults });
 }
 
-function* typeFaults(config: Tree): Generator<Fault> {
+function* typeFaults(config: Tree): Generator<Diagnostic> {
   if (config.kind !== 'map') yield errorAt(config, 'a cloud-config is a map, `key: value`');
   for (const key of ['bootcmd', 'runcmd', 'write_files']) {
     const value = at(config, [key]);
@@ -108,7 +108,7 @@ export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>
 const OUR_DIRS = [FIRST_BOOT_DIR, NODE_STATE];
 
 /** Settings that conflict with the cluster. */
-function* conflicts({ hostname }: CloudConfig, config: MapTree, paths: ReadonlySet<string>): Generator<Fault> {
+function* conflicts({ hostname }: CloudConfig, config: MapTree, paths: ReadonlySet<string>): Generator<Diagnostic> {
   const theirs = at(config, ['hostname']);
   if (theirs && hostname !== undefined && asText(theirs) !== hostname)
     yield errorAt(theirs, `is ${show(theirs)}, but this machine needs ${JSON.stringify(hostname)}`, 'remove it');

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { dirname } from 'node:path/posix';
-import type { Bundle, BundleDirectory, BundleFile } from '../../node-files/node-files.ts';
+import type { NodeFiles, NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
 import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../node-files/revision-index.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -24,7 +24,7 @@ export interface Payload {
  * base64 hides by shifting them by six bits.
  * @throws BootstrapError `refused` for a path that cannot be represented in the list
  */
-export function packPayload(bundle: Bundle): Payload {
+export function packPayload(bundle: NodeFiles): Payload {
   const files = inPlacingOrder(bundle.files).map((file) => ({ file, segments: segmentsOf(file.content) }));
   const directories = bundle.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
   for (const line of [...directories, ...bundle.files.map(fileLine)]) checkLine(bundle.node, line);
@@ -40,7 +40,7 @@ export function packPayload(bundle: Bundle): Payload {
   return { content: squeezed(Buffer.concat([head, ...bytes])), sha256: hash.digest('hex') };
 }
 
-function fileLine({ path, mode, owner, effect }: BundleFile): readonly string[] {
+function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {
   return ['f', mode.toString(8), owner, effectWord(effect), path];
 }
 
@@ -109,7 +109,7 @@ export function revisionFiles(machine: Machine): readonly RecordFile[] {
   return [...inPlacingOrder(machine.bundle.files).map(copyOf), ...revisionRecords(machine)];
 }
 
-export function copyOf({ path, content }: BundleFile): RecordFile {
+export function copyOf({ path, content }: NodeFile): RecordFile {
   return { path: `${FIRST}/files${path}`, content, mode: 0o600 };
 }
 
@@ -126,7 +126,7 @@ export function revisionRecords({ bundle, digest, additional = [] }: Machine): r
 }
 
 /** The directories of `revisionFiles`, parents first; only root can read them. */
-export function revisionDirectories(machine: Machine): readonly BundleDirectory[] {
+export function revisionDirectories(machine: Machine): readonly NodeDirectory[] {
   const paths = new Set<string>();
   for (const { path } of revisionFiles(machine)) {
     for (let dir = dirname(path); dir.startsWith(NODE_STATE); dir = dirname(dir)) paths.add(dir);
@@ -159,7 +159,7 @@ export async function tarOf(machine: Machine, secrets: Secrets): Promise<Buffer>
   return packEntries(entries);
 }
 
-function directoryEntry({ path, mode, owner }: BundleDirectory): TarEntry {
+function directoryEntry({ path, mode, owner }: NodeDirectory): TarEntry {
   return { header: { type: 'directory', size: 0, ...common(`${path}/`, mode, owner) } };
 }
 

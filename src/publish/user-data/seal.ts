@@ -1,6 +1,6 @@
 import { createCipheriv, createHash, hkdfSync, pbkdf2Sync } from 'node:crypto';
-import { type Bundle, makeBundle } from '../../node-files/node-files.ts';
-import { BootstrapError, type Fault } from '../../util/errors.ts';
+import { type NodeFiles, makeNodeFiles } from '../../node-files/node-files.ts';
+import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import type { PackageInstaller } from './additions.ts';
 import type { RecordFile } from './payload.ts';
@@ -72,7 +72,7 @@ export function urlFor(template: string, node: string, name: string): string {
 }
 
 /** Allows only characters that RFC 3986 allows in a URL, so that neither curl nor its configuration file can misinterpret it. */
-function urlFault(url: string): Pick<Fault, 'message' | 'hint'> | undefined {
+function urlFault(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefined {
   const [foreign] = /[^\w\-.~:/?[\]@!$&'()*+,;=%]/u.exec(url) ?? [];
   if (foreign) {
     const hint = `write it as ${encodeURIComponent(foreign)}; placeholders are ${NODE} and ${FILE}`;
@@ -90,7 +90,7 @@ function urlFault(url: string): Pick<Fault, 'message' | 'hint'> | undefined {
 }
 
 export interface Machine {
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   readonly digest: string;
   /** The desired host name; undefined: the one that the cloud sets. */
   readonly hostname: string | undefined;
@@ -128,7 +128,7 @@ export const BY = 'user-data';
  * The files that may be installed before the secrets: public ones that do not start anything. Manifests are left out, because a
  * kubelet would run them without their keys.
  */
-export function withoutSecrets({ node, directories, files }: Bundle): Bundle {
+export function withoutSecrets({ node, directories, files }: NodeFiles): NodeFiles {
   const open = files.filter(({ sensitive, effect }) => !sensitive && effect.kind !== 'manifest');
-  return makeBundle(node, directories, open);
+  return makeNodeFiles(node, directories, open);
 }

@@ -1,5 +1,5 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
-import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, nodeFilesDigest, makeNodeFiles } from '../../node-files/node-files.ts';
 import { FIRST, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';
@@ -52,7 +52,7 @@ export interface UserData {
 export async function userDataOf(
   cluster: Cluster,
   node: ClusterNode,
-  whole: Bundle,
+  whole: NodeFiles,
   settings: UserDataSettings,
   scripts: InstallScripts,
 ): Promise<UserData> {
@@ -61,7 +61,7 @@ export async function userDataOf(
     throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${format}`, {
       hint: 'add the packages and images to the image of the machines, and use --set spec.bundle.url=null',
     });
-  const isBackup = ({ path }: BundleFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
+  const isBackup = ({ path }: NodeFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
   const { metadata = [] } = PROVIDERS[name];
   const packages = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
   const isReadable = node.role === 'control-plane' && secrets.kind !== 'none' && format !== 'tar';
@@ -78,7 +78,7 @@ export async function userDataOf(
     const files = whole.files.filter((file) => has('backup') || !isBackup(file));
     const additional = { backup: has('backup') ? generations : undefined, blocked: has('metadata') ? metadata : [] };
     const machine = {
-      ...machineOf(cluster, node, makeBundle(whole.node, whole.directories, files), settings.isGroup),
+      ...machineOf(cluster, node, makeNodeFiles(whole.node, whole.directories, files), settings.isGroup),
       packages: has('packages') ? packages : undefined,
       additional: additionalFiles(additional, scripts),
     };
@@ -116,11 +116,11 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
   }
 }
 
-function machineOf(cluster: Cluster, node: ClusterNode, bundle: Bundle, isGroup = false): Machine {
+function machineOf(cluster: Cluster, node: ClusterNode, bundle: NodeFiles, isGroup = false): Machine {
   const isTold = node.kubelet.extraArgs.some(({ name, values }) => name === 'hostname-override' && values !== null);
   return {
     bundle,
-    digest: bundleDigest(bundle),
+    digest: nodeFilesDigest(bundle),
     hostname: isTold || isGroup ? undefined : (node.hostname ?? node.name),
     etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
     prepare: prepareArguments(cluster, node, refusesSwap(node)).join(' '),

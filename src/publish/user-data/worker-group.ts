@@ -1,6 +1,6 @@
 import { parse } from 'yaml';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { type Bundle, type BundleFile, makeBundle } from '../../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../node-files/node-files.ts';
 import {
   KUBELET_CLIENT_CERTIFICATE,
   KUBELET_CLIENT_KEY,
@@ -31,7 +31,7 @@ export function groupEntry(cluster: Cluster, group: string): string {
     throw refuse('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
   if (nodes.some(({ name }) => name === group))
     throw refuse('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
-  if (!cluster.nodes.length) throw refuse('needs a cluster with an API server', 'use --node for each worker');
+  if (!cluster.controlPlaneNodes.length) throw refuse('needs a cluster with an API server', 'use --node for each worker');
   const entry = {
     name: group,
     role: 'worker',
@@ -53,7 +53,7 @@ const [BUNDLE, AUTHORITY] = [`${PKI}/ca-bundle.crt`, `${PKI}/ca.crt`];
  * Replaces the client certificate of the kubelet by a bootstrap token, with which it requests its own. The result has the same files as
  * after `kubeadm join`, so the commands that `bootstrap` suggests for such nodes, for example during a CA rotation, work here too.
  */
-export function withToken(bundle: Bundle, token: string): Bundle {
+export function withToken(bundle: NodeFiles, token: string): NodeFiles {
   const contentOf = (path: string) => bundle.files.find((file) => file.path === path)?.content.toString() ?? '';
   const server = textAt(parse(contentOf(KUBELET_KUBECONFIG)), 'clusters', 0, 'cluster', 'server');
   const cluster = { 'certificate-authority-data': Buffer.from(contentOf(BUNDLE)).toString('base64'), server };
@@ -65,7 +65,7 @@ export function withToken(bundle: Bundle, token: string): Bundle {
     kind: 'Config',
     users: [{ name: USER, user: { token } }],
   };
-  const files = bundle.files.flatMap((file): readonly BundleFile[] => {
+  const files = bundle.files.flatMap((file): readonly NodeFile[] => {
     switch (file.path) {
       case KUBELET_KUBECONFIG:
         return [{ ...file, path: BOOTSTRAP_KUBECONFIG, sensitive: true, content: Buffer.from(emitYaml(kubeconfig)) }];
@@ -80,5 +80,5 @@ export function withToken(bundle: Bundle, token: string): Bundle {
         return [file];
     }
   });
-  return makeBundle(bundle.node, bundle.directories, files);
+  return makeNodeFiles(bundle.node, bundle.directories, files);
 }

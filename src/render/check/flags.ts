@@ -6,7 +6,7 @@ import type { Component } from '../../kubernetes/component.ts';
 import { etcdMinorFor } from '../../kubernetes/facts.ts';
 import { parseGoBool } from '../../kubernetes/go-values.ts';
 import { emulatedMinor } from '../../kubernetes/version.ts';
-import { error, errorAt, type Fault } from '../../util/errors.ts';
+import { error, errorAt, type Diagnostic } from '../../util/errors.ts';
 import type { NodeInput } from '../context.ts';
 import type { FlagUse } from '../flag-use.ts';
 import type { PodComponent } from '../layout.ts';
@@ -18,11 +18,11 @@ export function checkFlags(
   component: PodComponent | 'kubelet',
   flags: readonly FlagUse[],
   args: readonly ExtraArg[],
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const catalogue = catalogueFor(input);
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   for (const [name, given] of values) {
     const use = lastFlag(flags, name);
     // --runtime-config can enable APIs that the emulated version does not have yet
@@ -55,7 +55,7 @@ const FLAG_NAME = /^[A-Za-z0-9][A-Za-z0-9_.-]*$/;
 
 const NOT_AN_ARGUMENT = /\0|[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/;
 
-const memory = new WeakMap<Catalogue, Map<string, readonly Fault[]>>();
+const memory = new WeakMap<Catalogue, Map<string, readonly Diagnostic[]>>();
 
 /** Most flags are the same on every node, so each is only checked once. */
 function findingsOf(
@@ -64,8 +64,8 @@ function findingsOf(
   name: string,
   values: readonly string[],
   emulated: number | undefined,
-): readonly Fault[] {
-  const known = memory.get(catalogue) ?? new Map<string, readonly Fault[]>();
+): readonly Diagnostic[] {
+  const known = memory.get(catalogue) ?? new Map<string, readonly Diagnostic[]>();
   memory.set(catalogue, known);
   const key = [component, emulated, name, ...values].join('\0');
   const findings = known.get(key) ?? catalogue.checkFlag(component, name, values, emulated);

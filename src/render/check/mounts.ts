@@ -4,7 +4,7 @@ import { valuesByName } from '../../kubernetes/command-line.ts';
 import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/file-flags.ts';
 import { containerOf } from '../../kubernetes/manifest.ts';
 import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Fault, type Located, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { below, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
@@ -63,7 +63,7 @@ export function flagFiles(pod: PlannedPod) {
 }
 
 /** Checks that all files in flags are mounted in the container, and writable if the process writes them. */
-export function checkMounts(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+export function checkMounts(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const { component, flags } = pod;
   const values = valuesByName(flags);
   const relative = flags.filter(({ name, value = '', at }) => {
@@ -98,7 +98,7 @@ export function checkDelivered(
   input: NodeInput,
   pods: readonly PlannedPod[],
   rendered: readonly string[],
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const brought = new Set([...rendered, ...input.node.files.map(({ path }) => normalPath(path))]);
   const theirs = [SSL_CERTS, ...input.cluster.hostCACertDirs.map(normalPath)];
   return pods.flatMap((pod) =>
@@ -132,7 +132,7 @@ export function placeOfVolume({ node }: NodeInput, { component }: PlannedPod, na
   );
 }
 
-function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, path: string): Fault {
+function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, path: string): Diagnostic {
   const { access, is } = fileFlag(component, use.name) ?? {};
   const at = placeOfFlag(input, component, use);
   const directory = is === 'directory' ? path : dirname(path);
@@ -167,7 +167,7 @@ function elsewhere({ name }: FlagUse, directory: string): string | undefined {
 }
 
 /** Errors for which the kubelet rejects the pod: a path with two mounts, or a mount without its volume. */
-function checkVolumes(input: NodeInput, pod: PlannedPod, mounts: readonly Mount[]): readonly Fault[] {
+function checkVolumes(input: NodeInput, pod: PlannedPod, mounts: readonly Mount[]): readonly Diagnostic[] {
   const { component, data } = pod;
   const own = new Set(input.node[BLOCK_OF[component]].extraVolumes.map(({ name }) => name));
   const volumes = new Set(listAt(data, 'spec', 'volumes').map((volume) => below(volume, 'name')));

@@ -7,7 +7,7 @@ import { isQualifiedName } from '../../kubernetes/names.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
 import { isFilePath } from '../../node-files/revision-index.ts';
-import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { MANIFESTS, NODE_STATE, STOPPED_PODS } from '../layout.ts';
 import { accepts, type Listener, overlapping, podListeners } from '../listeners.ts';
@@ -22,7 +22,7 @@ const RESERVED = [
 ] as const;
 
 /** The user's files must not overwrite rendered ones, or be in the directory from which the kubelet runs pods. */
-export function checkFiles(files: readonly NodeFile[], rendered: readonly string[]): readonly Fault[] {
+export function checkFiles(files: readonly NodeFile[], rendered: readonly string[]): readonly Diagnostic[] {
   return files.flatMap(({ path, at }, i) => {
     const shown = JSON.stringify(path);
     const conflicts = (other: string) => isWithin(path, other) || isWithin(other, path);
@@ -45,13 +45,13 @@ export function checkFiles(files: readonly NodeFile[], rendered: readonly string
 }
 
 /** Checks that the processes of a node connect to the addresses on which the others listen. */
-export function checkReach(input: NodeInput, pods: readonly PlannedPod[]): readonly Fault[] {
+export function checkReach(input: NodeInput, pods: readonly PlannedPod[]): readonly Diagnostic[] {
   const apiServer = pods.find((pod) => pod.component === 'kube-apiserver');
   return [...(apiServer ? checkApiServer(input, apiServer) : []), ...checkEtcd(input, pods)];
 }
 
 /** Only a warning: a proxy may listen on the advertised address. */
-function checkApiServer(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+function checkApiServer(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const address = advertiseAddress(input.node);
   return podListeners(input, pod).flatMap((listener) => {
     if (overlapping(listener.address, address)) return [];
@@ -68,11 +68,11 @@ const CONNECTIONS = [
 ] as const;
 
 /** URLs of other machines and other members are not checked. */
-function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Fault[] {
+function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diagnostic[] {
   const { cluster, node } = input;
   const etcd = pods.find(({ component }) => component === 'etcd');
   if (!etcd) return [];
-  const others = cluster.nodes.filter((other) => other !== node);
+  const others = cluster.controlPlaneNodes.filter((other) => other !== node);
   const elsewhere = new Set(others.flatMap((member) => etcdClientURL(member, node).split(',')));
   const own = new Set<string>(['127.0.0.1', '::1', 'localhost', ...node.addresses, advertiseAddress(node)]);
   const listeners = podListeners(input, etcd);
@@ -93,7 +93,7 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Faul
 }
 
 /** Checks that no two processes and pods of a node listen on the same port of the host. */
-export function checkPorts(listeners: readonly Listener[]): readonly Fault[] {
+export function checkPorts(listeners: readonly Listener[]): readonly Diagnostic[] {
   return listeners.flatMap((second, i) =>
     listeners.slice(0, i).flatMap((first) => {
       const [protocol, port] = [second.protocol ?? 'TCP', second.port];
@@ -113,7 +113,7 @@ export function checkPorts(listeners: readonly Listener[]): readonly Fault[] {
 }
 
 /** The kubelet's rules check the labels that it sets itself; the API server rejects the others. */
-export function checkLabels({ cluster, node }: NodeInput): readonly Fault[] {
+export function checkLabels({ cluster, node }: NodeInput): readonly Diagnostic[] {
   return Object.keys(node.labels)
     .filter((key) => !mayKubeletSetLabel(key) && !isQualifiedName(key))
     .map((key) =>
@@ -122,7 +122,7 @@ export function checkLabels({ cluster, node }: NodeInput): readonly Fault[] {
 }
 
 /** Reports settings that have no effect on a worker, or without control-plane nodes. */
-export function checkWorker({ cluster, node }: NodeInput): readonly Fault[] {
+export function checkWorker({ cluster, node }: NodeInput): readonly Diagnostic[] {
   if (node.role === 'control-plane') return [];
   const place = (...path: readonly string[]) => locate(cluster.spec, ['nodes', node.index, ...path]);
   const joins = hasApi(cluster);
@@ -144,7 +144,7 @@ export function checkWorker({ cluster, node }: NodeInput): readonly Fault[] {
 }
 
 /** Warns about etcd versions with serious bugs if the cluster file selects one. */
-export function checkEtcdImage({ cluster, node }: NodeInput): readonly Fault[] {
+export function checkEtcdImage({ cluster, node }: NodeInput): readonly Diagnostic[] {
   if (cluster.etcd.kind === 'external') return [];
   const at = locate(node.blocks, ['etcd', 'imageTag']);
   return etcdFlaws(node.etcd.imageTag).map((finding) => ({ ...finding, at }));
@@ -167,7 +167,7 @@ export function isSystemDirectory(path: string): boolean {
 }
 
 /** etcd needs its own data directory, which other programs do not use or delete. */
-export function checkDataDir({ cluster, node }: NodeInput): readonly Fault[] {
+export function checkDataDir({ cluster, node }: NodeInput): readonly Diagnostic[] {
   if (cluster.etcd.kind === 'external') return [];
   const path = normalPath(node.etcd.dataDir);
   if (!path.startsWith('/')) return [];

@@ -1,6 +1,6 @@
 import { at, locate } from '../../config/tree.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Fault, type Located } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
@@ -10,7 +10,7 @@ import { templateOf, templatePlace } from '../template/template.ts';
 import { podUrl } from '../view/kubelet.ts';
 
 /** A kubelet polls only one URL. If it gets pods of spec.staticPods by URL, that is the URL of spec.serve. */
-export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly Fault[] {
+export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
   const { config, dropIn } = kubelet;
   const { cluster, node, catalogue } = input;
   const url = podUrl(cluster, node);

@@ -2,7 +2,7 @@ import type { Patch } from '../../config/cluster.ts';
 import { at, locate } from '../../config/tree.ts';
 import { containerOf } from '../../kubernetes/manifest.ts';
 import { compareQuantities } from '../../kubernetes/quantity.ts';
-import { errorAt, type Fault, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';
@@ -12,7 +12,7 @@ import { isWithin, normalPath } from '../view/common.ts';
 import { flagFiles, mountsOf, placeOfVolume } from './mounts.ts';
 
 /** If a variable is set twice, only the last value applies, so the others are mistakes. */
-export function checkEnvs({ node }: NodeInput, component: PodComponent): readonly Fault[] {
+export function checkEnvs({ node }: NodeInput, component: PodComponent): readonly Diagnostic[] {
   const block = BLOCK_OF[component];
   const names = node[block].extraEnvs.map(({ name }) => name);
   return names.flatMap((name, i) => {
@@ -24,7 +24,7 @@ export function checkEnvs({ node }: NodeInput, component: PodComponent): readonl
 }
 
 /** The kubelet rejects pods that request more than their limit; the requests in the template count too. */
-export function checkRequests({ node }: NodeInput, { component, data }: PlannedPod): readonly Fault[] {
+export function checkRequests({ node }: NodeInput, { component, data }: PlannedPod): readonly Diagnostic[] {
   const resources = below(containerOf(data, component), 'resources');
   const [requests, limits] = [below(resources, 'requests'), below(resources, 'limits')];
   if (!isMap(requests) || !isMap(limits)) return [];
@@ -43,7 +43,7 @@ export function checkRequests({ node }: NodeInput, { component, data }: PlannedP
 const PROGRAMS = '/usr/local/bin';
 
 /** Volumes that hide the program, or files that are mounted by default. */
-export function checkCover(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+export function checkCover(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const mounts = mountsOf(pod);
   return mounts.flatMap(({ name, mountPath, hostPath }) => {
     const path = normalPath(mountPath);
@@ -60,7 +60,7 @@ export function checkCover(input: NodeInput, pod: PlannedPod): readonly Fault[] 
 }
 
 /** A rendered file on the host is only in the container if a volume maps to it. */
-export function checkSources(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const { cluster, node } = input;
   const { component } = pod;
   const rendered = new Set([
@@ -70,7 +70,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Fault[
   ]);
   const own = new Set(node.files.map((file) => file.path));
   // one for each volume
-  const faults = new Map<string, Fault>();
+  const faults = new Map<string, Diagnostic>();
   for (const { use, path, mount, source } of flagFiles(pod)) {
     if (!mount?.hostPath || faults.has(mount.name)) continue;
     const at = placeOfVolume(input, pod, mount.name);
@@ -95,13 +95,13 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Fault[
  * @param check returns the errors after the first `count` patches
  */
 export function blamePatches(
-  faults: readonly Fault[],
+  faults: readonly Diagnostic[],
   applied: readonly Patch[],
-  check: (count: number) => readonly Fault[],
-): readonly Fault[] {
+  check: (count: number) => readonly Diagnostic[],
+): readonly Diagnostic[] {
   if (!faults.length || !applied.length) return faults;
   const steps = new Map<number, ReadonlySet<string>>();
-  const isIn = (count: number, fault: Fault) => {
+  const isIn = (count: number, fault: Diagnostic) => {
     const step = steps.get(count) ?? new Set(check(count).map(key));
     steps.set(count, step);
     return step.has(key(fault));
@@ -120,6 +120,6 @@ export function blamePatches(
   });
 }
 
-function key({ severity, message }: Fault): string {
+function key({ severity, message }: Diagnostic): string {
   return `${severity} ${message}`;
 }

@@ -2,7 +2,7 @@ import { locate } from '../../config/tree.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { containerOf } from '../../kubernetes/manifest.ts';
-import { errorAt, type Fault, type Located } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
 import { below, isMap, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF } from '../layout.ts';
@@ -45,12 +45,12 @@ function portNumber(container: JsonMap | undefined, action: JsonMap): number | u
 }
 
 /** Checks that probes use ports on which the process listens: if the startup probe fails, the kubelet restarts the pod repeatedly. */
-export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Fault[] {
+export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const listeners = podListeners(input, pod);
   const port = lastFlag(pod.flags, 'secure-port')?.value;
   // the catalogue has already reported an invalid port
   if (!listeners.length && port !== undefined && !/^0+$/.test(port)) return [];
-  const faults = new Map<string, Fault>();
+  const faults = new Map<string, Diagnostic>();
   for (const probe of probesOf(pod)) {
     const problem = problemOf(input, probe, listeners);
     if (problem) faults.set(problem, errorAt(placeOf(input, pod), `${pod.component}: ${problem}`));

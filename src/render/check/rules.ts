@@ -14,7 +14,7 @@ import {
 import { type KnownFile, settingsOf } from '../../kubernetes/rules/settings.ts';
 import { unknownsOf } from '../../kubernetes/rules/unknowns.ts';
 import { emulatedMinor } from '../../kubernetes/version.ts';
-import type { Fault } from '../../util/errors.ts';
+import type { Diagnostic } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
@@ -58,7 +58,7 @@ function pkiFile(path: string): KnownFile {
 }
 
 /** Checks a control-plane pod as its program does when it starts. */
-export const checkPodRules = (input: NodeInput, pod: PlannedPod, files: KnownFiles): readonly Fault[] =>
+export const checkPodRules = (input: NodeInput, pod: PlannedPod, files: KnownFiles): readonly Diagnostic[] =>
   checkProcess(input, pod, files, [
     ...FLAG_RULES[pod.component],
     clusterRules(input, pod.component, pod.flags),
@@ -70,11 +70,11 @@ export const findUnknowns = (
   input: NodeInput,
   processes: readonly (PlannedPod | PlannedKubelet)[],
   files: KnownFiles,
-): readonly Fault[] =>
+): readonly Diagnostic[] =>
   processes.flatMap((process) => checkProcess(input, process, files, unknownsOf(process.component)));
 
 /** The same for the kubelet. Its flags override the fields of its configuration. */
-export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Fault[] {
+export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
   const clean = withoutFindings.get(cluster) ?? new Set<string>();
   withoutFindings.set(cluster, clean);
@@ -93,7 +93,7 @@ const withoutFindings = new WeakMap<Cluster, Set<string>>();
 /** Flags of the template that differ on each node, and are valid. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);
 
-function findKubeletFaults(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Fault[] {
+function findKubeletFaults(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { catalogue } = input;
   const config = catalogue.withKubeletFlags(kubelet.config, valuesByName(kubelet.flags));
   return [
@@ -121,7 +121,7 @@ function checkProcess(
   files: KnownFiles,
   rules: readonly FlagRules[],
   config?: JsonMap,
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const { catalogue, cluster, node } = input;
   const { component, flags } = process;
   const mounts = process.component === 'kubelet' ? [] : mountsOf(process);
@@ -145,7 +145,7 @@ function checkProcess(
       (isWithin(onHost(mounts, path), KUBERNETES) || (component !== 'kubelet' && mountFor(mounts, path) === undefined)),
     gate: (gate) => catalogue.isGateOn(component, gate, gates, emulated),
     config: config ?? {},
-    controlPlane: cluster.nodes.length,
+    controlPlane: cluster.controlPlaneNodes.length,
     isEtcdLocal: cluster.etcd.kind === 'local',
   });
   const found = [

@@ -2,7 +2,7 @@ import { YAMLParseError } from 'yaml';
 import { textOf } from '../../config/read-file.ts';
 import { duplicateKeyWarning, ignoredTextWarning, syntaxFault } from '../../config/read-yaml.ts';
 import { type DataDocument, dataDocuments, linesOf } from '../../kubernetes/yaml/data.ts';
-import { BootstrapError, errorAt, type Fault, type Located, warningAt } from '../../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterObject } from './object.ts';
@@ -12,7 +12,7 @@ export interface Addon {
   /** Path below `addons/`. */
   readonly name: string;
   readonly objects: readonly AddonObject[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 /** `namespace` is undefined if not given: `default`, or none for cluster-scoped kinds. */
@@ -27,7 +27,7 @@ function isMeant({ data }: AddonObject): boolean {
 }
 
 /** A CustomResourceDefinition may have half a megabyte, and a chart may contain dozens of them. */
-export const MAX_ADDON = 32 << 20;
+export const MAX_ADDON_BYTES = 32 << 20;
 
 /**
  * Reads the objects of a file in their order, like `kubectl apply`: any number of YAML documents or JSON objects. Lists are expanded.
@@ -35,7 +35,7 @@ export const MAX_ADDON = 32 << 20;
  * @throws BootstrapError `cluster-file` if it contains anything else
  */
 export function readAddon(name: string, file: string, bytes: Buffer): Addon {
-  const text = textOf(bytes, file, MAX_ADDON);
+  const text = textOf(bytes, file, MAX_ADDON_BYTES);
   const lines = linesOf(text);
   const at = (offset: number): Located => {
     const { line, col: column } = lines.linePos(offset);
@@ -68,7 +68,7 @@ const NAMESPACED: ReadonlySet<string> = new Set(
 const BUILTIN = /^(?:v1|(?:apps|autoscaling|batch|policy|[\w.]+\.k8s\.io)\/\w+)$/;
 
 /** Duplicate keys, and objects that the API creates in `default`, because their file does not contain a namespace. */
-export function addonWarnings(addons: readonly Addon[] = []): readonly Fault[] {
+export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnostic[] {
   const custom = new Set(
     addons.flatMap(({ objects }) =>
       objects.flatMap(({ kind, data }) =>
@@ -99,7 +99,7 @@ function objectsIn(value: Json, at: Located): readonly AddonObject[] {
   return [{ apiVersion, kind, namespace: textAt(value, 'metadata', 'namespace') || undefined, name, data: value }];
 }
 
-function unfit(fault: Fault): BootstrapError {
+function unfit(fault: Diagnostic): BootstrapError {
   const file = fault.at?.origin.kind === 'file' ? fault.at.origin.place.file : '';
   return new BootstrapError('cluster-file', `${file} cannot be applied`, { faults: [fault] });
 }

@@ -49,7 +49,7 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
     ...make('cluster/bootstrap-tokens.yaml', {}),
     ...make('cluster/cluster-info.yaml', clusterInfoView(cluster, pki)),
     ...(hasKubeVip(cluster)
-      ? make('cluster/kube-vip.yaml', { nodes: cluster.nodes.map((node) => ({ user: kubeVipUser(node) })) })
+      ? make('cluster/kube-vip.yaml', { nodes: cluster.controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) })) })
       : []),
     ...workloads(cluster, context),
   ];

@@ -11,7 +11,7 @@ const KUBE_RBAC_PROXY = 'v0.22.1';
 
 /** The view for all objects, also unused ones. A Service has one port for all nodes: that of the first control-plane node. */
 export function monitoringView(cluster: Cluster) {
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   if (!node) throw new Error('a cluster without control-plane nodes has no API');
   const proxy = (name: string, port: number, upstream: number) => ({
     name: `${PREFIX}-${name}`,

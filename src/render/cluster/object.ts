@@ -60,7 +60,7 @@ const LABELS = { [CONTROL_PLANE_LABEL]: '', 'node.kubernetes.io/exclude-from-ext
  * once, so that users can remove them from a running cluster.
  */
 export function nodeMarks(cluster: Cluster): readonly NodeMarks[] {
-  return cluster.nodes.map(({ name, index, labels, taints }) => {
+  return cluster.controlPlaneNodes.map(({ name, index, labels, taints }) => {
     const isDefault = locate(cluster.spec, ['nodes', index, 'taints']).origin.kind === 'default';
     return {
       node: name,

@@ -20,7 +20,7 @@ export function coreDnsView(cluster: Cluster, corefile: string) {
     clusterIP: clusterDNS(cluster),
     corefile,
     // with one control-plane node and tainted workers, the second pod would never start on another node
-    hasSeveralNodes: cluster.nodes.length > 1,
+    hasSeveralNodes: cluster.controlPlaneNodes.length > 1,
     image: `${repository}/coredns:${imageTag}`,
   };
 }
@@ -28,7 +28,7 @@ export function coreDnsView(cluster: Cluster, corefile: string) {
 /** The wildcard address has the family of the advertised API address (kubeProxyDefaultBindAddress of kubeadm). */
 export function kubeProxyView(cluster: Cluster) {
   return {
-    bindAddress: cluster.nodes[0]?.addresses[0].includes(':') ? '::' : '0.0.0.0',
+    bindAddress: cluster.controlPlaneNodes[0]?.addresses[0].includes(':') ? '::' : '0.0.0.0',
     image: `${cluster.imageRepository}/kube-proxy:${cluster.version.text}`,
     // null if pods get their addresses from a different source
     podSubnet: cluster.networking.podSubnets.join(',') || null,
@@ -72,7 +72,7 @@ export function flannelView(cluster: Cluster) {
     cniConfig: `${JSON.stringify(CNI_CONFIG, null, 2)}\n`,
     image: `${repository}/flannel:${FLANNEL}`,
     // flanneld detects the network interface by its IPv4 address; with IPv6 first, it needs a flag (pkg/ipmatch/match.go)
-    isIPv6First: cluster.nodes[0]?.addresses[0].includes(':') === true,
+    isIPv6First: cluster.controlPlaneNodes[0]?.addresses[0].includes(':') === true,
     networkConfig: `${JSON.stringify(network, null, 2)}\n`,
     pluginImage: `${repository}/flannel-cni-plugin:${FLANNEL_PLUGIN}`,
   };

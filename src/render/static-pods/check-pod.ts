@@ -1,7 +1,7 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
 import { isDnsLabel, isObjectName } from '../../kubernetes/names.ts';
 import { errorFrom, type Problem, warningFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Fault, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, uniqueFaults, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { MANIFESTS } from '../layout.ts';
 import { isWithin, normalPath } from '../view/common.ts';
@@ -26,7 +26,7 @@ export interface Where {
  * names, ports and mounts that conflict, and pods that `apply` would wait for in vain. Field names and types are checked
  * when the manifest is read; the kubelet validates all other values.
  */
-export function checkPod(pod: StaticPod, where: Where): readonly Fault[] {
+export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
   return uniqueFaults([
     ...checkNames(pod, where),
     ...checkFields(pod.tree, where),
@@ -37,7 +37,7 @@ export function checkPod(pod: StaticPod, where: Where): readonly Fault[] {
 }
 
 /** pkg/apis/core/validation; the file name of the manifest consists of both names. */
-function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): readonly Fault[] {
+function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): readonly Diagnostic[] {
   const nameAt = locate(tree, ['metadata', 'name']);
   if (!isDnsLabel(namespace)) {
     const message = `${quote(namespace)} is not a valid namespace name: use at most 63 lower-case letters, digits and "-"`;
@@ -95,8 +95,8 @@ const REFERENCES: Readonly<Record<string, readonly [object: string, instead: str
  * PreventStaticPodAPIReferences). Before, containers that need such an object never start, and the API server rejects the
  * mirror pod (plugin/pkg/admission/noderestriction, admitPodCreate).
  */
-function checkFields(tree: Tree, { minor }: Where): readonly Fault[] {
-  const faults: Fault[] = [];
+function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
+  const faults: Diagnostic[] = [];
   eachField(tree, 'Pod', (value, { name, addedIn }, type, parent) => {
     const place = locateKey(parent, name);
     if (addedIn > minor)
@@ -113,7 +113,7 @@ function checkFields(tree: Tree, { minor }: Where): readonly Fault[] {
 }
 
 /** Items of a list that have the same value in a field as an earlier item. */
-function duplicates(items: readonly Tree[], field: string, message: (value: string) => string): readonly Fault[] {
+function duplicates(items: readonly Tree[], field: string, message: (value: string) => string): readonly Diagnostic[] {
   const values = items.map((item) => textIn(item, field));
   return items.flatMap((item, i) => {
     const value = values[i];
@@ -122,7 +122,7 @@ function duplicates(items: readonly Tree[], field: string, message: (value: stri
 }
 
 /** Containers, volumes and host ports that conflict within the pod, and mounts of volumes that it does not have. */
-function checkContainers({ tree, ports }: StaticPod): readonly Fault[] {
+function checkContainers({ tree, ports }: StaticPod): readonly Diagnostic[] {
   const containers = containersOf(tree).map((container) => container.tree);
   const volumes = volumesOf(tree);
   const names = volumes.map((volume) => textIn(volume, 'name'));
@@ -155,7 +155,7 @@ function checkContainers({ tree, ports }: StaticPod): readonly Fault[] {
 }
 
 /** pkg/kubelet/config/file.go, extractFromDir: the kubelet reads every file of this directory as a manifest. */
-function checkHostPaths({ hostPaths }: StaticPod): readonly Fault[] {
+function checkHostPaths({ hostPaths }: StaticPod): readonly Diagnostic[] {
   return hostPaths
     .filter(({ path }) => isWithin(normalPath(path), MANIFESTS))
     .flatMap(({ path, type, isReadOnly, at: place }) => {
@@ -176,7 +176,7 @@ const NAMESPACES = ['default', 'kube-system', 'kube-public', 'kube-node-lease'];
 const MIRROR = 'kubernetes.io/config.mirror';
 
 /** Pods that the kubelet accepts, but that never become Ready, are not updated or have no mirror pod. */
-function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Fault[] {
+function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Diagnostic[] {
   const priorityClass = textIn(tree, 'spec', 'priorityClassName');
   const hasOwnClass = !PRIORITY_CLASSES.includes(priorityClass);
   const namespace = textIn(tree, 'metadata', 'namespace');

@@ -3,7 +3,7 @@ import { wordAsText } from '../../config/read-yaml.ts';
 import { childPath, isNull, itemsOf, type MapTree, mapValues, type ScalarTree, type Tree } from '../../config/tree.ts';
 import { fieldsOf, type PodField } from '../../kubernetes/pod-fields.ts';
 import { isQuantity } from '../../kubernetes/quantity.ts';
-import { errorAt, type Fault } from '../../util/errors.ts';
+import { errorAt, type Diagnostic } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 
 /** Types whose fields are often set on the wrong level, and where they belong. */
@@ -48,7 +48,7 @@ export function withTexts(tree: Tree, type: string): Tree {
  * Errors in the structure of a document: unknown fields, which the kubelet silently drops, missing fields, and values of a wrong type,
  * for which it rejects the entire pod.
  */
-export function fieldFaults(value: Tree, type: string): readonly Fault[] {
+export function fieldFaults(value: Tree, type: string): readonly Diagnostic[] {
   if (type === 'any') return infinities(value);
   if (type.startsWith('=') || SCALARS[type]) return scalarFaults(value, type);
   if (type.startsWith('[]') && value.kind !== 'list') return [wrong(value, 'a list', 'begin each entry with "- "')];
@@ -58,15 +58,15 @@ export function fieldFaults(value: Tree, type: string): readonly Fault[] {
 }
 
 /** Infinite numbers, which JSON cannot contain, in fields without a type. */
-function infinities(value: Tree): readonly Fault[] {
+function infinities(value: Tree): readonly Diagnostic[] {
   if (value.kind !== 'scalar') return itemsOf(value).flatMap(infinities);
   if (typeof value.value !== 'number' || Number.isFinite(value.value)) return [];
   return [errorAt(value, `${show(value)} is not a valid JSON number`)];
 }
 
-function objectFaults(map: MapTree, type: string): readonly Fault[] {
+function objectFaults(map: MapTree, type: string): readonly Diagnostic[] {
   const fields = fieldsOf(type);
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   for (const [name, value] of map.entries) {
     const field = fields.get(name);
     // like in Kubernetes, a field without a value counts as missing
@@ -84,7 +84,7 @@ function objectFaults(map: MapTree, type: string): readonly Fault[] {
   return faults;
 }
 
-function unknown(map: MapTree, name: string, type: string): Fault {
+function unknown(map: MapTree, name: string, type: string): Diagnostic {
   const known = [...fieldsOf(type).keys()];
   const home = Object.keys(HOMES).find((candidate) => candidate !== type && fieldsOf(candidate).has(name));
   const hint =
@@ -112,7 +112,7 @@ const SCALARS: Readonly<Record<string, readonly [is: string, accepts: (value: Va
   'int-or-string': ['a whole number or a text', (value) => isText(value) || isInt32(value)],
 };
 
-function scalarFaults(value: Tree, type: string): readonly Fault[] {
+function scalarFaults(value: Tree, type: string): readonly Diagnostic[] {
   const [is = TEXT, accepts] = SCALARS[type] ?? [];
   if (value.kind !== 'scalar') return [wrong(value, is)];
   if (accepts) return accepts(value.value) ? [] : [wrong(value, is)];
@@ -122,7 +122,7 @@ function scalarFaults(value: Tree, type: string): readonly Fault[] {
   return [errorAt(value, message, didYouMean(value.source, words))];
 }
 
-function wrong(value: Tree, wanted: string, hint?: string): Fault {
+function wrong(value: Tree, wanted: string, hint?: string): Diagnostic {
   if (isEnvValue(value) && value.kind === 'scalar' && value.value !== null)
     return errorAt(value, `must be ${wanted}, not ${show(value)}`, 'write it in quotes');
   return errorAt(value, `must be ${wanted}, not ${show(value)}`, hintFor(value, wanted) ?? hint);

@@ -1,7 +1,7 @@
 import type { NodeFile, StaticPodSource } from '../../config/cluster.ts';
 import { asText, setAt, type Tree, toJson } from '../../config/tree.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Fault } from '../../util/errors.ts';
+import { errorAt, type Diagnostic } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import { inputsDigest, stampPod, withSortedKeys } from '../stamp.ts';
@@ -44,7 +44,7 @@ function startFilesOf(pod: StaticPod, files: readonly NodeFile[]): ReadonlySet<s
 }
 
 /** If a file is mounted directly and then replaced, the container keeps seeing the old one. */
-function checkReplaced(pod: StaticPod, rendered: readonly string[]): readonly Fault[] {
+function checkReplaced(pod: StaticPod, rendered: readonly string[]): readonly Diagnostic[] {
   const problem = (path: string) =>
     `the container will not see a new ${path}, because only this file is mounted; mount its directory instead`;
   return mountsOf(pod).flatMap(({ path, at }) => (rendered.includes(path) ? warningFrom(at, problem(path)) : []));

@@ -1,7 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { isWildcard } from '../../kubernetes/addresses.ts';
-import { errorAt, type Fault } from '../../util/errors.ts';
+import { errorAt, type Diagnostic } from '../../util/errors.ts';
 import { POD_COMPONENTS } from '../layout.ts';
 import type { Listener } from '../listeners.ts';
 import type { PlannedStaticPod, StaticPod } from './static-pod.ts';
@@ -37,7 +37,7 @@ export const staticPodListeners = (pods: readonly PlannedStaticPod[]): readonly 
 export function checkPodNames(
   { name: node, role }: Pick<ClusterNode, 'name' | 'role'>,
   pods: readonly PlannedStaticPod[],
-): readonly Fault[] {
+): readonly Diagnostic[] {
   const residents = [
     ...(role === 'control-plane' ? POD_COMPONENTS : []).map(
       (name) =>

@@ -1,7 +1,7 @@
 import { show } from '../../config/masked.ts';
 import { readKubernetesYaml } from '../../config/read-yaml.ts';
 import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
-import { errorAt, type Fault, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { errorAt, type Diagnostic, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { fieldFaults, withTexts } from './field-faults.ts';
@@ -13,7 +13,7 @@ export interface ReadPods {
   /** Only usable if there are no errors; otherwise only for finding further errors. */
   readonly pods: readonly StaticPod[];
   /** In file order. Each object results in a pod or an error. */
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
 }
 
 /**
@@ -132,7 +132,7 @@ function wrongVersion(object: Tree, kind: string, wanted: string): ReadPods {
   );
 }
 
-function refused(fault: Fault): ReadPods {
+function refused(fault: Diagnostic): ReadPods {
   return { pods: [], faults: [fault] };
 }
 
@@ -143,7 +143,7 @@ function refused(fault: Fault): ReadPods {
 function readPod(object: MapTree, specAt: Located): ReadPods {
   const tree = asKubernetesReads(object);
   const name = textIn(tree, 'metadata', 'name');
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   if (!name && !isSetIn(tree, 'metadata', 'name')) {
     // pkg/kubelet/config/common.go: "invalid pod: name is needed for the pod"
     const hint = isSetIn(tree, 'metadata', 'generateName')
@@ -175,7 +175,7 @@ function readPod(object: MapTree, specAt: Located): ReadPods {
 const API_OBJECT =
   /^(?:ConfigMap|Secret|Service|ServiceAccount|Namespace|PersistentVolume|PersistentVolumeClaim|Ingress|NetworkPolicy)$/;
 
-function unknownKind(object: Tree, kind: string): Fault {
+function unknownKind(object: Tree, kind: string): Diagnostic {
   const at = locate(object, ['kind']);
   if (kind === 'CronJob')
     return errorAt(at, 'a CronJob cannot be a static pod: it needs a controller', 'use a systemd timer on the node');

@@ -1,6 +1,6 @@
 import { asList, at, fromJson, locate, type MapTree, type Segment, type Tree } from '../../config/tree.ts';
 import { errorFrom, type Problem } from '../../kubernetes/problem.ts';
-import { type Fault, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { isTrueIn, keysIn, numberIn, textIn } from './parts.ts';
 
 /** How a workload with a pod template is converted to static pods. */
@@ -51,7 +51,7 @@ function pick(tree: Tree | undefined, ...names: readonly string[]): readonly (re
 }
 
 /** A warning that no controller manages the pod, with the settings that are ignored. */
-export function lossOf(tree: Tree, kind: string): readonly Fault[] {
+export function lossOf(tree: Tree, kind: string): readonly Diagnostic[] {
   if (kind === 'PodTemplate') return [];
   const ignored = keysIn(tree, 'spec').filter((key) => key !== 'template' && key !== 'selector');
   const settings = ignored.length ? `; these settings are ignored: ${ignored.join(', ')}` : '';
@@ -60,7 +60,7 @@ export function lossOf(tree: Tree, kind: string): readonly Fault[] {
 }
 
 /** Errors for settings of a workload that are impossible for a static pod. */
-export function impossibleSettings(tree: Tree): readonly Fault[] {
+export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
   const claims = asList(at(tree, ['spec', 'volumeClaimTemplates'])).map((claim) => textIn(claim, 'metadata', 'name'));
   const runs = (field: string): Problem => {
     const count = numberIn(tree, 'spec', field) ?? 1;

@@ -1,5 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { BootstrapError, type Fault, warningAt } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { workloads } from '../cluster/cluster-objects.ts';
 import type { RenderContext } from '../context.ts';
@@ -15,7 +15,7 @@ type Omissions = Map<string, readonly string[]>;
  * Warns about templates of the user that ignore values or flags which the built-in ones use for this cluster. A copy of a template from an
  * earlier version still works, but lacks what was added since, and other templates may rely on that.
  */
-export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Fault[] {
+export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
   if (!own.length) return [];
   const builtin = { templates: builtinTemplates() };
@@ -42,7 +42,7 @@ function viewsOf(own: readonly Template[], cluster: Cluster, context: RenderCont
     templates.set(template.name, { ...template, fill });
   }
   const recording = { ...context, templates };
-  for (const node of [...cluster.nodes, ...cluster.workers.slice(0, 1)])
+  for (const node of [...cluster.controlPlaneNodes, ...cluster.workers.slice(0, 1)])
     draftNode({ ...recording, cluster, node }, true);
   // commands that use these objects report their errors
   if (hasApi(cluster)) unlessInvalid(() => workloads(cluster, recording));
@@ -92,7 +92,7 @@ const linesOf = (text: string): readonly string[] =>
 /** Maximum number of lines in a warning. */
 const MOST_LINES = 6;
 
-function warningFor({ file, name }: Template, omissions: Omissions): Fault {
+function warningFor({ file, name }: Template, omissions: Omissions): Diagnostic {
   const lines = [...new Set([...omissions.values()].flat())].map((line) => `\`${line}\``);
   const message = `lacks lines that the built-in template has for this cluster: ${listed(lines, MOST_LINES)}`;
   const hint = `if it is a copy from an earlier version, update it from templates/${name}.hbs of this one. To omit them on purpose, add the comment {{! without ${[...omissions.keys()].join(', ')} }}`;

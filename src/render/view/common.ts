@@ -60,7 +60,7 @@ export function localEndpoint(node: ClusterNode): string {
 }
 
 /** Whether there is an API server; otherwise all kubelets run standalone. */
-export function hasApi({ nodes }: Pick<Cluster, 'nodes'>): boolean {
+export function hasApi({ controlPlaneNodes: nodes }: Pick<Cluster, 'controlPlaneNodes'>): boolean {
   return nodes.length > 0;
 }
 
@@ -70,7 +70,7 @@ export function repositoryOf({ imageRepository }: Pick<Cluster, 'imageRepository
 }
 
 /** The API endpoint for clients: the load balancer, or the only control-plane node. */
-export function apiPlace({ endpoint, nodes: [node] }: Cluster): HostPort {
+export function apiPlace({ endpoint, controlPlaneNodes: [node] }: Cluster): HostPort {
   if (endpoint) return endpoint;
   if (!node) throw new Error('a cluster without control-plane nodes has no API');
   return { host: advertiseAddress(node), port: securePort(node) };
@@ -78,7 +78,7 @@ export function apiPlace({ endpoint, nodes: [node] }: Cluster): HostPort {
 
 /** The API endpoint for processes on the nodes: the local load balancer if there is one. */
 export function machinesPlace(cluster: Cluster): HostPort {
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   if (cluster.loadBalancer.type !== 'local' || !node) return apiPlace(cluster);
   return { host: loopback(node), port: PORTS.ownBalancer };
 }
@@ -121,7 +121,7 @@ export function bindAddress(args: readonly ExtraArg[], fallback: string | null):
 }
 
 /** `periodSeconds` of the startup probes: short, because a rollout waits for the pod to become ready. */
-const STARTUP_PERIOD = 2;
+const STARTUP_PERIOD_SECONDS = 2;
 
 /** The view of a probe. Probes use the name of the container port since 1.34 (kubernetes/kubernetes#132776). */
 export function probeView(cluster: Cluster, host: string | null, port: number): Omit<PodView, 'image'> {
@@ -131,7 +131,7 @@ export function probeView(cluster: Cluster, host: string | null, port: number): 
     probePort: isPortNamed ? 'probe-port' : port,
     portNumber: port,
     isPortNamed,
-    startupFailures: Math.ceil(cluster.healthCheckSeconds / STARTUP_PERIOD),
+    startupFailures: Math.ceil(cluster.healthCheckSeconds / STARTUP_PERIOD_SECONDS),
     leastPrivilege: cluster.leastPrivilege,
     isPortLow: port < 1024,
   };

@@ -257,7 +257,7 @@ function etcdView({ cluster, node }: ViewInput) {
     image: `${node.etcd.imageRepository}/etcd:${node.etcd.imageTag}`,
     clientURL: clientURL(advertiseAddress(node)),
     dataDir: node.etcd.dataDir,
-    initialCluster: cluster.nodes.flatMap(memberURLs).join(','),
+    initialCluster: cluster.controlPlaneNodes.flatMap(memberURLs).join(','),
     // two settings have different names
     isEtcd35: etcdMinorFor(node.etcd.imageTag, cluster.version.minor) === '3.5',
     listenClientURLs: [clientURL(loopback(node)), clientURL(advertiseAddress(node))],

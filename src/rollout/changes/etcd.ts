@@ -7,7 +7,7 @@ import { IDENTITY, type ProviderLists } from '../../pki/encryption.ts';
 import { onHost } from '../../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG, MANIFESTS } from '../../render/layout.ts';
 import type { NodePlan } from '../plan/types.ts';
-import { type AskingRule, isTaken, type ProcessChange, type Refusal, type Rule } from './refusal.ts';
+import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
   behaviourOf,
   type MinorStep,
@@ -31,7 +31,7 @@ export const etcdVersions: Rule<ProcessChange> = (change) => {
   return [...up(change, upgrades), ...down(change, downgrades)];
 };
 
-function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusal[] {
+function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps).flatMap(({ nodes, step: { from, to, minors } }) => {
     const needed = etcdNeededBefore(to);
     const isLate = (release: Release) =>
@@ -53,7 +53,7 @@ function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusa
 }
 
 /** A member older than the cluster version panics at startup (etcd, server/etcdserver/version/downgrade.go). */
-function down(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusal[] {
+function down(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter((step) => !mayReturn(change, step))).map(({ nodes, step: { from, to } }) => {
     const earlier = minorText({ ...from, minor: from.minor - 1 });
     const what = `${nodes}: etcd would be downgraded from ${releaseText(from)} to ${releaseText(to)}, and would not start, because all members already run ${minorText(from)}`;
@@ -98,12 +98,12 @@ type Store = NonNullable<ReturnType<typeof storeOf>>;
 
 /** A kube-apiserver with a different etcd or prefix finds an empty cluster and reports that it is healthy. */
 export const storedData: Rule<ProcessChange> = (change) =>
-  change.controlPlane.flatMap(({ node, now, wanted }): readonly Refusal[] => {
+  change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const [from, to] = [storeOf(now), storeOf(wanted)];
     if (!from || !to) return [];
     const isNew = (same: (store: Store) => boolean) =>
       !same(from) && !isTaken(change, (running) => same(storeOf(running) ?? from));
-    const refusals: Refusal[] = [];
+    const refusals: Rejection[] = [];
     if (isNew((store) => sameServers(store, to)))
       refusals.push({
         field: 'spec.etcd.external.endpoints',
@@ -146,7 +146,7 @@ const encryptionFile = ({ processes }: Pick<Running, 'processes'>): string | und
 
 /** Detects from the flag alone that spec.encryption is being added or removed, when the encryption keys cannot be read. */
 export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
-  controlPlane.flatMap(({ node, now, wanted }): readonly Refusal[] => {
+  controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const [before, after] = [now, wanted].map((each) => encryptionFile(each) === ENCRYPTION_CONFIG);
     if (before === after || !now.processes.has('kube-apiserver')) return [];
     const what = after ? 'does not encrypt its data yet' : 'could no longer read its encrypted data';
@@ -186,7 +186,7 @@ const placeOf = ({ isOwn, servers }: Store): string =>
 
 /** A member that starts with an empty data directory does not know its cluster. If all members do, all data is lost. */
 export const dataDirectory: Rule<ProcessChange> = ({ controlPlane, etcd }) =>
-  controlPlane.flatMap(({ node, now, wanted, etcdData }): readonly Refusal[] => {
+  controlPlane.flatMap(({ node, now, wanted, etcdData }): readonly Rejection[] => {
     const [before, after] = [now.processes.get('etcd'), wanted.processes.get('etcd')];
     if (!after) return [];
     const to = etcdDataDir(after);

@@ -11,7 +11,7 @@ import { serverIn } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
-import { type AskingRule, isTaken, type ProcessChange, type Refusal, type Rule } from './refusal.ts';
+import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { HeldPlace, Running } from './running.ts';
 
 type Networking = Cluster['networking'];
@@ -39,7 +39,7 @@ export const networks: AskingRule = async (change) => {
 export async function networkRefusals(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   networking: Networking,
-): Promise<readonly Refusal[]> {
+): Promise<readonly Rejection[]> {
   const read = (path: string, name: string) => readObject(api, path, name, retryFor(10));
   const [service, configMap] = await Promise.all([
     read('/api/v1/namespaces/default/services/kubernetes', 'Service default/kubernetes'),
@@ -61,7 +61,7 @@ function apiAddress([range = '']: readonly string[]): string | undefined {
   return 'error' in cidr ? undefined : nthAddress(cidr, 1);
 }
 
-function serviceRefusals(address: Json | undefined, { serviceSubnets }: Networking): readonly Refusal[] {
+function serviceRefusals(address: Json | undefined, { serviceSubnets }: Networking): readonly Rejection[] {
   const wanted = apiAddress(serviceSubnets);
   if (typeof address !== 'string' || address === wanted) return [];
   const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
@@ -72,7 +72,7 @@ function serviceRefusals(address: Json | undefined, { serviceSubnets }: Networki
  * The n-th pod range of a node must be within the n-th range of the cluster (pkg/controller/nodeipam/ipam/range_allocator.go,
  * occupyCIDRs).
  */
-function podRefusals(nodes: readonly Json[], { podSubnets }: Networking): readonly Refusal[] {
+function podRefusals(nodes: readonly Json[], { podSubnets }: Networking): readonly Rejection[] {
   const outside = nodes.flatMap((node) => {
     const ranges = listAt(node, 'spec', 'podCIDRs');
     const range = ranges.find((each, i) => !isWithin(String(each), podSubnets[i] ?? ''));
@@ -89,7 +89,7 @@ function isWithin(range: string, subnet: string): boolean {
   );
 }
 
-function domainRefusals(before: Json | undefined, { dnsDomain }: Networking): readonly Refusal[] {
+function domainRefusals(before: Json | undefined, { dnsDomain }: Networking): readonly Rejection[] {
   if (typeof before !== 'string' || before === dnsDomain) return [];
   return [{ field: 'spec.networking.dnsDomain', what: `pods use names in ${before}, which CoreDNS would not resolve` }];
 }
@@ -98,7 +98,7 @@ function domainRefusals(before: Json | undefined, { dnsDomain }: Networking): re
  * The endpoint and all previous endpoints stay in the kube-apiserver certificate until they are explicitly removed. An older
  * revision or an old copy of the cluster directory may lack some of them.
  */
-export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>): readonly Refusal[] =>
+export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>): readonly Rejection[] =>
   controlPlane.flatMap(({ node, now, wanted }) => {
     const known = now.reachable.endpoints;
     if (!known) return [];
@@ -156,7 +156,7 @@ export const ownBalancers: AskingRule = async ({ controlPlane, networking, serve
 export async function balancerRefusals(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   served: readonly string[],
-): Promise<readonly Refusal[]> {
+): Promise<readonly Rejection[]> {
   const path = '/api/v1/namespaces/kube-system/configmaps/kube-proxy';
   const proxy = await readObject(api, path, PROXY_CONFIG, retryFor(10));
   const server = serverIn(textAt(proxy, 'data', 'kubeconfig.conf'));

@@ -1,11 +1,11 @@
 import type { RefusedField } from '../../config/field-changes.ts';
 import { valuesByName } from '../../kubernetes/command-line.ts';
-import { isTaken, type ProcessChange, type Refusal, type Rule } from './refusal.ts';
+import { isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
 /** NodeRestriction allows a kubelet to register only with the name in its certificate, which it renews automatically. */
 export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
-  controlPlane.flatMap(({ now, wanted }): readonly Refusal[] => {
+  controlPlane.flatMap(({ now, wanted }): readonly Rejection[] => {
     const other = otherNode(now, wanted);
     if (!other) return [];
     const what = `the machine of ${other.to} is already the node ${other.from}`;
@@ -38,10 +38,10 @@ function socketOf({ kubelet }: Running): string | undefined {
 
 /** A kube-apiserver rejects tokens of an unknown issuer or key with 401. That would affect all pods at once. */
 export const serviceTokens: Rule<ProcessChange> = (change) =>
-  change.controlPlane.flatMap(({ node, now, wanted }): readonly Refusal[] => {
+  change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const isNew = (values: (running: Running) => readonly string[]) =>
       !isTaken(change, (running) => values(running).join() === values(wanted).join());
-    const refusals: Refusal[] = [];
+    const refusals: Rejection[] = [];
     // the first issuer signs, all are accepted
     const [issuer] = issuers(now);
     if (issuer !== undefined && !issuers(wanted).includes(issuer) && isNew(issuers))

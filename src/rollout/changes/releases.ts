@@ -2,7 +2,7 @@ import { lastFlag } from '../../kubernetes/command-line.ts';
 import { emulatedMinor, minorsBetween, type Release, releaseOf, releaseOfImage } from '../../kubernetes/version.ts';
 import type { PodComponent } from '../../render/layout.ts';
 import { grouped, listed } from '../../util/text.ts';
-import type { ProcessChange } from './refusal.ts';
+import type { ProcessChange } from './rejection.ts';
 import type { Running } from './running.ts';
 
 /** The minor version whose APIs and storage format a kube-apiserver uses. Infinite if unknown. */

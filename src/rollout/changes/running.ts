@@ -3,7 +3,7 @@ import { fileTexts, manifestFor, processOf } from '../../health/process.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import { readProviders } from '../../pki/encryption.ts';
 import { KUBE_VIP_KUBECONFIG, KUBE_VIP_MANIFEST } from '../../render/kube-vip.ts';
 import {
@@ -21,7 +21,7 @@ import type { Observer } from '../control-plane/observer.ts';
 import type { RolloutRequest } from '../control-plane/plan.ts';
 import { isFirstBootUnfinished } from '../plan/order.ts';
 import type { Survey } from '../survey.ts';
-import type { ClusterChange, ControlPlaneNodeChange } from './refusal.ts';
+import type { ClusterChange, ControlPlaneNodeChange } from './rejection.ts';
 import { changesApiServerMinor } from './versions.ts';
 
 /** What a control-plane node runs, or should run, according to its manifests and kubelet configuration. */
@@ -96,7 +96,7 @@ export const runningOn = async (agent: Pick<NodeAgent, 'read'>): Promise<Running
   runningBy(await agent.read(RUNNING_PATHS));
 
 /** What a control-plane node runs once it has the files of this bundle. */
-export function runningWith({ files }: Bundle): Running {
+export function runningWith({ files }: NodeFiles): Running {
   return runningBy(new Map(files.map(({ path, content }) => [path, content])));
 }
 

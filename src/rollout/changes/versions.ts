@@ -10,7 +10,7 @@ import {
 import type { PodComponent } from '../../render/layout.ts';
 import { listed } from '../../util/text.ts';
 import { etcdVersions } from './etcd.ts';
-import type { ProcessChange, Refusal, Rule } from './refusal.ts';
+import type { ProcessChange, Rejection, Rule } from './rejection.ts';
 import {
   API_SERVER,
   behaviourOf,
@@ -75,7 +75,7 @@ const kubernetesSkew: Rule<ProcessChange> = (change) => {
   return [...(steps.length ? [...apart(change), ...kubelets(change, steps)] : []), ...beside(change)];
 };
 
-function skipped(steps: readonly MinorStep[]): readonly Refusal[] {
+function skipped(steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
@@ -84,7 +84,7 @@ function skipped(steps: readonly MinorStep[]): readonly Refusal[] {
 }
 
 /** A kube-apiserver that emulates the previous minor version must first run without emulation. */
-function leapt({ controlPlane }: ProcessChange): readonly Refusal[] {
+function leapt({ controlPlane }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter(({ now, wanted }) => {
     const [from, to] = [releaseIn(now, API_SERVER), releaseIn(wanted, API_SERVER)];
     return from && to && minorsBetween(from, to) === 1 && behaviourOf(wanted) - behaviourOf(now) > 1;
@@ -111,7 +111,7 @@ const patchOf = (minor: number): string => `v1.${minor}.${newestPatch(minor) ?? 
  * An older kube-apiserver may not understand everything that a newer one has stored. A downgrade is allowed while the cluster
  * still contains a kube-apiserver of the older minor version, or if the newer revision was never confirmed.
  */
-function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusal[] {
+function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const down = steps.filter(({ minors }) => minors < 0);
   const returns = (to: Release) => down.some((step) => step.isReturn && minorsBetween(step.to, to) >= 0);
   const stranded = down.filter(
@@ -132,7 +132,7 @@ function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): b
 }
 
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
-function relapse({ controlPlane, running }: ProcessChange): readonly Refusal[] {
+function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter(({ now, wanted, isReturn }) => {
     const then = behaviourOf(wanted);
     const isLower = then < (releaseIn(wanted, API_SERVER)?.minor ?? 0) && then < behaviourOf(now);
@@ -153,7 +153,7 @@ function ends(releases: ReadonlyMap<string, Release>): readonly [Release, Releas
 }
 
 /** Control-plane nodes that are not updated and would be too far behind the others. */
-function apart(change: ProcessChange): readonly Refusal[] {
+function apart(change: ProcessChange): readonly Rejection[] {
   const then = releasesOf(change, API_SERVER, 'then');
   const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(then)];
   if (!before || !after) return [];
@@ -167,7 +167,7 @@ function apart(change: ProcessChange): readonly Refusal[] {
   return [{ field: FIELD, what, way }];
 }
 
-function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusal[] {
+function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(releasesOf(change, API_SERVER, 'then'))];
   if (!before || !after) return [];
   const [oldest, newest] = after;
@@ -176,7 +176,7 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly 
     const release = releaseOf(version);
     return release ? [{ node, release }] : [];
   });
-  const refuse = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Refusal[] => {
+  const refuse = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
     const nodes = found.filter(({ release }) => skewOf('kubelet', release, apiServer) === what);
     if (!nodes.length) return [];
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
@@ -194,7 +194,7 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly 
 }
 
 /** kube-controller-manager and kube-scheduler connect to the kube-apiserver on their own node. */
-function beside({ controlPlane }: ProcessChange): readonly Refusal[] {
+function beside({ controlPlane }: ProcessChange): readonly Rejection[] {
   return controlPlane.flatMap(({ node, now, wanted }) =>
     (['kube-controller-manager', 'kube-scheduler'] as const).flatMap((component) => {
       const skew = (running: typeof now) => {

@@ -4,7 +4,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor, withoutNodeName } from '../../util/wait.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext } from './observer.ts';
-import { checkReadiness } from './proofs.ts';
+import { checkReadiness } from './readiness.ts';
 
 /** Seconds to wait for the rest of the cluster to become healthy before a node is changed. */
 export const GATE_SECONDS = scaled(60);
@@ -16,7 +16,7 @@ const RECENTLY_MS = 120_000;
  */
 const ELECTION_MS = 10_000;
 
-export interface Fleet {
+export interface ControlPlane {
   /** All reachable control-plane nodes, including those that are not updated. */
   readonly controlPlane: readonly ManagedNode[];
   /** All control-plane nodes in the cluster file. */
@@ -33,7 +33,7 @@ export interface Fleet {
  */
 export async function passGates(
   context: ApplyContext,
-  { controlPlane, nodes, isReturn = false }: Fleet,
+  { controlPlane, nodes, isReturn = false }: ControlPlane,
   node: string,
   ours: ReadonlySet<string>,
   joining?: PendingMember | undefined,

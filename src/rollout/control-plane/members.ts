@@ -1,7 +1,7 @@
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
 import { etcdSetting, type Process } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
-import { bundleDigest } from '../../node-files/node-files.ts';
+import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { joining, keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -87,10 +87,10 @@ function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Surv
   return samePlaces(peerUrlsOf(now), own.peerUrls) && !isAt(member, own.peerUrls);
 }
 
-type Wanted = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };
+type DesiredMember = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };
 
 /** The desired etcd member of a node; none with an external etcd. */
-export function desiredMembers({ name: node, bundle }: ManagedNode): readonly Wanted[] {
+export function desiredMembers({ name: node, bundle }: ManagedNode): readonly DesiredMember[] {
   const etcd = runningWith(bundle).processes.get('etcd');
   if (!etcd) return [];
   const name = etcdSetting(etcd, 'name') ?? node;
@@ -107,7 +107,7 @@ const samePlaces = (one: readonly string[], other: readonly string[]) =>
 /** Whether these are the member's peer URLs in etcd. */
 export const isAt = ({ peerUrls }: EtcdMemberView, urls: readonly string[]): boolean => samePlaces(peerUrls, urls);
 
-const isOf = ({ name, peerUrls }: Wanted, member: EtcdMemberView): boolean =>
+const isOf = ({ name, peerUrls }: DesiredMember, member: EtcdMemberView): boolean =>
   member.name === name || member.peerUrls.some((url) => peerUrls.includes(url));
 
 function takenOut(nodes: readonly string[]): BootstrapError {
@@ -139,7 +139,7 @@ export function withFirstFlags(
       join && !join.member?.name
         ? joining(node.bundle, [...before, ...others.flatMap(({ entries }) => entries)])
         : keepingFirstFlags(node.bundle, nodes.get(node.name)?.contents.get(ETCD_MANIFEST));
-    return { ...node, bundle, digest: bundleDigest(bundle) };
+    return { ...node, bundle, digest: nodeFilesDigest(bundle) };
   });
 }
 

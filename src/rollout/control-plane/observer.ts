@@ -31,14 +31,14 @@ import {
 } from '../../health/quorum.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { PodRun } from '../../machines/agent.ts';
-import { foundFile, makeBundle, manifestEffect } from '../../node-files/node-files.ts';
+import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
-import { SETTLE, type StepContext, type StepExpectations } from '../step.ts';
-import { type CheckFailure, checkReadiness, type ReadinessInput } from './proofs.ts';
+import { SETTLE_MS, type StepContext, type StepExpectations } from '../step.ts';
+import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
 
 /** The current state of the control plane. */
 export type ClusterView = ReturnType<typeof clusterView>;
@@ -57,9 +57,9 @@ export interface ApplyContext extends StepContext {
  * Milliseconds for which the results of checks that start processes on the node are reused while other checks still fail. On a
  * control-plane node whose pods are all starting, frequent checks slow them down.
  */
-const REST = 5000;
+const RECHECK_MS = 5000;
 /** Milliseconds for which the checks of all nodes share one view of etcd. */
-const VIEW_REST = 400;
+const SHARED_VIEW_MS = 400;
 
 type Trouble = Pick<ReadinessInput, 'runtime' | 'trouble'>;
 export const NO_TROUBLE: Trouble = { runtime: undefined, trouble: new Map() };
@@ -101,7 +101,7 @@ export function liveObserver(
   const etcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
   let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
   const sharedEtcd = (): Promise<EtcdView> => {
-    if (!recent || performance.now() - recent.at > VIEW_REST) recent = { at: performance.now(), view: etcd('answers') };
+    if (!recent || performance.now() - recent.at > SHARED_VIEW_MS) recent = { at: performance.now(), view: etcd('answers') };
     return recent.view;
   };
   const memories = new Map<string, Memory>();
@@ -136,7 +136,7 @@ export function liveObserver(
         const effect = isConfig ? ({ kind: 'kubelet' } as const) : manifestEffect(posix.basename(path, '.yaml'));
         return foundFile(path, Buffer.from(text), effect);
       });
-      return { ...node, bundle: makeBundle(node.name, [], files) };
+      return { ...node, bundle: makeNodeFiles(node.name, [], files) };
     },
     cluster: async () => {
       const [view, ready] = await Promise.all([
@@ -291,7 +291,7 @@ async function proofsOf(
   if (!isAllButDone) {
     // at the first check no pod can have started or crashed yet
     memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
-    if (performance.now() - memory.slow.at < REST) return { ...quick, ...memory.slow.seen };
+    if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
   }
   const [kubelet, runs, certificates, trouble] = await Promise.all([
     kubeletProof(node, asked, memory),
@@ -370,7 +370,7 @@ async function kubeletProof(node: ManagedNode, asked: readonly NodeClient[], mem
   if (renewed === undefined) return 'its Lease cannot be read from any API server';
   if (renewed === 'none' || memory.renewals.size > 2) return undefined;
   if (memory.renewals.size < 2) return 'has not renewed its Lease since its restart';
-  return now - since < SETTLE ? `is healthy; that must last ${SETTLE / 1000} s` : undefined;
+  return now - since < SETTLE_MS ? `is healthy; that must last ${SETTLE_MS / 1000} s` : undefined;
 }
 
 async function readLease({ name }: ManagedNode, asked: readonly NodeClient[], { renewals }: Memory) {

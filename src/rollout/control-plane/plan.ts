@@ -2,8 +2,8 @@ import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rewritesData } from '../changes/etcd.ts';
-import type { ClusterChange } from '../changes/refusal.ts';
-import { refusalsOf, refuse } from '../changes/refuse-changes.ts';
+import type { ClusterChange } from '../changes/rejection.ts';
+import { refusalsOf, rejectAll } from '../changes/reject-changes.ts';
 import { clusterChange } from '../changes/running.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
 import { findEmulationEnd, unknownVersions } from '../changes/versions.ts';
@@ -55,7 +55,7 @@ export async function planAll(request: RolloutRequest, observer: Observer) {
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
   const leaves = findEmulationEnd(change);
   // the caller plans again with the emulation
-  if (!isOutdated && !(leaves && request.keepsEmulation)) refuse(await refusalsOf(change));
+  if (!isOutdated && !(leaves && request.keepsEmulation)) rejectAll(await refusalsOf(change));
   const objects = await request.objectChanges(found.view);
   const nodes = controlPlane
     .filter(({ name }) => chosen.has(name))

@@ -3,7 +3,7 @@ import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
-import { revisionBundle } from '../../machines/revisions.ts';
+import { revisionFiles } from '../../machines/revisions.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
@@ -34,11 +34,11 @@ import {
 import { type Survey, survey } from '../survey.ts';
 import { askGateProgram, interrupted, takeSteps } from '../take-steps.ts';
 import { addMember, moveLeader, moveMember, promoteWhenReady, removeEtcdMember } from './change-members.ts';
-import { type Fleet, passGates } from './gates.ts';
+import { type ControlPlane, passGates } from './gates.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext, ClusterView, Observer } from './observer.ts';
 import { named, type Planned, planAll, type RolloutRequest, surveyed } from './plan.ts';
-import { checkReadiness } from './proofs.ts';
+import { checkReadiness } from './readiness.ts';
 
 /**
  * Carries out a plan. Unfinished revisions of an earlier run are completed if they are still desired, and rolled back first if
@@ -47,7 +47,7 @@ import { checkReadiness } from './proofs.ts';
  */
 export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, made: Planned): Promise<void> {
   const began = performance.now();
-  const back = await takeBackOthers(context, asked, made);
+  const back = await rollBackOthers(context, asked, made);
   const planned = back ? await planAll(asked, context.observer) : made;
   const request = { ...asked, controlPlane: planned.controlPlane };
   await takePlanned(context, request, planned);
@@ -77,7 +77,7 @@ async function takePlanned(context: ApplyContext, request: RolloutRequest, plann
   const allAtOnce = plan.mode !== 'rolling';
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce });
   if (!allAtOnce) return rollOut(context, request, steps);
-  await refuseWhereAlive(context, request, plan, steps);
+  await rejectIfRunning(context, request, plan, steps);
   await startAllAtOnce(context, steps, plan.mode);
 }
 
@@ -93,7 +93,7 @@ function bringsBack({ changes, drift }: NodePlan): boolean {
 
 /** Whether the revision that a rollback would restore contains certificates that have expired. */
 async function hadExpired({ agent }: ManagedNode, { currentRevision }: NodePlan, facts: NodeFacts): Promise<boolean> {
-  const bundle = currentRevision === undefined ? undefined : await revisionBundle(agent, currentRevision);
+  const bundle = currentRevision === undefined ? undefined : await revisionFiles(agent, currentRevision);
   if (!bundle) return false;
   return expiredOn({ bundle, facts, contents: new Map(), kubeletIdentity: '' }).wanted.length > 0;
 }
@@ -102,7 +102,7 @@ async function hadExpired({ agent }: ManagedNode, { currentRevision }: NodePlan,
  * Before all control-plane nodes are updated at once, checks again that no member or kube-apiserver has started since the plan
  * was made. The confirmation prompt may have waited for hours, and machines may have been powered on again.
  */
-async function refuseWhereAlive(context: ApplyContext, request: RolloutRequest, plan: Plan, steps: readonly Step[]) {
+async function rejectIfRunning(context: ApplyContext, request: RolloutRequest, plan: Plan, steps: readonly Step[]) {
   const { nodes, situation } = await survey(request, context.observer);
   const moved = steps.filter(({ node, plan: { observed } }) => {
     const found = nodes.get(node.name)?.facts;
@@ -144,7 +144,7 @@ async function proveReturned(
  * @returns undefined if there were none; otherwise the nodes that were rolled back, and whether they are healthy again (undefined
  *   if not checked)
  */
-async function takeBackOthers(context: ApplyContext, request: RolloutRequest, { plan, survey }: Planned) {
+async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { plan, survey }: Planned) {
   const { observer, signal, onEvent } = context;
   const others = plan.nodes.flatMap((nodePlan) => {
     const node = named(request, nodePlan.node);
@@ -262,7 +262,7 @@ export function controlPlaneChecks(
  * @param steps in the order of the plan, in which unfinished ones come first
  * @throws BootstrapError `refused` before a step, `failed` after one, with the failed checks
  */
-export async function rollOut(context: ApplyContext, fleet: Fleet, steps: readonly ControlPlaneStep[]): Promise<void> {
+export async function rollOut(context: ApplyContext, fleet: ControlPlane, steps: readonly ControlPlaneStep[]): Promise<void> {
   const { observer, signal } = context;
   const take = async (step: ControlPlaneStep, rest: readonly ControlPlaneStep[]) => {
     const { node, plan, hasBefore, leap, joining } = step;
@@ -417,7 +417,7 @@ async function goesBackTo(
   running: ReadonlyMap<string, Running>,
 ): Promise<Running | undefined> {
   const revision = isInProgress(plan) ? plan.currentRevision : undefined;
-  const bundle = revision === undefined ? undefined : await revisionBundle(agent, revision);
+  const bundle = revision === undefined ? undefined : await revisionFiles(agent, revision);
   return bundle ? runningWith(bundle) : running.get(name);
 }
 

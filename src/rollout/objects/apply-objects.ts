@@ -2,7 +2,7 @@ import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor }
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import { type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { type Fault, warning } from '../../util/errors.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
 import { grouped } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { differingFields } from './diff-objects.ts';
@@ -71,7 +71,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
 }
 
 /** The warning for a field that is kept because another manager owns it. */
-export function keptWarning({ object, field, manager }: KeptField): Fault {
+export function keptWarning({ object, field, manager }: KeptField): Diagnostic {
   const message = `${object}: ${field} is managed by "${manager}" and was not changed to the value from the cluster file`;
   return warning(message, 'to change it, delete the object and run `bootstrap apply` again');
 }

@@ -75,7 +75,7 @@ export async function applyOne(
     const before = body;
     for (const { field } of others) body = withoutField(body, field) ?? body;
     force = conflicts.length > 0 && !others.length;
-    if ((body === before && !force) || round === MOST_ROUNDS) throw refused(name, object, answer);
+    if ((body === before && !force) || round === MOST_ROUNDS) throw applyError(name, object, answer);
     kept.push(...others.map((conflict) => ({ object: name, ...conflict })));
   }
 }
@@ -91,7 +91,7 @@ function conflictsIn({ body }: ApiAnswer): readonly Omit<KeptField, 'object'>[] 
   });
 }
 
-function refused(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
+function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
   const said = kind === 'Secret' ? '' : messageOf(answer);
   const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(said);
   const hint = 'this field is immutable: delete the object and run `bootstrap apply` again';

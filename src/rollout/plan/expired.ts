@@ -1,6 +1,6 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
-import type { Bundle, BundleFile } from '../../node-files/node-files.ts';
+import type { NodeFiles, NodeFile } from '../../node-files/node-files.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
 import { lifeState } from '../../pki/life.ts';
 import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE } from '../../render/layout.ts';
@@ -17,7 +17,7 @@ export type Expired = ReturnType<typeof expiredOn>;
 export const NONE_EXPIRED: Expired = { certificates: [], etcd: false, kubelet: undefined, wanted: [] };
 
 export interface ExpiredInput {
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   readonly facts: Pick<NodeFacts, 'files' | 'clock'>;
   /** Must include the certificate files that differ from the desired ones, as `pathsToRead` does. */
   readonly contents: ReadonlyMap<string, Buffer>;
@@ -27,7 +27,7 @@ export interface ExpiredInput {
 
 const PEERS = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
 
-const certificateFiles = ({ files }: Bundle): readonly BundleFile[] =>
+const certificateFiles = ({ files }: NodeFiles): readonly NodeFile[] =>
   files.filter(({ path, sensitive }) => path.endsWith('.crt') && !sensitive);
 
 export function expiredOn({ bundle, facts, contents, kubeletIdentity }: ExpiredInput) {
@@ -64,7 +64,7 @@ export function expiredOn({ bundle, facts, contents, kubeletIdentity }: ExpiredI
  * have the same name. Certificates of external signers do not count.
  * @param text PEM
  */
-export function isFromOtherCa(bundle: Bundle, text: Buffer | string | undefined): boolean {
+export function isFromOtherCa(bundle: NodeFiles, text: Buffer | string | undefined): boolean {
   const wanted = bundle.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const [own, delivered] = [text, wanted?.content].map((each) => certificatesIn(each?.toString() ?? '')[0]);
   if (!own || !delivered) return false;
@@ -80,7 +80,7 @@ export function isFromOtherCa(bundle: Bundle, text: Buffer | string | undefined)
  * Returns a function that reads when the first certificate in a text expired. It returns undefined if the certificate is valid,
  * or was not signed by a valid CA in these files. Damaged certificates are handled as drift.
  */
-function expiry(files: readonly BundleFile[], now: number): (text: Buffer | string) => number | undefined {
+function expiry(files: readonly NodeFile[], now: number): (text: Buffer | string) => number | undefined {
   let authorities: readonly Certificate[] | undefined;
   return (text) => {
     const [leaf] = certificatesIn(text.toString());

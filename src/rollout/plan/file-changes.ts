@@ -2,7 +2,7 @@ import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/command-line.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
-import type { Bundle, BundleFile, FileEffect } from '../../node-files/node-files.ts';
+import type { NodeFiles, NodeFile, FileEffect } from '../../node-files/node-files.ts';
 import type { IndexEntry } from '../../node-files/revision-index.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/stamp.ts';
@@ -14,7 +14,7 @@ import { emitYaml } from '../../util/yaml-emit.ts';
 import type { FileChange, FileState } from './types.ts';
 
 export interface FileChangesInput {
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   readonly facts: PlanFacts;
   /** Contents of the files from `pathsToRead`, by path. */
   readonly contents: ReadonlyMap<string, Buffer>;
@@ -45,18 +45,18 @@ function handedOver({ shutOut }: PlanFacts, written: readonly FileChange[]): rea
 }
 
 /** Files of the current revision that still exist but are no longer desired. */
-export function leftovers(bundle: Bundle, facts: PlanFacts): readonly IndexEntry[] {
+export function leftovers(bundle: NodeFiles, facts: PlanFacts): readonly IndexEntry[] {
   const wanted = new Set(bundle.files.map((file) => file.path));
   return facts.index.filter(({ path }) => !wanted.has(path) && facts.files.has(path));
 }
 
-export const stateOf = (file: BundleFile): FileState => ({
+export const stateOf = (file: NodeFile): FileState => ({
   sha256: file.sha256 ?? sha256(file.content),
   mode: file.mode,
   owner: file.owner,
 });
 
-function writing(input: FileChangesInput, file: BundleFile, now: FileFacts | undefined): FileChange | undefined {
+function writing(input: FileChangesInput, file: NodeFile, now: FileFacts | undefined): FileChange | undefined {
   const after = stateOf(file);
   const before = now && seenState(now);
   if (before && now.type === 'file' && sameState(before, after)) return undefined;
@@ -76,7 +76,7 @@ function writing(input: FileChangesInput, file: BundleFile, now: FileFacts | und
 }
 
 /** Formats a manifest of another tool like bootstrap's own, so that the diff shows only differences in content. */
-function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: BundleFile): Buffer | undefined {
+function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: NodeFile): Buffer | undefined {
   const found = contents.get(path);
   const isOthers = effect.kind === 'manifest' && !facts.index.some((entry) => entry.path === path);
   const pod = found && isOthers ? readManifest(found) : undefined;
@@ -87,7 +87,7 @@ function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: Bund
  * A user who can add paths to the cluster file and see the plan must not be able to read root-only files of the node. Manifests
  * are not secret, although kubeadm makes them readable only for root.
  */
-function isRootOnly({ facts }: FileChangesInput, { path, effect }: BundleFile, now?: FileFacts): boolean {
+function isRootOnly({ facts }: FileChangesInput, { path, effect }: NodeFile, now?: FileFacts): boolean {
   const isOpen = !now || (now.mode & 0o004) !== 0 || effect.kind === 'manifest';
   return !isOpen && !facts.index.some((entry) => entry.path === path);
 }

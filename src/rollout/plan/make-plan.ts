@@ -5,7 +5,7 @@ import { fileTexts, shutdownDelay } from '../../health/process.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
-import { type Bundle, type BundleFile, bundleDigest } from '../../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, MANIFESTS } from '../../render/layout.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers, manifestReasons, stateOf } from './file-changes.ts';
@@ -86,7 +86,7 @@ interface NodePlanInput extends FileChangesInput {
  * The files whose contents the plan needs: changed public files, manifests and certificates that are removed, and unmanaged
  * manifests. None of them was secret when bootstrap installed it.
  */
-export function pathsToRead(bundle: Bundle, facts: PlanFacts): readonly string[] {
+export function pathsToRead(bundle: NodeFiles, facts: PlanFacts): readonly string[] {
   const isFile = (path: string) => facts.files.get(path)?.type === 'file';
   const changed = bundle.files.filter(
     (file) => !file.sensitive && isFile(file.path) && facts.files.get(file.path)?.sha256 !== stateOf(file).sha256,
@@ -107,7 +107,7 @@ export function planNode(input: NodePlanInput): NodePlan {
   const isOfOtherCa = isFromOtherCa(bundle, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
   return {
     node: bundle.node,
-    digest: bundleDigest(bundle),
+    digest: nodeFilesDigest(bundle),
     observed: observedDigest(facts, bundle),
     currentRevision: facts.current,
     recorded: isRecorded(bundle, facts),
@@ -171,7 +171,7 @@ function podChanges(
 function writtenPod(
   pod: string,
   change: FileChange,
-  file: BundleFile,
+  file: NodeFile,
   old: Buffer | undefined,
   changes: readonly FileChange[],
 ): PodChange | undefined {
@@ -237,7 +237,7 @@ const VERB = { create: 'is new', change: 'changes', remove: 'goes' } as const;
 
 /** Unmanaged manifests that declare the same pod as a manifest of bootstrap, as far as their contents were read. */
 function clashesOf(
-  bundle: Bundle,
+  bundle: NodeFiles,
   strays: readonly string[],
   contents: ReadonlyMap<string, Buffer>,
 ): readonly DuplicatePod[] {

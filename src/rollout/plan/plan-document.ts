@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import type { PlanFacts } from '../../machines/node-facts.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, parseJson } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -117,7 +117,7 @@ function differing(then: Entries, now: Entries): readonly string[] {
  * current revision and unfinished changes. Leaves out what changes by itself or does not matter: clock, uptime, disk space,
  * locks, kubelet state, older revisions and etcd data.
  */
-export function observedDigest(facts: PlanFacts, bundle: Bundle): string {
+export function observedDigest(facts: PlanFacts, bundle: NodeFiles): string {
   const relevant = new Set([...facts.index, ...bundle.files].map((file) => file.path));
   const files = [...facts.files]
     .filter(([path]) => relevant.has(path))

@@ -10,12 +10,12 @@ import {
 } from '../../health/pods/verdict.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
-import { foundFile, makeBundle } from '../../node-files/node-files.ts';
+import { foundFile, makeNodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { count } from '../../util/text.ts';
 import { checkResult } from '../../util/wait.ts';
-import type { CheckFailure } from '../control-plane/proofs.ts';
+import type { CheckFailure } from '../control-plane/readiness.ts';
 import type { NodeChecks, StepExpectations } from '../step.ts';
 import type { WorkerContext } from './roll-out.ts';
 
@@ -121,7 +121,7 @@ interface WorkerCheckOptions {
 }
 
 /** Milliseconds without a heartbeat after which a kubelet counts as disconnected before the step; Kubernetes uses 40 s. */
-const SILENT = 60_000;
+const NO_HEARTBEAT_MS = 60_000;
 
 const NOTHING: PodsBefore = { pods: [], runs: [] };
 const UNASKED: RuntimePods = { source: 'crictl', pods: [] };
@@ -150,7 +150,7 @@ export function workerChecks(
       heard = undefined;
       const last = step.heartbeat ? await lastHeard?.(node.name) : undefined;
       // compared with the node's clock, which the kubelet used
-      mustSpeak = last !== undefined && (await agent.facts(factsRequest(node))).clock - Date.parse(last) < SILENT;
+      mustSpeak = last !== undefined && (await agent.facts(factsRequest(node))).clock - Date.parse(last) < NO_HEARTBEAT_MS;
       if (before || !concernsPods(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };
@@ -217,5 +217,5 @@ const concernsPods = ({ changed, stops }: StepExpectations): boolean => changed.
 async function healthPortThere({ agent, name }: ManagedNode): Promise<number | undefined> {
   const found = await agent.read([KUBELET_CONFIG, KUBELET_DROP_IN]);
   const files = [...found].map(([path, content]) => foundFile(path, content, { kind: 'kubelet' }));
-  return kubeletHealthPort(makeBundle(name, [], files));
+  return kubeletHealthPort(makeNodeFiles(name, [], files));
 }

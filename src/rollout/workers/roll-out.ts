@@ -15,7 +15,7 @@ import {
   rejectChangedNode,
   replacesExistingFiles,
   revertStep,
-  SETTLE,
+  SETTLE_MS,
   type StepContext,
   stageStep,
   takeStep,
@@ -63,7 +63,7 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
 async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
   const due = await settled(context, planned);
   if (!due) return { kind: 'done' };
-  await refuseCutOff(due);
+  await rejectLossOfAccess(due);
   await askGateProgram(context, due.node.name);
   const { node, plan } = due;
   const staged = await stageStep(context, due, context.deliver);
@@ -71,7 +71,7 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   const [proofSeconds, confirmSeconds] = hasBefore
     ? [context.proofSeconds, context.confirmSeconds]
     : [context.bootSeconds, 0];
-  const settleMs = Math.min(context.settleMs ?? SETTLE, (proofSeconds * 1000) / 4);
+  const settleMs = Math.min(context.settleMs ?? SETTLE_MS, (proofSeconds * 1000) / 4);
   const { wasActive } = staged;
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
@@ -91,7 +91,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   context.onEvent({ kind: 'reverting', node: node.name, why: [why] });
   const began = performance.now();
   const { lastHeard } = context;
-  const checks = workerChecks(node, { settleMs: SETTLE, isPlaced: true, wasActive: true, lastHeard });
+  const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
   const changed = planned.plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
   await checks.begin({ stops: [], changed, heartbeat: planned.plan.kubelet !== 'none' });
   await revertStep(node, 'a different revision is desired');
@@ -112,7 +112,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
  * A kubelet that is configured with an unreachable API endpoint keeps running, so the node itself would look healthy.
  * @throws BootstrapError `refused` if the node cannot connect to the new endpoint
  */
-async function refuseCutOff({ node, plan }: WorkerPlan): Promise<void> {
+async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
   const wanted = node.bundle.files.find(({ path }) => path === KUBELET_KUBECONFIG);
   if (!wanted || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
   const now = serverIn((await node.agent.read([KUBELET_KUBECONFIG])).get(KUBELET_KUBECONFIG)?.toString() ?? '');

@@ -24,7 +24,7 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { Findings, Site, Task } from './plan.ts';
+import type { TaskInput, TaskContext, Task } from './plan.ts';
 import { requirePodNetworkCheck } from './pod-network.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
@@ -40,7 +40,7 @@ export const apiObjects: Task = (found) => {
   const desired = desiredObjects(found);
   if (!desired) return undefined;
   const objects = desired.objects.filter((each) => !waitsForWorkers(found, each));
-  const run = async (site: Site) => {
+  const run = async (site: TaskContext) => {
     const isNew = await isNewCluster(found);
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
@@ -61,7 +61,7 @@ export const apiObjects: Task = (found) => {
 const CLUSTER_INFO_PATH = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
 
 /** Whether this is the first `apply`, or the first one has ended before it created the API objects. */
-async function isNewCluster({ controlPlane, connections }: Findings): Promise<boolean> {
+async function isNewCluster({ controlPlane, connections }: TaskInput): Promise<boolean> {
   if (controlPlane?.planned.plan.mode === 'first-boot') return true;
   const retry = retryFor(scaled(60), connections.signal);
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
@@ -77,14 +77,14 @@ export const areWorkersFirst = ({ loadBalancer }: Pick<Cluster, 'loadBalancer'>)
   loadBalancer.type === 'local';
 
 /** New CoreDNS pods get the name servers of the kubelet that starts them. */
-function waitsForWorkers({ controlPlane, workers, loaded: { cluster } }: Findings, { kind, name }: ClusterObject) {
+function waitsForWorkers({ controlPlane, workers, loaded: { cluster } }: TaskInput, { kind, name }: ClusterObject) {
   const isCoreDns = kind === 'Deployment' && name === 'coredns';
   const isRolling = controlPlane?.planned.plan.mode === 'rolling';
   return isCoreDns && isRolling && workers.length > 0 && !areWorkersFirst(cluster);
 }
 
 /** Undefined if nothing differs, or if no API server responds and no control-plane node changes. */
-function desiredObjects({ controlPlane }: Pick<Findings, 'controlPlane'>): ClusterObjects | undefined {
+function desiredObjects({ controlPlane }: Pick<TaskInput, 'controlPlane'>): ClusterObjects | undefined {
   if (!controlPlane) return undefined;
   const { objects, nodes } = controlPlane.planned.plan;
   const isDue = objects ? objects.length > 0 : nodes.some(nodeChanges);
@@ -100,7 +100,7 @@ export function objectsOf(
   return { ...desired, objects: [...desired.objects, generationsObject(trust)] };
 }
 
-async function deliver({ run, objects }: Site, { connections }: Findings, desired: ClusterObjects): Promise<void> {
+async function deliver({ run, objects }: TaskContext, { connections }: TaskInput, desired: ClusterObjects): Promise<void> {
   const { changed, unregistered } = await deliverObjects(run, await readyApi(connections), desired);
   if (unregistered.length) throw notRegistered(unregistered, REGISTER_SECONDS);
   objects.push(...changed);

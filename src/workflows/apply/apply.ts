@@ -11,7 +11,7 @@ import {
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
 import { apisOf, type Connections, withConnections } from '../../operation/connections.ts';
-import { recorded } from '../../operation/history.ts';
+import { recordInHistory } from '../../operation/history.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import { machinesFor } from '../../operation/nodes.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
@@ -39,13 +39,13 @@ import {
 import { oldRevisions } from './old-revisions.ts';
 import { missingPackages, packages } from './packages.ts';
 import {
-  type Findings,
+  type TaskInput,
   type PlannedTask,
   type PlanRequest,
   planApply,
   planDigest,
   type RolloutPlan,
-  type Site,
+  type TaskContext,
   stage,
   type Task,
 } from './plan.ts';
@@ -160,7 +160,7 @@ export async function apply(run: Run, request: ApplyClusterRequest): Promise<App
   const { cluster } = loaded;
   const render = async (known: FromNodes = {}) => {
     const options = { onKey, dryRun: frozen === true, ...known };
-    if (kept) await refuseNewKeys(space, loaded, options);
+    if (kept) await rejectNewKeys(space, loaded, options);
     const rendered = await renderClusterDirectory(space, loaded, options);
     if (frozen) requireSaved(rendered);
     showRendered(rendered);
@@ -168,7 +168,7 @@ export async function apply(run: Run, request: ApplyClusterRequest): Promise<App
   };
   const rendered = await run.step('rendering the cluster directory', () => render());
   const check =
-    kept && ((plan: Plan, { bundles }: RenderedDirectory) => refuseMoved(kept, plan, planDigest(loaded, bundles)));
+    kept && ((plan: Plan, { bundles }: RenderedDirectory) => rejectOutdatedPlan(kept, plan, planDigest(loaded, bundles)));
   const machines = machinesFor(cluster, chosen);
   return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
     const input = { space, cluster, connections, rendered, chosen, drop, frozen };
@@ -234,11 +234,11 @@ export function applyRendered(
     rejectStaleDirectory(plan.outdated);
     if (isStopped(request, found)) return { plan, revisions: new Map(), objects: [], unreached, uncertified };
     request.check?.(plan, found.rendered);
-    const names = request.loaded.cluster.nodes.map(({ name }) => name);
-    refusePartOfFirstBoot(plan, request.chosen, names);
+    const names = request.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+    rejectPartOfFirstBoot(plan, request.chosen, names);
     if (planChanges(plan)) {
       request.show(plan, unreached);
-      refuseBlocked(found);
+      rejectBlocked(found);
       await request.confirm();
     }
     return { plan, unreached, uncertified, ...(await runTasks(run, found, request)) };
@@ -265,7 +265,7 @@ export async function runTasks(
     proofSeconds: plan.mode === 'rolling' ? times.proofSeconds : times.bootSeconds,
     confirmSeconds: times.confirmSeconds,
   };
-  const site: Site = { run, context, times, revisions, objects: [] };
+  const site: TaskContext = { run, context, times, revisions, objects: [] };
   const due = tasks.filter(({ always }) => always || planChanges(plan));
   const perform = async (what: 'prepare' | 'run') => {
     for (const { step, [what]: work } of due)
@@ -291,12 +291,12 @@ export async function runTasks(
     objects: site.objects.length,
   });
   const record = { space, apis: apisOf(connections), changes, onFailure: connections.onFailure };
-  await (planChanges(plan) ? recorded(record, carryOut) : carryOut());
+  await (planChanges(plan) ? recordInHistory(record, carryOut) : carryOut());
   return { revisions, objects: site.objects };
 }
 
 /** @throws BootstrapError `refused` with everything that prevents changes on the machines */
-function refuseBlocked({ obstacles, ahead }: Pick<RolloutPlan, 'obstacles' | 'ahead'>): void {
+function rejectBlocked({ obstacles, ahead }: Pick<RolloutPlan, 'obstacles' | 'ahead'>): void {
   const all = [...obstacles, ...ahead];
   if (!all.length) return;
   const message = ['these problems prevent the change, so nothing was changed:', ...all].join('\n  ');
@@ -307,7 +307,7 @@ function refuseBlocked({ obstacles, ahead }: Pick<RolloutPlan, 'obstacles' | 'ah
   );
 }
 
-function refuseMoved({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, now: Plan, digest: string): void {
+function rejectOutdatedPlan({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, now: Plan, digest: string): void {
   const moved = changesSincePlan(plan, now, digest);
   if (!moved.length) return;
   const message = [`the plan in ${file} is out of date:`, ...moved.map((line) => `  ${line}`)].join('\n');
@@ -315,7 +315,7 @@ function refuseMoved({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, n
 }
 
 /** A saved plan does not include certificates that would be issued only now. */
-async function refuseNewKeys(space: Workspace, loaded: CheckedCluster, options: RenderDirectoryOptions): Promise<void> {
+async function rejectNewKeys(space: Workspace, loaded: CheckedCluster, options: RenderDirectoryOptions): Promise<void> {
   const [first] = (await renderClusterDirectory(space, loaded, { ...options, dryRun: true })).pki;
   if (!first) return;
   const message = `the plan is out of date: ${first.path} would be reissued`;
@@ -338,7 +338,7 @@ function requireSaved({ unsaved }: RenderedDirectory): void {
 }
 
 /** The initial etcd members need each other: a single one would wait for the others until the timeout. */
-function refusePartOfFirstBoot({ mode, nodes, expired }: Plan, chosen: ReadonlySet<string>, all: readonly string[]) {
+function rejectPartOfFirstBoot({ mode, nodes, expired }: Plan, chosen: ReadonlySet<string>, all: readonly string[]) {
   if (mode === 'rolling' || all.every((node) => chosen.has(node)) || !nodes.some(nodeChanges)) return;
   if (mode === 'renewal') {
     const left = [...expired.keys()].filter((node) => !chosen.has(node));
@@ -351,7 +351,7 @@ function refusePartOfFirstBoot({ mode, nodes, expired }: Plan, chosen: ReadonlyS
 }
 
 /** Records the cluster's generation on the control-plane nodes: afterwards, older copies of the cluster directory are rejected. */
-function generation({ connections, rendered, unnoted }: Findings): PlannedTask {
+function generation({ connections, rendered, unnoted }: TaskInput): PlannedTask {
   const agents = connections.controlPlane.map(({ agent }) => agent).filter((agent) => unnoted.includes(agent));
   return {
     step: 'recording the generation on the nodes',
@@ -361,7 +361,7 @@ function generation({ connections, rendered, unnoted }: Findings): PlannedTask {
 }
 
 /** Takes an etcd snapshot, if the change could damage the data. */
-function snapshot({ controlPlane, space, loaded, rendered, connections, frozen }: Findings): PlannedTask | undefined {
+function snapshot({ controlPlane, space, loaded, rendered, connections, frozen }: TaskInput): PlannedTask | undefined {
   if (!controlPlane?.planned.endangersData) return undefined;
   const folder = join(space.dir, SNAPSHOT_FOLDERS[0]);
   if (frozen && !existsSync(folder)) {
@@ -371,22 +371,22 @@ function snapshot({ controlPlane, space, loaded, rendered, connections, frozen }
   return { run: ({ run }) => takeSnapshot(run, { space, cluster: loaded.cluster, rendered, connections }) };
 }
 
-function controlPlaneNodes({ controlPlane }: Findings): PlannedTask | undefined {
+function controlPlaneNodes({ controlPlane }: TaskInput): PlannedTask | undefined {
   if (!controlPlane) return undefined;
   const { request, planned } = controlPlane;
   return { step: 'control-plane nodes', run: ({ context }) => rollOutPlan(context, request, planned) };
 }
 
-function workersBeforeObjects(found: Findings): PlannedTask | undefined {
+function workersBeforeObjects(found: TaskInput): PlannedTask | undefined {
   return areWorkersFirst(found.loaded.cluster) ? workers(found) : undefined;
 }
 
-function workersAfterObjects(found: Findings): PlannedTask | undefined {
+function workersAfterObjects(found: TaskInput): PlannedTask | undefined {
   return areWorkersFirst(found.loaded.cluster) ? undefined : workers(found);
 }
 
 /** For task lists that change no API objects. */
-function workers({ workers: plans, connections, rendered, deliver }: Findings): PlannedTask {
+function workers({ workers: plans, connections, rendered, deliver }: TaskInput): PlannedTask {
   const claimAndStage = async (node: ManagedNode) => {
     await node.agent.claim(rendered.trust.generations);
     return stage(node);

@@ -17,7 +17,7 @@ import {
 import { findStaleDirectory, type GenerationRecords, readGenerationRecords } from '../../health/generations.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
 import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, withBundles } from '../../operation/connections.ts';
+import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { newerCertificates } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -106,7 +106,7 @@ export async function resolveFromNodes(
   const nodes = frozen ? [...connections.controlPlane, ...connections.workers] : [];
   const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
   const rendered = certificates.length ? await again({ certificates }) : input.rendered;
-  const known = { ...input, rendered, connections: withBundles(connections, rendered.bundles) };
+  const known = { ...input, rendered, connections: withDesiredFiles(connections, rendered.bundles) };
   return resolveEndpoints(run, known, (endpoints) => again({ endpoints, certificates }));
 }
 
@@ -139,7 +139,7 @@ export function resolveEndpoints(
     const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
     if (!hasRun && drop === undefined) return unresolved;
     const known = knownTo(rendered, cluster);
-    refuseHalf(controlPlane, chosen, known.current);
+    rejectPartialChange(controlPlane, chosen, known.current);
     const api = await readyApi(connections).catch(() => undefined);
     const most = drop === undefined ? MOST_ASKED : undefined;
     const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
@@ -147,7 +147,7 @@ export function resolveEndpoints(
     const found = endpointsFound(known, seen, wantedNames(connections), now);
     const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await again(settled);
-    const changed = withBundles(connections, fresh.bundles);
+    const changed = withDesiredFiles(connections, fresh.bundles);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
     return { rendered: fresh, connections: changed, endpoints, witnesses };
   });
@@ -158,7 +158,7 @@ const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonl
 
 /** Undefined if the API does not show them. Callers that need them report the reason. */
 async function clientsOf(
-  { nodes, proxy }: Cluster,
+  { controlPlaneNodes: nodes, proxy }: Cluster,
   { former }: RenderedDirectory,
   api: ApiClient,
   most: number | undefined,
@@ -194,7 +194,7 @@ export async function endpointsOf(
 }
 
 /** Rejects a partial update: the load balancer of the new endpoint may forward clients to any control-plane node. */
-function refuseHalf(controlPlane: ReadonlyMap<string, Reachable>, chosen: ReadonlySet<string>, { host }: HostPort) {
+function rejectPartialChange(controlPlane: ReadonlyMap<string, Reachable>, chosen: ReadonlySet<string>, { host }: HostPort) {
   const left = [...controlPlane].filter(
     ([name, { names }]) => !chosen.has(name) && names.length && !isFor(names, host),
   );

@@ -6,7 +6,7 @@ import type { HostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf, nodeAddresses } from '../../kubernetes/manifest.ts';
 import type { Reach } from '../../machines/transport.ts';
-import { anyApi, type Connections, withBundles } from '../../operation/connections.ts';
+import { anyApi, type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
@@ -49,7 +49,7 @@ export async function withoutEarlyChecks(
   return {
     ...resolved,
     rendered: { ...rendered, bundles },
-    connections: withBundles(connections, bundles),
+    connections: withDesiredFiles(connections, bundles),
     uncertified,
   };
 }

@@ -1,14 +1,14 @@
 import { retryFor } from '../../clients/api-retry.ts';
 import { hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from '../../health/endpoints/clients.ts';
-import { findApi, refuseUnknownEndpoint, type SeenApi } from '../../health/find-api.ts';
+import { findApi, rejectUnknownEndpoint, type SeenApi } from '../../health/find-api.ts';
 import { beginApiChange } from '../../operation/change.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { FailureReport } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { balancerRefusals, networkRefusals } from '../../rollout/changes/network.ts';
-import { refuse } from '../../rollout/changes/refuse-changes.ts';
+import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import { applyObjects, keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { diffObjects } from '../../rollout/objects/diff-objects.ts';
@@ -63,7 +63,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   try {
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
     const record = await beginApiChange(api, { space, rendered });
-    refuse([
+    rejectAll([
       ...(await networkRefusals(api, cluster.networking)),
       ...(cluster.loadBalancer.type === 'local' ? await balancerRefusals(api, []) : []),
     ]);
@@ -91,13 +91,13 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
             cluster.loadBalancer.type !== 'local' &&
             fields.some((field) => field.includes('kubeconfig.conf')))),
     );
-    if (isMoving && !isHeld) await refuseUnknownEndpoint(cluster, signal);
+    if (isMoving && !isHeld) await rejectUnknownEndpoint(cluster, signal);
     await request.confirm();
     if (isMoving && isHeld) {
       // kube-vip takes over the address some seconds after it gets its permissions
       await applyObjects(api, { objects: kubeVipRights(wanted.objects), nodes: [] }, { signal });
       await pause(HOLD_MS, signal);
-      await refuseUnknownEndpoint(cluster, signal);
+      await rejectUnknownEndpoint(cluster, signal);
     }
     const objects: string[] = [];
     let reportFailure: FailureReport | undefined;

@@ -17,7 +17,7 @@ import { moveLeader } from '../../rollout/control-plane/change-members.ts';
 import { passGates } from '../../rollout/control-plane/gates.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
 import { drainObstacles, nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
-import { lastLogLines, type NodeChecks, SETTLE } from '../../rollout/step.ts';
+import { lastLogLines, type NodeChecks, SETTLE_MS } from '../../rollout/step.ts';
 import { askGateProgram, type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
@@ -26,7 +26,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { jsonText, textAt } from '../../util/json.ts';
 import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
 import { retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
-import type { Findings, PlannedTask, Site, Task } from './plan.ts';
+import type { TaskInput, PlannedTask, TaskContext, Task } from './plan.ts';
 import { drain } from './removed-nodes.ts';
 
 /** Installs and upgrades kubelets and container runtimes (spec.packages). */
@@ -35,7 +35,7 @@ export const packages: Task = (found) => plan(found, () => true);
 /** Installs them only on machines that lack one of the two. */
 export const missingPackages: Task = (found) => plan(found, lacksKubeletOrRuntime);
 
-async function plan(found: Findings, isDue: (change: PackageChange) => boolean): Promise<PlannedTask | undefined> {
+async function plan(found: TaskInput, isDue: (change: PackageChange) => boolean): Promise<PlannedTask | undefined> {
   const { connections, machines, force, signal, isStale } = found;
   const { cluster } = found.loaded;
   const { packages: settings } = cluster;
@@ -193,11 +193,11 @@ async function preparePackages(
  * node does not become ready, its previous version is reinstalled and the upgrade stops.
  */
 async function upgradePackages(
-  { run, context, times }: Site,
-  { connections: all, controlPlane, loaded, force = false }: Findings,
+  { run, context, times }: TaskContext,
+  { connections: all, controlPlane, loaded, force = false }: TaskInput,
   changes: readonly PackageChange[],
 ): Promise<void> {
-  const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.nodes.map(({ name }) => name) };
+  const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
   // with the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.request.controlPlane }) };
   const due = machinesOf(connections, changes).filter(({ change }) => !lacksKubeletOrRuntime(change));
@@ -205,7 +205,7 @@ async function upgradePackages(
   const held = await heldBack(await readyApi(connections), due);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
   const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);
-  const onWorker = { settleMs: SETTLE, isPlaced: false, wasActive: true, lastHeard };
+  const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, lastHeard };
   const ready = due.filter(({ node }) => !held.has(node.name));
   const steps = ready.map(({ node, change }) => {
     const isOwn = connections.controlPlane.some(({ name }) => name === node.name);
@@ -278,7 +278,7 @@ async function upgradeNode(run: Run, upgrade: NodeUpgrade): Promise<StepOutcome>
     if (!change.programs.length) {
       // an earlier run was interrupted before the node was healthy
       await checks.begin({ stops: [], changed: [], heartbeat: false });
-      const pending = await proven(run, upgrade, seconds);
+      const pending = await awaitHealthy(run, upgrade, seconds);
       if (pending.length)
         throw new BootstrapError('failed', `${node.name} does not become healthy: ${pending.join('; ')}`);
     }
@@ -321,7 +321,7 @@ async function upgradeProgram(run: Run, upgrade: NodeUpgrade, change: ProgramCha
   await checks.begin({ stops: [], changed: [], heartbeat: program === 'kubelet' });
   run.waiting(`${name}: installing ${program} ${to}`);
   await withoutControlPlane(upgrade, change, () => packages?.install(program));
-  const pending = await proven(run, upgrade, seconds);
+  const pending = await awaitHealthy(run, upgrade, seconds);
   const now = (await packages?.installed())?.versions[program] ?? to;
   if (!pending.length) {
     const took = secondsText((performance.now() - began) / 1000);
@@ -330,18 +330,18 @@ async function upgradeProgram(run: Run, upgrade: NodeUpgrade, change: ProgramCha
     return;
   }
   const message = `${name} does not become healthy with ${program} ${now}: ${pending.join('; ')}`;
-  const lines = [message, await lastLogLines(node, pending), await reverted(run, upgrade, change)];
+  const lines = [message, await lastLogLines(node, pending), await rollBackProgram(run, upgrade, change)];
   throw new BootstrapError('failed', lines.filter(Boolean).join('\n'));
 }
 
 /** Reinstalls the previous version. @returns the result as text */
-async function reverted(run: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {
+async function rollBackProgram(run: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {
   const { program, from } = change;
   const { node, checks } = upgrade;
   try {
     await checks.begin({ stops: [], changed: [], heartbeat: program === 'kubelet' });
     await withoutControlPlane(upgrade, change, () => node.packages?.back(program));
-    const left = await proven({ ...run, signal: new AbortController().signal }, upgrade, 120);
+    const left = await awaitHealthy({ ...run, signal: new AbortController().signal }, upgrade, 120);
     const state = left.length ? `but the node is not healthy: ${left.join('; ')}` : 'and the node is healthy';
     return `${program} ${from} was reinstalled, ${state}`;
   } catch (error) {
@@ -350,7 +350,7 @@ async function reverted(run: Run, upgrade: NodeUpgrade, change: ProgramChange): 
   }
 }
 
-function proven({ signal, waiting }: Run, { node: { name }, checks }: NodeUpgrade, seconds: number) {
+function awaitHealthy({ signal, waiting }: Run, { node: { name }, checks }: NodeUpgrade, seconds: number) {
   const onPending = (pending: readonly string[]) => waiting(`${name}: waiting for ${pending.join('; ')}`);
   const look = () => retryable(name, () => checks.isProven(), ['unreachable', 'failed']);
   return waitFor(look, { seconds, signal, onPending, pauseMs: 1000, watch: checks.watch });

@@ -6,10 +6,10 @@ import { ETCD_MANIFEST } from '../../health/managed-node.ts';
 import { etcdDataDir } from '../../health/process.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/through-api.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
-import { type Bundle, type BundleFile, foundFile, manifestEffect } from '../../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, foundFile, manifestEffect } from '../../node-files/node-files.ts';
 import { effectWord } from '../../node-files/revision-index.ts';
 import { inventoryOf, removedNodeNames } from '../../operation/cluster-directory.ts';
-import { type ReaderInput, type ReaderSite, withReader } from '../../operation/reader.ts';
+import { type ReaderInput, type ReaderContext, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { listPki } from '../../pki/list.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
@@ -17,8 +17,8 @@ import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { encryptionFlag } from '../../rollout/changes/etcd.ts';
 import { networkRefusals } from '../../rollout/changes/network.ts';
-import type { ProcessChange } from '../../rollout/changes/refusal.ts';
-import { processRefusals, refuse } from '../../rollout/changes/refuse-changes.ts';
+import type { ProcessChange } from '../../rollout/changes/rejection.ts';
+import { processRefusals, rejectAll } from '../../rollout/changes/reject-changes.ts';
 import { runningBy, runningWith } from '../../rollout/changes/running.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
 import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
@@ -53,10 +53,10 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
       rejectBuiltinObjects(loaded.addons(), desired.objects);
       // missing in git if keys are not encrypted
       const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
-      const leaves = outdated ? undefined : await refuseChanges(cluster, nodesSeen, chosen, site);
+      const leaves = outdated ? undefined : await rejectChanges(cluster, nodesSeen, chosen, site);
       const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, site);
       const removed = await listRemovedNodes(api, former);
-      const isControlPlaneNode = ({ node }: NodePlan) => cluster.nodes.some(({ name }) => name === node);
+      const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
       return {
         ...emptyPlan(cluster.name),
         nodes: plans.filter(isControlPlaneNode),
@@ -83,7 +83,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
 }
 
 /** Control-plane nodes that bootstrap has set up and that are no longer in the cluster file. */
-function leftControlPlane(cluster: Cluster, { view }: ReaderSite): ReadonlySet<string> {
+function leftControlPlane(cluster: Cluster, { view }: ReaderContext): ReadonlySet<string> {
   const wanted = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
   const ours = [...view.pods.values()].filter((pod) => textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST));
   return new Set(ours.map((pod) => textAt(pod, 'spec', 'nodeName')).filter((name) => name && !wanted.has(name)));
@@ -95,7 +95,7 @@ type Reissued = ReadonlyMap<string, FileChange['certificates']>;
 
 type SeenNode = ReturnType<typeof lookAtNode>;
 
-function lookAtNode(bundle: Bundle, site: ReaderSite) {
+function lookAtNode(bundle: NodeFiles, site: ReaderContext) {
   const { contact, contents: manifests, health } = nodeThroughApi(site.view, bundle);
   const isKnown = contact.kind === 'api' && contact.isKnown;
   const wanted = keepingFirstFlags(bundle, manifests.get(ETCD_MANIFEST));
@@ -108,11 +108,11 @@ function lookAtNode(bundle: Bundle, site: ReaderSite) {
  * Rejects changes that would break a running cluster. @returns the emulation that would end, if `apply` would keep it
  * @throws BootstrapError `refused`
  */
-async function refuseChanges(
+async function rejectChanges(
   cluster: Cluster,
   nodes: readonly SeenNode[],
   chosen: ReadonlySet<string>,
-  { api, view }: ReaderSite,
+  { api, view }: ReaderContext,
 ): Promise<EmulationEnd | undefined> {
   const there = nodes.flatMap(({ wanted, files, isReady }) => {
     const now = runningBy(new Map(files.map(({ path, content }) => [path, content])));
@@ -136,7 +136,7 @@ async function refuseChanges(
   const leaves = findEmulationEnd(change);
   // `apply` would keep the emulation, which is a different change
   if (!leaves)
-    refuse([
+    rejectAll([
       ...(await processRefusals(change)),
       ...encryptionFlag(change),
       ...(await networkRefusals(api, cluster.networking)),
@@ -160,10 +160,10 @@ function planSeen({ wanted, isKnown, files }: SeenNode, reissued: Reissued, diff
 
 /** The files of an existing node: manifests according to its pods, others as last rendered, or assumed to be the desired ones. */
 function filesSeen(
-  { node, files }: Bundle,
+  { node, files }: NodeFiles,
   manifests: ReadonlyMap<string, Buffer>,
-  { rendered, isRendered }: ReaderSite,
-): readonly BundleFile[] {
+  { rendered, isRendered }: ReaderContext,
+): readonly NodeFile[] {
   const wanted = files.flatMap((file) => {
     if (isOfControlPlane(file)) {
       const content = manifests.get(file.path);
@@ -179,7 +179,7 @@ function filesSeen(
 }
 
 /** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
-function factsOf(files: readonly BundleFile[], isKnown: boolean): PlanFacts {
+function factsOf(files: readonly NodeFile[], isKnown: boolean): PlanFacts {
   return {
     kubelet: { active: 'unknown', enabled: 'unknown' },
     files: new Map(files.map((file) => [file.path, { type: 'file', ...stateOf(file) }])),
@@ -191,7 +191,7 @@ function factsOf(files: readonly BundleFile[], isKnown: boolean): PlanFacts {
 }
 
 /** Which certificates would be issued again because they expire soon or no longer match the cluster file. */
-function certificateChanges({ space, loaded: { cluster } }: ReaderInput, { store }: ReaderSite): Reissued {
+function certificateChanges({ space, loaded: { cluster } }: ReaderInput, { store }: ReaderContext): Reissued {
   const inventory = inventoryOf(space, cluster);
   const now = new Date();
   const { certificates } = listPki(inventory, store, { now });

@@ -14,9 +14,9 @@ import {
 } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { NodeClient } from '../../health/node-client.ts';
-import { type Finding, findingLines, isUnprovisioned } from '../../health/preflight/checks.ts';
+import { type PreflightFinding, findingLines, isUnprovisioned } from '../../health/preflight/checks.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
-import { type Bundle, bundleDigest } from '../../node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { rejectUnreachable, withConnections } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
@@ -141,7 +141,7 @@ export async function planRollout(
   const witnesses = new Map([...known, ...read]);
   const outdated = findStaleDirectory(trust, [...witnesses.values()]);
   const isStale = outdated !== undefined;
-  const rollout = cluster.nodes.some(({ name }) => chosen.has(name))
+  const rollout = cluster.controlPlaneNodes.some(({ name }) => chosen.has(name))
     ? { ...(await rolloutRequestOf(request, resolved, warn)), isOutdated: isStale }
     : undefined;
   const planned = rollout && (await planAll(rollout, connections.observer));
@@ -149,7 +149,7 @@ export async function planRollout(
     hosts.filter(({ name }) => !unreachable.has(name)),
     { diff: await loadUnifiedDiff(), now: Date.now, alone: rollout === undefined },
   );
-  const isControlPlaneNode = (name: string) => cluster.nodes.some((node) => node.name === name);
+  const isControlPlaneNode = (name: string) => cluster.controlPlaneNodes.some((node) => node.name === name);
   const away = [...connections.unreachable].filter(([name]) => chosen.has(name) && !isControlPlaneNode(name));
   const unreached = new Map([...away, ...unreachable, ...plannedWorkers.unreachable]);
   if (!planned && !workers.length) rejectUnreachable([...unreached.values()]);
@@ -169,12 +169,12 @@ export async function planRollout(
   const reachable = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
   const problems = await runPreflight(cluster, fresh, signal, reachable);
   // a recovery continues despite failed checks
-  const isInTheWay = ({ severity }: Finding) => severity === 'error' && !force && !createsNewEtcd;
+  const isInTheWay = ({ severity }: PreflightFinding) => severity === 'error' && !force && !createsNewEtcd;
   const own = (planned?.plan.nodes ?? []).flatMap((nodePlan): readonly ChangingNode[] => {
     const node = planned?.controlPlane.find(({ name }) => name === nodePlan.node);
     return node ? [{ node, plan: nodePlan }] : [];
   });
-  const findings: Findings = {
+  const findings: TaskInput = {
     ...request,
     ...resolved,
     controlPlane,
@@ -261,7 +261,7 @@ async function rolloutRequestOf(
         ...(await planAddons(client, loaded, objects.objects, { warn })),
         ...(await approvals(client, cluster, rendered.identities)),
         // nodes that are not updated may still need it
-        ...(!hasKubeVip(cluster) && cluster.nodes.every(({ name }) => chosen.has(name))
+        ...(!hasKubeVip(cluster) && cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))
           ? await formerRights(client)
           : []),
       ]
@@ -271,7 +271,7 @@ async function rolloutRequestOf(
     objects,
     cluster: cluster.name,
     controlPlane,
-    nodes: cluster.nodes.map(({ name }) => name),
+    nodes: cluster.controlPlaneNodes.map(({ name }) => name),
     hasOwnEtcd: cluster.etcd.kind === 'local',
     chosen,
     diff: await loadUnifiedDiff(),
@@ -326,10 +326,10 @@ async function answers(nodeClients: readonly NodeClient[], endpoint: Cluster['en
 /** SHA-256 (hex) of all desired files and of the cluster settings after profiles and options. */
 export function planDigest(
   { cluster, addons }: Pick<CheckedCluster, 'cluster' | 'addons'>,
-  bundles: readonly Bundle[],
+  bundles: readonly NodeFiles[],
 ): string {
   const hash = createHash('sha256').update(`${cluster.name}\0${cluster.version.text}\0`);
-  for (const bundle of bundles) hash.update(`${bundle.node}\0${bundleDigest(bundle)}\0`);
+  for (const bundle of bundles) hash.update(`${bundle.node}\0${nodeFilesDigest(bundle)}\0`);
   for (const { name, objects } of addons() ?? []) hash.update(`${name}\0${jsonText(objects)}\0`);
   return hash.digest('hex');
 }
@@ -340,7 +340,7 @@ export function planDigest(
  * @returns undefined if there is nothing to do
  */
 export type Task = (
-  found: Findings,
+  found: TaskInput,
   earlier: readonly PlannedTask[],
 ) => PlannedTask | undefined | Promise<PlannedTask | undefined>;
 
@@ -356,14 +356,14 @@ export interface PlannedTask {
   /** Run it even if the plan changes nothing. */
   readonly always?: boolean;
   /** Runs once the user has confirmed the plan, while the cluster is still unchanged. */
-  readonly prepare?: (site: Site) => Promise<unknown>;
-  readonly run?: (site: Site) => Promise<unknown>;
+  readonly prepare?: (site: TaskContext) => Promise<unknown>;
+  readonly run?: (site: TaskContext) => Promise<unknown>;
   /** Runs if this task or another one fails. */
-  readonly afterFailure?: (site: Site) => Promise<unknown>;
+  readonly afterFailure?: (site: TaskContext) => Promise<unknown>;
 }
 
 /** The input for planning a task. */
-export interface Findings extends PlanRequest, ResolvedEndpoints, Pick<RolloutPlan, 'controlPlane' | 'workers'> {
+export interface TaskInput extends PlanRequest, ResolvedEndpoints, Pick<RolloutPlan, 'controlPlane' | 'workers'> {
   readonly signal: AbortSignal;
   /** The cluster directory is stale, so nothing may be changed. */
   readonly isStale: boolean;
@@ -378,7 +378,7 @@ export interface Findings extends PlanRequest, ResolvedEndpoints, Pick<RolloutPl
 }
 
 /** The context for running a task. */
-export interface Site {
+export interface TaskContext {
   readonly run: Run;
   readonly context: ApplyContext;
   readonly times: RolloutTimes;

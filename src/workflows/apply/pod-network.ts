@@ -16,7 +16,7 @@ import { type CheckResult, waitFor } from '../../util/wait.ts';
 import type { Applied, ApplyRequest } from './apply.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
-const PATIENCE = scaled(120);
+const GIVE_UP_SECONDS = scaled(120);
 
 /** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
 const PENDING = 'pod-network';
@@ -33,7 +33,7 @@ async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boo
 
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
 export async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
-  if (!cluster.nodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
+  if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
   const list = async () => (await readyApi(connections, 0)).list('/api/v1/nodes', { signal: connections.signal });
   return list().then(
     (nodes) => !hasSchedulableNode(nodes),
@@ -54,7 +54,7 @@ export async function awaitPodNetwork(
 ): Promise<boolean> {
   const { cluster } = loaded;
   const isFirstBoot = plan.mode === 'first-boot';
-  if (!cluster.nodes.length || !allNodes(cluster).every(({ name }) => chosen.has(name))) return false;
+  if (!cluster.controlPlaneNodes.length || !allNodes(cluster).every(({ name }) => chosen.has(name))) return false;
   const retry = retryFor(scaled(60), run.signal);
   const api = await readyApi(connections).catch((error: unknown) => {
     if (isFirstBoot || run.signal.aborted) throw error;
@@ -82,7 +82,7 @@ export async function awaitPodNetwork(
     const lasting = problems.filter(({ isStarting }) => !isStarting).map(({ code, node = '' }) => `${code} ${node}`);
     for (const key of since.keys()) if (!lasting.includes(key)) since.delete(key);
     for (const key of lasting) since.set(key, since.get(key) ?? performance.now());
-    const isOver = [...since.values()].some((time) => performance.now() - time > PATIENCE * 1000);
+    const isOver = [...since.values()].some((time) => performance.now() - time > GIVE_UP_SECONDS * 1000);
     return { kind: isOver ? 'failed' : 'pending', pending: problems.map(textOf) };
   };
   let said = '';

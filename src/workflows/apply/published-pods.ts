@@ -7,7 +7,7 @@ import { readRecipients } from '../../pki/store.ts';
 import { planServed, publishServed, type WantedServed } from '../../publish/serve/published.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count, textsByName } from '../../util/text.ts';
-import type { Findings, PlannedTask, Task } from './plan.ts';
+import type { TaskInput, PlannedTask, Task } from './plan.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
 export const publishedPods: Task = (found) => publish(found, found.chosen);
@@ -18,7 +18,7 @@ export const serverCertificate: Task = (found) => publish(found, new Set());
 const DO = { start: 'starts', restart: 'is replaced', stop: 'stops' } as const;
 
 /** @param chosen nodes whose pods may change */
-function publish({ space, loaded, rendered, frozen }: Findings, chosen: ReadonlySet<string>): PlannedTask {
+function publish({ space, loaded, rendered, frozen }: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
   const root = join(space.dir, 'serve');
   const served = wantedServed(loaded.cluster, rendered);
   if (frozen && served && !existsSync(root)) {

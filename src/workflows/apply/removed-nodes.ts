@@ -17,7 +17,7 @@ import type { PlanPart } from '../../rollout/plan/types.ts';
 import { type JsonMap, textsAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
-import type { Findings, Site, Task } from './plan.ts';
+import type { TaskInput, TaskContext, Task } from './plan.ts';
 
 /** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */
 export const removedNodes: Task = (found) => planRemoval(found, true);
@@ -25,7 +25,7 @@ export const removedNodes: Task = (found) => planRemoval(found, true);
 /** Like `removedNodes`, for machines that are reset afterwards. */
 export const nodesToReset: Task = (found) => planRemoval(found, false);
 
-async function planRemoval(found: Findings, willStay: boolean) {
+async function planRemoval(found: TaskInput, willStay: boolean) {
   const { controlPlane, loaded, chosen, rendered, isStale } = found;
   const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
   const api = isStale || !isWhole ? undefined : await controlPlane?.request.api(controlPlane.planned.survey.view);
@@ -34,7 +34,7 @@ async function planRemoval(found: Findings, willStay: boolean) {
   return {
     step: 'removing nodes from the cluster',
     ...(names.length && { part: removalPart(names) }),
-    run: (site: Site) => removeNodes(site, found, names, willStay),
+    run: (site: TaskContext) => removeNodes(site, found, names, willStay),
   };
 }
 
@@ -58,7 +58,7 @@ export async function listRemovedNodes(
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
-async function removeNodes(site: Site, found: Findings, nodes: readonly string[], willStay: boolean): Promise<void> {
+async function removeNodes(site: TaskContext, found: TaskInput, nodes: readonly string[], willStay: boolean): Promise<void> {
   const { run, times } = site;
   const { connections, controlPlane, force = false, loaded } = found;
   const { signal } = run;
@@ -77,7 +77,7 @@ async function removeNodes(site: Site, found: Findings, nodes: readonly string[]
 }
 
 /** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
-async function removeMember({ run, context }: Site, found: Findings, member: EtcdMemberView): Promise<void> {
+async function removeMember({ run, context }: TaskContext, found: TaskInput, member: EtcdMemberView): Promise<void> {
   const node = member.healthy ? machineOf(found, member) : undefined;
   if (!node) return removeEtcdMember(context, member);
   const { name } = node;
@@ -106,8 +106,8 @@ async function removeMember({ run, context }: Site, found: Findings, member: Etc
 }
 
 /** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */
-function machineOf({ removed = [], loaded }: Findings, { name, peerUrls: [url = ''] }: EtcdMemberView) {
-  const [first] = loaded.cluster.nodes;
+function machineOf({ removed = [], loaded }: TaskInput, { name, peerUrls: [url = ''] }: EtcdMemberView) {
+  const [first] = loaded.cluster.controlPlaneNodes;
   const host = parseEtcdUrl(url)?.host;
   const isIts = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
   if (!first || !host) return undefined;

@@ -28,7 +28,7 @@ const MOST_BYTES = 1024 * 1024;
 
 /** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
 export const storedDirectory: Task = ({ space, loaded: { cluster }, connections }) => {
-  if (!cluster.nodes.length) return undefined;
+  if (!cluster.controlPlaneNodes.length) return undefined;
   const run = async () => {
     const files = ownFiles(space, cluster);
     const all = gzipSync(await packFiles(files));

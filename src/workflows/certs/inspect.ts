@@ -49,7 +49,7 @@ export function certificatesThroughApi(
   names: readonly string[],
 ): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
   return withReader(run, input, async ({ place, view, bundles }) => {
-    const controlPlane = input.loaded.cluster.nodes.map(({ name }) => name);
+    const controlPlane = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     const shown = await servedThroughApi(place, controlPlane, run.signal);
     const nodes = bundles
       .filter(({ node }) => names.includes(node))

@@ -16,14 +16,14 @@ import { checkCluster } from '../../render/render.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { checkUserTemplates } from '../../render/template/omissions.ts';
 import type { Template } from '../../render/template/template.ts';
-import { describeFault, type Fault, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { describeFault, type Diagnostic, uniqueFaults, warningAt } from '../../util/errors.ts';
 
 /** A cluster whose certificates can be checked and renewed. With `context.onlyCertificates`, its other files must not be used. */
 export interface CertifiableCluster extends CheckedCluster {
   /** The errors that prevent `apply`, as warnings. They are also part of `warnings`. */
-  readonly tolerated: readonly Fault[];
+  readonly tolerated: readonly Diagnostic[];
   /** The errors in the cluster file and in the templates of the cluster directory. */
-  readonly errors: readonly Fault[];
+  readonly errors: readonly Diagnostic[];
 }
 
 /**
@@ -37,7 +37,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const signs = openPkiStore(space.dir).read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, signs);
   const found = uniqueFaults([...unchecked.faults, ...check(unchecked.context)]);
-  const failing = errorsIn(found).length ? failingTemplates(unchecked.context, check) : new Map<Template, Fault[]>();
+  const failing = errorsIn(found).length ? failingTemplates(unchecked.context, check) : new Map<Template, Diagnostic[]>();
   const ofCommon = [...failing].flatMap(([{ file }, faults]) => (isOwnTemplate(space, file) ? [] : faults));
   const errors = [
     ...errorsIn(found).filter((fault) => !includes(ofCommon, fault)),
@@ -63,7 +63,7 @@ export function forRenewal(loaded: CertifiableCluster): CertifiableCluster {
   return { ...loaded, warnings: [...loaded.warnings, ...asWarnings(addonFaults(loaded)), ...skipped] };
 }
 
-function addonFaults({ addons }: CheckedCluster): readonly Fault[] {
+function addonFaults({ addons }: CheckedCluster): readonly Diagnostic[] {
   try {
     return addonWarnings(addons());
   } catch (error) {
@@ -71,18 +71,18 @@ function addonFaults({ addons }: CheckedCluster): readonly Fault[] {
   }
 }
 
-const errorsIn = (faults: readonly Fault[]) => faults.filter(({ severity }) => severity === 'error');
+const errorsIn = (faults: readonly Diagnostic[]) => faults.filter(({ severity }) => severity === 'error');
 
-const includes = (faults: readonly Fault[], fault: Fault): boolean =>
+const includes = (faults: readonly Diagnostic[], fault: Diagnostic): boolean =>
   faults.some((each) => describeFault(each) === describeFault(fault));
 
 const isOwnTemplate = (space: Workspace, file: string): boolean =>
   file.startsWith(`${space.show(`${space.dir}/templates`)}/`);
 
 /** The templates of the user that cause errors, with these errors. */
-function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Fault[]) {
+function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
   const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
-  const failing = new Map<Template, Fault[]>();
+  const failing = new Map<Template, Diagnostic[]>();
   const anyway = own.length ? check(withoutTemplates(context, own)) : [];
   for (const template of own) {
     const others = own.filter((each) => each !== template);

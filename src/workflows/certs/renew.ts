@@ -4,7 +4,7 @@ import {
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { type Connections, withBundles, withConnections } from '../../operation/connections.ts';
+import { type Connections, withDesiredFiles, withConnections } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import { machinesFor } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -12,7 +12,7 @@ import type { Renewal } from '../../pki/assess.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import type { FileChange, Plan } from '../../rollout/plan/types.ts';
-import { hasSameFiles, isOfPki, renewedBundle } from '../../rollout/renewed-bundle.ts';
+import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Applied, type ApplyRequest, applyConnected, RENEW } from '../apply/apply.ts';
@@ -70,11 +70,11 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
     const resolve = async () => {
       const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
       const bundles = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
-        const bundle = (await renewedBundle(node)) ?? node.bundle;
+        const bundle = (await renewedFiles(node)) ?? node.bundle;
         if (!hasSameFiles(bundle, node.bundle)) pending.add(node.name);
         return bundle;
       });
-      return { ...resolved, connections: withBundles(resolved.connections, bundles) };
+      return { ...resolved, connections: withDesiredFiles(resolved.connections, bundles) };
     };
     const only = { chosen: deployed, check: rejectOtherChanges, onlyFiles: true, tasks: RENEW };
     const applied = await applyConnected(run, { ...request, ...only }, connections, renewed, resolve);

@@ -27,7 +27,7 @@ const START_SECONDS = 300;
  * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for about
  * a second (docs/figures.md), which disturbs clients less than a restart.
  */
-const LONG_PAUSE = 64 * 2 ** 20;
+const LARGE_DATABASE_BYTES = 64 * 2 ** 20;
 
 /**
  * Defragments the databases of these nodes' members, one at a time and the leader last. A member does not respond in the
@@ -59,7 +59,7 @@ export async function defragment(
       run.note(`${bytesInWords(before)} before, ${bytesInWords(after)} now`, node);
       gains.push({ member: name, before, after });
     };
-    const isLong = canSpare && dbSizeInUse >= LONG_PAUSE;
+    const isLong = canSpare && dbSizeInUse >= LARGE_DATABASE_BYTES;
     await run.step(`defragmenting ${name}`, isLong ? () => withoutApiServer(run, etcd, node, work) : work);
   }
   return gains;
@@ -161,11 +161,11 @@ export function withEtcd<T>(
 ) {
   const { space, loaded, rendered } = input;
   const { cluster } = loaded;
-  if (cluster.etcd.kind === 'external' || !cluster.nodes.length)
+  if (cluster.etcd.kind === 'external' || !cluster.controlPlaneNodes.length)
     throw new BootstrapError('usage', 'no etcd runs on the nodes of this cluster', {
       hint: 'manage an external etcd with `etcdctl --endpoints=…`',
     });
-  const names = cluster.nodes.map(({ name }) => name);
+  const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const open = async (connections: Connections): Promise<OpenedEtcd> => {
     await refreshAll(connections);
     const look = async () => {

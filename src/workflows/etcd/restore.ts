@@ -21,7 +21,7 @@ import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { keepReading, providersOn, refuseUnread, unreadable, unreadBy } from '../encryption-status.ts';
+import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
 import { readNote, type SnapshotNote, sentTo, snapshotsIn, timeInName, trySnapshot } from './snapshot.ts';
 
 export interface RestoreRequest extends RenderedCluster {
@@ -56,7 +56,7 @@ export interface RestorePoint {
 export async function restore(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded, rendered, file } = request;
   const { cluster } = loaded;
-  const needed = request.nodes ?? new Set(cluster.nodes.map(({ name }) => name));
+  const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
   return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, record) => {
     const nodes = connections.controlPlane;
@@ -64,7 +64,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
     const living = await livingRevision(connections);
-    const from = request.isAnew ? undefined : unfinished(begun, snapshot.sha256);
+    const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
     if (from) run.note(`resuming the restore of ${from.time}`);
     else await prepare(run, request, connections, { snapshot, living });
     return record(() => replaceData(run, connections));
@@ -95,7 +95,7 @@ async function replaceData(run: Run, connections: Connections): Promise<Readonly
  * Finds an unfinished restore. All nodes are prepared in one run before anything stops, and a finished node no longer has a
  * record of it. So a restore is resumed if it is active on any node, or prepared on all nodes.
  */
-export function unfinished(begun: readonly (RestoreFacts | undefined)[], sha256: string): RestoreFacts | undefined {
+export function findUnfinishedRestore(begun: readonly (RestoreFacts | undefined)[], sha256: string): RestoreFacts | undefined {
   const known = begun.flatMap((each) => each ?? []);
   const first = known.find(({ state }) => state === 'placed') ?? begun[0];
   const isSame = known.every(
@@ -142,7 +142,7 @@ async function prepare(
   );
   // `recover` has already selected the nodes
   if (!nodes)
-    refuseOthers(
+    rejectOthers(
       (await observer.cluster()).etcd.members,
       members.map(({ own }) => own),
     );
@@ -156,7 +156,7 @@ async function prepare(
     unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
   );
   const store = openPkiStore(space.dir);
-  await refuseUnread(store, 'the snapshot', unreadBy(unread, present), present);
+  await rejectUnread(store, 'the snapshot', unreadBy(unread, present), present);
   const { revision, keys } = tried;
   await confirm({ time: note?.time, revision, keys, living });
   // kube-apiservers have its key now, but would lose it with the next `apply`
@@ -187,7 +187,7 @@ async function prepare(
 type OwnMember = Pick<RestoreOptions, 'member' | 'peerUrls' | 'dataDir'>;
 
 /** @throws BootstrapError `refused` if the members that are not restored have a quorum: they could continue with the old data */
-export function refuseOthers(
+export function rejectOthers(
   members: readonly Pick<EtcdMemberView, 'name' | 'id' | 'peerUrls' | 'voter'>[],
   restored: readonly OwnMember[],
 ): void {
@@ -276,7 +276,7 @@ async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
   await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide', COMPONENT_MANIFESTS)));
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ bundle }) => shutdownDelay(manifestsOf(bundle))));
-  await waited(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
+  await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
 }
 
 async function runningOn({ name, agent }: ManagedNode): Promise<readonly string[]> {
@@ -307,7 +307,7 @@ async function start(run: Run, { controlPlane, nodeClients }: Connections, compo
       );
       return (await Promise.all(found)).flat();
     };
-    await waited(run, look, START_SECONDS, '`bootstrap status` shows more');
+    await awaitRestoreStep(run, look, START_SECONDS, '`bootstrap status` shows more');
   });
 }
 
@@ -321,7 +321,7 @@ async function problemOf(client: NodeClient, component: PodComponent): Promise<s
 }
 
 /** @param look returns what is still pending */
-async function waited(run: Run, look: () => Promise<readonly string[]>, seconds: number, hint: string): Promise<void> {
+async function awaitRestoreStep(run: Run, look: () => Promise<readonly string[]>, seconds: number, hint: string): Promise<void> {
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waits for ${first}`);
   const options = { seconds, pauseMs: 500, signal: run.signal, onPending };
   const pending = await waitFor(async () => checkResult(await look()), options);

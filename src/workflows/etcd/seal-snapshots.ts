@@ -7,7 +7,7 @@ import { readOpened } from '../../pki/age/keys.ts';
 import { encrypting, isAgeFile } from '../../pki/age/stream.ts';
 import { SEALED } from '../../pki/store.ts';
 import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, errorAt, type Fault } from '../../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic } from '../../util/errors.ts';
 import { unforeseen } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { PIECE_SECONDS, SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
@@ -17,7 +17,7 @@ export interface SealedSnapshots {
   /** Absolute paths of the written snapshots. */
   readonly written: readonly string[];
   /** Snapshots that were not changed, with the reason. */
-  readonly failed: readonly Fault[];
+  readonly failed: readonly Diagnostic[];
 }
 
 /** Unencrypted snapshots, judged by their content, as far as this user can read them. */
@@ -44,7 +44,7 @@ export async function sealSnapshots(
   // taking a snapshot needs no lock, and gives up after that time without data
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
   const written: string[] = [];
-  const failed: Fault[] = [];
+  const failed: Diagnostic[] = [];
   const files = snapshotsIn(dir);
   // the user may have created the directory
   if (files.length) await keepFolderOutOfGit(join(dir, SNAPSHOT_FOLDERS[0]));

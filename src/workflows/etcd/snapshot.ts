@@ -128,7 +128,7 @@ export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNot
 export async function saveSnapshot(run: Run, input: SnapshotInput, file: string): Promise<SnapshotNote> {
   const { cluster, rendered, connections } = input;
   await refreshAll(connections);
-  const names = cluster.nodes.map(({ name }) => name);
+  const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const reports = await etcdReports(names, connections.nodeClients, 'answers');
   // also considers members without a node in the cluster file
   const source = sourceOf(reports.filter(({ node }) => connections.nodeClients.has(node)));

@@ -3,9 +3,9 @@ import { USR_CA_CERT_DIRS } from '../../config/ca-directories.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at } from '../../config/tree.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
-import { type Bundle, type BundleFile, makeBundle } from '../../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../node-files/node-files.ts';
 import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { readyApi, withBundles, withConnections } from '../../operation/connections.ts';
+import { readyApi, withDesiredFiles, withConnections } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -43,8 +43,8 @@ export async function exportToKubeadm(run: Run, request: ExportRequest): Promise
     const resolve = async () => {
       const again = async () => rendered;
       const resolved = await resolveEndpoints(run, { cluster, connections, rendered, chosen }, again);
-      const bundles = kubeadmBundles(loaded, rendered);
-      return { ...resolved, connections: withBundles(resolved.connections, bundles) };
+      const bundles = kubeadmFiles(loaded, rendered);
+      return { ...resolved, connections: withDesiredFiles(resolved.connections, bundles) };
     };
     const applied = await applyConnected(
       run,
@@ -86,11 +86,11 @@ function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorit
 const KUBELET_FLAGS = '/var/lib/kubelet/kubeadm-flags.env';
 
 /** The files of the nodes, with those that only kubeadm needs. */
-export function kubeadmBundles(
+export function kubeadmFiles(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
-  { bundles, identities: pki }: { readonly bundles: readonly Bundle[]; readonly identities: Pki },
-): readonly Bundle[] {
-  const secret = (path: string, text: string): BundleFile => ({
+  { bundles, identities: pki }: { readonly bundles: readonly NodeFiles[]; readonly identities: Pki },
+): readonly NodeFiles[] {
+  const secret = (path: string, text: string): NodeFile => ({
     path,
     content: Buffer.from(text),
     mode: 0o600,
@@ -102,9 +102,9 @@ export function kubeadmBundles(
     const { node, files, directories } = bundle;
     const { criSocket } = allNodes(cluster).find(({ name }) => name === node)?.kubelet ?? {};
     const flags = secret(KUBELET_FLAGS, `KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=${criSocket}"\n`);
-    if (!cluster.nodes.some(({ name }) => name === node)) {
+    if (!cluster.controlPlaneNodes.some(({ name }) => name === node)) {
       const ca = secret(`${PKI}/ca.crt`, authorityOf(pki, 'kubernetes').certificate);
-      return makeBundle(node, directories, [...files, flags, { ...ca, mode: 0o644, sensitive: false }]);
+      return makeNodeFiles(node, directories, [...files, flags, { ...ca, mode: 0o644, sensitive: false }]);
     }
     // kubeadm only renews certificates that are embedded
     const kubeconfigs = (['controller-manager', 'scheduler'] as const).map((component) => {
@@ -120,7 +120,7 @@ export function kubeadmBundles(
     });
     const added = [flags, ...kubeconfigs, ...keys];
     const kept = files.filter(({ path }) => !added.some((file) => file.path === path));
-    return makeBundle(node, directories, [...kept, ...added]);
+    return makeNodeFiles(node, directories, [...kept, ...added]);
   });
 }
 
@@ -181,7 +181,7 @@ const isMountedByKubeadm = (path: string): boolean =>
 
 /** What the cluster file configures and kubeadm does not manage, as text. */
 export function lostWithKubeadm(cluster: Cluster): readonly string[] {
-  const { nodes, loadBalancer, etcd, spec } = cluster;
+  const { controlPlaneNodes: nodes, loadBalancer, etcd, spec } = cluster;
   const own = nodes
     .filter(({ index }) => Object.values(BLOCK_OF).some((block) => at(spec, ['nodes', index, block])))
     .map(({ name }) => name);

@@ -63,7 +63,7 @@ export async function readManagedCluster(
     run.warn(`${shown} differs from the last applied one`, '`bootstrap plan` shows the effects');
   const { cluster } = await loadUnchecked(space, { set: sets }, { text });
   const machines = new Set(allNodes(cluster).map(({ name }) => name));
-  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const found = await withTransports(run, { cluster, machines, needed }, (transports, unreachable) => {
     const reached = [...transports.values()].filter(({ node }) => !unreachable.has(node));
     const agents = reached.map((each) => openAgent(each, { packageDir: space.packageDir, signal: run.signal }));

@@ -50,7 +50,7 @@ export function readControlPlane(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
   kubelet: string,
 ) {
-  const machines = new Set(cluster.nodes.map(({ name }) => name));
+  const machines = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   return withTransports(run, { cluster, machines, needed: machines }, (transports) =>
     run.step('reading the control-plane nodes', async () => {
       const scripts = { packageDir: space.packageDir, signal: run.signal };
@@ -62,8 +62,8 @@ export function readControlPlane(
           return agent ? [readNode(agent, draft, parseManifest(kubelet), managed !== undefined)] : [];
         }),
       );
-      const found = new Map(cluster.nodes.map(({ name }, i) => [name, nodes[i]?.files ?? new Map()] as const));
-      if (!managed) refuseOthers(found);
+      const found = new Map(cluster.controlPlaneNodes.map(({ name }, i) => [name, nodes[i]?.files ?? new Map()] as const));
+      if (!managed) rejectOthers(found);
       return {
         /** Settings of the nodes that differ from the cluster's configuration. */
         running: [...versionOf(nodes, cluster.version.text), ...placeSettings(nodes.map(({ settings }) => settings))],
@@ -194,7 +194,7 @@ function versionOf(nodes: readonly NodeFound[], configured: string): readonly Pl
 }
 
 /** @throws BootstrapError `refused` if the machines belong to different clusters */
-function refuseOthers(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): void {
+function rejectOthers(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): void {
   const [[first, files] = ['', new Map<string, string>()], ...others] = nodes;
   for (const path of ['ca.crt', 'etcd/ca.crt', 'front-proxy-ca.crt', 'sa.pub'].map((file) => `${PKI}/${file}`)) {
     const other = others.find(([, theirs]) => theirs.get(path)?.trim() !== files.get(path)?.trim());

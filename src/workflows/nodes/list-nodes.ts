@@ -22,7 +22,7 @@ export function listNodes(
   run: Run,
   { space, cluster, rendered }: { space: Workspace; cluster: Cluster; rendered: RenderedDirectory },
 ): Promise<{ readonly nodes: readonly ListedNode[]; readonly silent: string | undefined }> {
-  if (!cluster.nodes.length) {
+  if (!cluster.controlPlaneNodes.length) {
     const nodes = cluster.workers.map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
     return Promise.resolve({ nodes, silent: 'the cluster has no control-plane nodes' });
   }

@@ -94,7 +94,7 @@ function withTurns<T>(
   machines: readonly string[],
   work: (connections: Connections, awaitTurn: (node: string) => Promise<void>) => Promise<T>,
 ): Promise<T> {
-  const names = cluster.nodes.map(({ name }) => name);
+  const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const input = { space, cluster, rendered, needed: new Set(machines), machines: new Set([...names, ...machines]) };
   const hasControlPlane = nodes.some((node) => names.includes(node));
   const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];

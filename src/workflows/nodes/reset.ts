@@ -14,10 +14,10 @@ import { shutdownDelay } from '../../health/process.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
-import { foundFile, makeBundle, manifestEffect } from '../../node-files/node-files.ts';
+import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, apisOf, type Connections, refreshAll, withConnections } from '../../operation/connections.ts';
-import { recorded } from '../../operation/history.ts';
+import { recordInHistory } from '../../operation/history.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -66,7 +66,7 @@ export interface ResetResult {
 }
 
 /** Seconds for the kubelet to stop static pods: their grace period of 30 s plus its own delays. */
-const ENDING = 60;
+const STOP_SECONDS = 60;
 
 /**
  * Deletes everything that was installed on machines, and nothing else. All are checked before the first one changes. If it is interrupted,
@@ -80,9 +80,9 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
   const input = {
     space,
     cluster: { ...cluster, workers: [...cluster.workers, ...former] },
-    rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeBundle(name, [], []))] },
+    rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeNodeFiles(name, [], []))] },
     needed: request.skipUnreachable ? new Set<string>() : names,
-    machines: new Set([...cluster.nodes.map((node) => node.name), ...names]),
+    machines: new Set([...cluster.controlPlaneNodes.map((node) => node.name), ...names]),
   };
   return withConnections(run, input, async (connections) => {
     const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
@@ -118,7 +118,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     await refreshAll(connections);
     // the history is deleted with the cluster
     const apis = isAll ? [] : apisOf(connections);
-    await withNodeLocks(toReset, run.who, () => recorded({ space, apis }, remove));
+    await withNodeLocks(toReset, run.who, () => recordInHistory({ space, apis }, remove));
     return result;
   });
 }
@@ -232,7 +232,7 @@ function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
 async function endPods(run: Run, agent: NodeAgent, { files }: InstalledFiles): Promise<void> {
   const manifests = await agent.read(files.filter((path) => path.startsWith(`${MANIFESTS}/`)));
   const found = [...manifests].map(([path, content]) => foundFile(path, content, manifestEffect(podOfFile(path))));
-  const bundle = makeBundle(agent.node, [], found);
+  const bundle = makeNodeFiles(agent.node, [], found);
   const isActive = (await agent.kubelet()) === 'active';
   await agent.reset('pods');
   if (!isActive) return;
@@ -242,6 +242,6 @@ async function endPods(run: Run, agent: NodeAgent, { files }: InstalledFiles): P
     return checkResult(left.map(({ component }) => component));
   };
   const onPending = (pending: readonly string[]) => run.waiting(`${agent.node}: stopping ${pending.join(', ')}`);
-  const seconds = ENDING + shutdownDelay(manifestsOf(bundle));
+  const seconds = STOP_SECONDS + shutdownDelay(manifestsOf(bundle));
   await waitFor(look, { seconds, pauseMs: 500, signal: run.signal, onPending });
 }

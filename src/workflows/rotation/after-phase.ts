@@ -10,10 +10,10 @@ import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import { count } from '../../util/text.ts';
 import { connectivity, type OldAuthority, type OldClientCheck, oldRefused } from './connectivity.ts';
-import { encrypted } from './encryption.ts';
+import { verifyEncryptionPhase } from './encryption.ts';
 import type { RotationContext } from './rotate.ts';
 import { mintToken, resigned, tokenAccepted } from './tokens.ts';
-import { forgetOldAuthentication, polled, waited, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
+import { forgetOldAuthentication, polled, awaitPhaseChecks, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
 
 const REPEAT = { hint: 'run the same command again: it repeats this check' };
 
@@ -24,31 +24,31 @@ const REPEAT = { hint: 'run the same command again: it repeats this check' };
  */
 export async function actAfter(context: RotationContext, phase: Phase): Promise<void> {
   const { journal } = context;
-  if (journal.encryption) return encrypted(context);
+  if (journal.encryption) return verifyEncryptionPhase(context);
   const isDropped = removesTrust(journal, phase);
   const isKey = journal.subjects.includes('service-account');
-  await published(context, isDropped);
-  await connected(context);
+  await awaitPublishedTrust(context, isDropped);
+  await awaitConnectivity(context);
   if (isKey) await proveTokens(context);
   if (isDropped) await (isKey ? tokensRefused(context) : certificatesRefused(context));
 }
 
 /** Waits until pods and aggregated API servers can read the trusted CAs in the API. */
-async function published(context: RotationContext, isDropped: boolean): Promise<void> {
+async function awaitPublishedTrust(context: RotationContext, isDropped: boolean): Promise<void> {
   const { journal, pki, connections } = context;
   const bundle = (name: 'kubernetes' | 'front-proxy') =>
     journal.subjects.includes(name) ? pki.authorities.get(name)?.bundle : undefined;
   const [clients, frontProxy] = [bundle('kubernetes'), bundle('front-proxy')];
   if (clients === undefined && frontProxy === undefined) return;
   const api = await readyApi(connections);
-  if (clients !== undefined) await waited(context, (options) => waitForRootCas(api, clients, options));
+  if (clients !== undefined) await awaitPhaseChecks(context, (options) => waitForRootCas(api, clients, options));
   const wanted = { 'client-ca-file': clients, 'requestheader-client-ca-file': frontProxy };
-  await waited(context, (options) =>
+  await awaitPhaseChecks(context, (options) =>
     isDropped ? forgetOldAuthentication(api, wanted, options) : waitForAuthentication(api, wanted, 'at-least', options),
   );
 }
 
-async function connected(context: RotationContext): Promise<void> {
+async function awaitConnectivity(context: RotationContext): Promise<void> {
   const { connections, pki, run, journal } = context;
   const since = Date.parse(current(journal).placed ?? '');
   const input = { nodeClients: connections.nodeClients, pki, since, signal: run.signal };
@@ -64,7 +64,7 @@ async function connected(context: RotationContext): Promise<void> {
     servers,
     servers.map(({ node }) => leasePath(node)),
   );
-  await waited(context, (options) => polled({ ...options, pauseMs: 2000, watch }, look));
+  await awaitPhaseChecks(context, (options) => polled({ ...options, pauseMs: 2000, watch }, look));
   run.note(`tested ${count(tried, 'connection')} between components: all work`);
 }
 
@@ -91,7 +91,7 @@ async function certificatesRefused(context: RotationContext): Promise<void> {
     results = await oldRefused({ nodeClients: connections.nodeClients, pki, signal }, givenUp(context));
     return results.filter(({ outcome }) => outcome === 'trusted' || outcome === 'unknown').map(text);
   };
-  await waited(context, (options) => polled({ ...options, pauseMs: 2000 }, look));
+  await awaitPhaseChecks(context, (options) => polled({ ...options, pauseMs: 2000 }, look));
   for (const result of results) if (result.outcome === 'unchecked') run.warn(text(result));
   if (results.some(({ outcome }) => outcome === 'refused'))
     run.note('all servers reject client certificates of the old CA');

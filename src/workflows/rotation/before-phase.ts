@@ -18,11 +18,11 @@ import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
 import { planApply } from '../apply/plan.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
-import { SEEN_BY_PODS_AFTER } from './pod-findings.ts';
+import { POD_UPDATE_MS } from './pod-findings.ts';
 import { restartWorkloads } from './restart-workloads.ts';
 import type { RotationContext } from './rotate.ts';
 import {
-  type Finding,
+  type RotationFinding,
   kubeletFinding,
   nodeObject,
   type SurveyInput,
@@ -46,7 +46,7 @@ export async function checkBeforePhase(
 ): Promise<string | undefined> {
   const { journal } = context;
   const isBack = journal.direction === 'back';
-  if (next === 'trust' && !isBack) await refuseUnlessWell(context, rendered);
+  if (next === 'trust' && !isBack) await rejectIfUnhealthy(context, rendered);
   const isDropped = removesTrust(journal, next);
   if (journal.encryption) {
     // this run has rewritten all objects and verified that none is stored differently
@@ -57,20 +57,20 @@ export async function checkBeforePhase(
   if (journal.subjects.includes('service-account')) return beforeKeyDrops(context);
   const look = () => withoutPassing(context, () => surveyCas(context, isDropped));
   // report blockers before the wait, not after it
-  const accepted = await pass(context, next, look, bothTrustedSince(journal) + SEEN_BY_PODS_AFTER);
+  const accepted = await pass(context, next, look, bothTrustedSince(journal) + POD_UPDATE_MS);
   await untilSettled(context, accepted);
-  refuseBlocking(context, next, await look());
+  rejectBlocking(context, next, await look());
   return undefined;
 }
 
 /** Objects that the control plane updates automatically after a CA change. */
-const PASSING = new Set<Finding['kind']>(['kube-root-ca.crt', 'extension-apiserver-authentication', 'token-secret']);
+const PASSING = new Set<RotationFinding['kind']>(['kube-root-ca.crt', 'extension-apiserver-authentication', 'token-secret']);
 /** Timeout in seconds for these updates: kube-apiservers check every minute. */
 const PASSING_SECONDS = 90;
 
 /** Repeats the check until only problems remain that waiting does not resolve, or the timeout is reached. */
-async function withoutPassing({ run, signal }: RotationContext, look: () => Promise<readonly Finding[]>) {
-  let findings: readonly Finding[] = [];
+async function withoutPassing({ run, signal }: RotationContext, look: () => Promise<readonly RotationFinding[]>) {
+  let findings: readonly RotationFinding[] = [];
   const seen = async () => {
     findings = await look();
     const pending = findings.filter(({ kind, severity }) => severity === 'blocks' && PASSING.has(kind));
@@ -92,7 +92,7 @@ function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair 
   return journal.direction === 'back' ? { old: fresh, fresh: old } : { old, fresh };
 }
 
-async function surveyCas(context: RotationContext, isDropped: boolean): Promise<readonly Finding[]> {
+async function surveyCas(context: RotationContext, isDropped: boolean): Promise<readonly RotationFinding[]> {
   const { run, connections, journal, signal } = context;
   const { cluster } = run.loaded;
   const isBack = journal.direction === 'back';
@@ -125,7 +125,7 @@ async function surveyCas(context: RotationContext, isDropped: boolean): Promise<
 }
 
 /** Kubelets that request their serving certificates may still use one from the old CA. */
-async function servingFindings(context: RotationContext): Promise<readonly Finding[]> {
+async function servingFindings(context: RotationContext): Promise<readonly RotationFinding[]> {
   const { cluster } = context.run.loaded;
   const pair = caPair(context, 'kubernetes');
   if (!cluster.checksKubelets || !pair) return [];
@@ -140,11 +140,11 @@ async function servingFindings(context: RotationContext): Promise<readonly Findi
 }
 
 /** Milliseconds: the default of --cluster-signing-duration of kube-controller-manager. */
-const YEAR = 8760 * 3_600_000;
+const YEAR_MS = 8760 * 3_600_000;
 
-function signingDuration({ nodes }: Cluster): number {
+function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
   const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
-  const durations = given.map((text) => parseDuration(text ?? '') ?? YEAR);
+  const durations = given.map((text) => parseDuration(text ?? '') ?? YEAR_MS);
   return Math.min(...durations);
 }
 
@@ -186,7 +186,7 @@ async function beforeKeyDrops(context: RotationContext): Promise<string | undefi
  * @param since pods that start after this time are up to date (milliseconds since 1970): restarting them earlier does not help
  * @returns blocking findings that the user has accepted
  */
-async function pass(context: RotationContext, next: Phase, look: () => Promise<readonly Finding[]>, since: number) {
+async function pass(context: RotationContext, next: Phase, look: () => Promise<readonly RotationFinding[]>, since: number) {
   const { run, connections, signal } = context;
   const { settings } = run;
   let findings = await look();
@@ -210,11 +210,11 @@ async function pass(context: RotationContext, next: Phase, look: () => Promise<r
   }
   const told = settings.acceptLosses ? findings : findings.filter(({ severity }) => severity === 'tells');
   for (const { object, what, remedy } of told) run.warn(`${object}: ${what}`, remedy);
-  refuseBlocking(context, next, findings);
+  rejectBlocking(context, next, findings);
   return findings.filter(({ severity }) => severity === 'blocks');
 }
 
-function refuseBlocking({ run }: RotationContext, next: Phase, findings: readonly Finding[]): void {
+function rejectBlocking({ run }: RotationContext, next: Phase, findings: readonly RotationFinding[]): void {
   const blocking = findings.filter(({ severity }) => severity === 'blocks');
   if (!blocking.length || run.settings.acceptLosses) return;
   const lines = blocking.flatMap(({ object, what, remedy }) => [`  ${object}: ${what}`, `    ${remedy}`]);
@@ -229,7 +229,7 @@ function refuseBlocking({ run }: RotationContext, next: Phase, findings: readonl
  * and its phases change nothing else.
  * @throws BootstrapError `refused` with the reasons
  */
-async function refuseUnlessWell(context: RotationContext, directory: RenderedDirectory): Promise<void> {
+async function rejectIfUnhealthy(context: RotationContext, directory: RenderedDirectory): Promise<void> {
   const { cluster } = context.run.loaded;
   // the nodes have the files of the version that prepared the rotation
   const onlyFiles = !hasSettingsDigest(context.journal);
@@ -237,7 +237,7 @@ async function refuseUnlessWell(context: RotationContext, directory: RenderedDir
   const changing = allPlans(plan)
     .filter((each) => !onlyFiles && nodeChanges(each))
     .map(({ node }) => node);
-  const nodes = cluster.nodes.map(({ name }) => name);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const { readyApis, etcd } = controlPlane?.planned.survey.situation ?? {};
   const notReady = nodes.filter((node) => !readyApis?.has(node));
   const on = (found: readonly string[], what: string) => (found.length ? [`${found.join(', ')}: ${what}`] : []);
@@ -272,12 +272,12 @@ async function planned(
  * If the cluster file has changed since the rotation began, the next phases could apply changes that the user has not reviewed.
  * @throws BootstrapError `refused` if it has changed, and the nodes do not have the files of the current phase
  */
-export async function refuseOtherChanges(context: PlanContext, directory: RenderedDirectory): Promise<void> {
+export async function rejectOtherChanges(context: PlanContext, directory: RenderedDirectory): Promise<void> {
   const { run, connections, journal } = context;
   const { cluster } = run.loaded;
   if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
   await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
-  const { plan } = await planned(context, directory, cluster.nodes);
+  const { plan } = await planned(context, directory, cluster.controlPlaneNodes);
   const changing = plan.nodes.filter(nodeChanges).map(({ node }) => node);
   if (changing.length) throw otherChanges(changing);
 }
@@ -286,13 +286,13 @@ export async function refuseOtherChanges(context: PlanContext, directory: Render
  * Milliseconds after which pods that reload the CA have done so: the kubelet's update delay, plus the interval of client-go,
  * which is five minutes.
  */
-const READ_BY_PODS_AFTER = SEEN_BY_PODS_AFTER + 5 * 60_000;
+const READ_BY_PODS_AFTER = POD_UPDATE_MS + 5 * 60_000;
 
 /**
  * Waits until all processes have had enough time to reload the last changed files.
  * @param accepted if it contains pods, they get enough time to reload the new CA
  */
-async function untilSettled(context: RotationContext, accepted: readonly Finding[]): Promise<void> {
+async function untilSettled(context: RotationContext, accepted: readonly RotationFinding[]): Promise<void> {
   const { run, journal } = context;
   await until(context, lastDeployed(journal) + run.settings.settle, 'all processes reload their files (--settle)');
   if (accepted.some(({ kind }) => kind === 'pods'))

@@ -88,8 +88,8 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
 }
 
 /** Milliseconds: kubelets renew their Lease every ten seconds, leaders every two. */
-const KUBELET_FRESH = 40_000;
-const LEADER_FRESH = 30_000;
+const KUBELET_LEASE_MS = 40_000;
+const LEADER_LEASE_MS = 30_000;
 
 /** The renew time of each lease when it was first read. */
 type LeaseMemory = Map<string, string>;
@@ -126,10 +126,10 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
       };
       return { name: `${name} of ${nodeClient.node} → itself`, act };
     });
-    return [lease(`leading ${name}`, leasePath(`kube-${name}`, 'kube-system'), LEADER_FRESH), ...health];
+    return [lease(`leading ${name}`, leasePath(`kube-${name}`, 'kube-system'), LEADER_LEASE_MS), ...health];
   };
   return [
-    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, leasePath(node), KUBELET_FRESH)),
+    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, leasePath(node), KUBELET_LEASE_MS)),
     ...component('controllerManager', 'controller-manager'),
     ...component('scheduler', 'scheduler'),
   ];
@@ -156,7 +156,7 @@ export interface OldClientCheck {
 }
 
 /** Validity of the test certificates in milliseconds, short in case they leak. */
-const LIFE = 5 * 60_000;
+const VALIDITY_MS = 5 * 60_000;
 
 /**
  * Connects to every server that trusted an old CA, with a client certificate of that CA generated in memory. Each server must
@@ -182,7 +182,7 @@ async function refusals(
     return unchecked('is rejected in any case, because that CA has expired');
   // the name that --requestheader-allowed-names accepts
   const commonName = authority === 'front-proxy' ? 'front-proxy-client' : TEST_USER;
-  const issuing = { serial: randomBytes(16), now, validity: LIFE };
+  const issuing = { serial: randomBytes(16), now, validity: VALIDITY_MS };
   const pair = await issueClient({ certificate, key }, { commonName }, issuing);
   const servers = serversOf(input).filter((server) => server.authority === authority);
   return Promise.all(

@@ -22,7 +22,7 @@ import {
   writingOf,
   writingsIn,
 } from '../../pki/encryption.ts';
-import { begun, entered, following, type Journal, lastDeployed, removesTrust } from '../../pki/rotation/journal.ts';
+import { begun, enterPhase, following, type Journal, lastDeployed, removesTrust } from '../../pki/rotation/journal.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';
@@ -31,9 +31,9 @@ import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
-import { encryptsItself, keepReading, providersOn, refuseUnread, storedIn, unreadBy } from '../encryption-status.ts';
+import { encryptsItself, keepReading, providersOn, rejectUnread, storedIn, unreadBy } from '../encryption-status.ts';
 import type { RotationContext, RotationRun } from './rotate.ts';
-import { polled, waited } from './wait-for-trust.ts';
+import { polled, awaitPhaseChecks } from './wait-for-trust.ts';
 
 /**
  * The encryption before and after a rotation: from the current state of the control-plane nodes to the cluster file, with a new
@@ -50,10 +50,10 @@ export async function otherEncryption(run: RotationRun): Promise<Journal['encryp
     const hint = 'change its keys as described in the Kubernetes documentation';
     throw new BootstrapError('refused', message, { hint });
   }
-  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const from = await withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS }, async (connections) => {
     const present = await presentWriting(run, connections);
-    await refuseUnknown(connections, cluster.encryption);
+    await rejectUnknown(connections, cluster.encryption);
     return present;
   });
   return encryptionBetween(from, cluster.encryption, store);
@@ -73,13 +73,13 @@ export async function encryptionBetween(
   const key = settings && !settings.kms ? await makeKey(store, randomBytes) : undefined;
   const to = settings && (await writingOf(settings, store, randomBytes, key));
   const encryption = { ...(from && { from }), ...(to && { to }) };
-  refuseTwice(encryption);
+  rejectTwice(encryption);
   if (to) await takeUp(store, to);
   return encryption;
 }
 
 /** @throws BootstrapError `refused` if the API has no such resource: the name may be misspelled or lack its group */
-async function refuseUnknown(connections: Connections, wanted: readonly EncryptionSettings[]): Promise<void> {
+async function rejectUnknown(connections: Connections, wanted: readonly EncryptionSettings[]): Promise<void> {
   const resources = wanted.flatMap((settings) => settings.resources);
   if (!resources.length) return;
   await refreshAll(connections);
@@ -99,7 +99,7 @@ async function presentWriting(run: RotationRun, connections: Connections): Promi
   const [[, [provider = IDENTITY] = []] = []] = written;
   const writing = written.length ? { provider, resources: written.map(([resource]) => resource) } : undefined;
   const wanted = providerLists([writing], alsoRead(run.store));
-  await refuseUnreadable(run, connections, wanted);
+  await rejectUnreadable(run, connections, wanted);
   if (present.every((each) => isDeepStrictEqual(each, wanted))) return writing;
   const message = `the control-plane nodes use different encryption keys (${ENCRYPTION_PROVIDERS})`;
   const hint = 'restore the previous spec.encryption, run `bootstrap apply`, then run this command again';
@@ -112,7 +112,7 @@ async function presentWriting(run: RotationRun, connections: Connections): Promi
  * @param lists the next provider lists of the kube-apiservers
  * @throws BootstrapError `refused`: they can decrypt it after the next `apply`; `failed` with what is lost if its key is missing
  */
-export async function refuseUnreadable(
+export async function rejectUnreadable(
   { loaded: { cluster }, store, signal }: Pick<RotationRun, 'loaded' | 'store' | 'signal'>,
   connections: Connections,
   lists: ProviderLists,
@@ -134,15 +134,15 @@ export async function refuseUnreadable(
     unread.push(...found);
   }
   // all resources in one step, because each `apply` takes a while
-  await refuseUnread(store, 'etcd', unread, present);
+  await rejectUnread(store, 'etcd', unread, present);
 }
 
 /** kube-apiserver rejects a file with the same KMS plugin name twice, and each list of providers has its own section in the file. */
-function refuseTwice(encryption: NonNullable<Journal['encryption']>): void {
+function rejectTwice(encryption: NonNullable<Journal['encryption']>): void {
   const now = new Date();
   const first = begun(['encryption'], now, encryption);
   const isTwice = (['trust', 'encrypt'] as const).some((phase) => {
-    const found = providerLists(writingsIn(entered(first, phase, now)));
+    const found = providerLists(writingsIn(enterPhase(first, phase, now)));
     const lists = new Set([...found.values()].map((each) => each.join()));
     const plugins = [...lists].flatMap((list) => list.split(',').flatMap((provider) => pluginOf(provider) ?? []));
     return new Set(plugins).size < plugins.length;
@@ -159,7 +159,7 @@ function refuseTwice(encryption: NonNullable<Journal['encryption']>): void {
  * Ensures that all kube-apiservers use the files of this phase. If the next phase removes a provider, all objects are rewritten
  * first, and nothing may need that provider afterwards.
  */
-export async function encrypted(context: RotationContext): Promise<void> {
+export async function verifyEncryptionPhase(context: RotationContext): Promise<void> {
   const { journal, run, pki } = context;
   const next = following(journal);
   // restored snapshots may contain data that was encrypted with other keys
@@ -168,7 +168,7 @@ export async function encrypted(context: RotationContext): Promise<void> {
   const [plugin] = isWritten ? [...lists.values()].flatMap(([writer = IDENTITY]) => pluginOf(writer) ?? []) : [];
   const unasked = plugin === undefined ? () => undefined : untilAsked(plugin);
   // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
-  await waited(context, (options) => polled({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)));
+  await awaitPhaseChecks(context, (options) => polled({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)));
   run.note('all API servers use the new encryption keys');
   if (!isWritten) return;
   for (const resource of lists.keys()) await writeAgain(context, resource);
@@ -189,14 +189,14 @@ export async function encryptionMetrics(api: ApiClient, signal?: AbortSignal): P
 }
 
 /** Since 1.34, kube-apiserver reports the hash of its current file (apiserver, encryptionconfig/metrics). */
-const SAYS_SINCE = 34;
+const REPORTS_HASH_SINCE_MINOR = 34;
 const LOADED = /^apiserver_encryption_config_controller_last_config_info\{[^}]*\bhash="sha256:([0-9a-f]+)"/m;
 /** Older versions only report when they last reloaded the file, successfully or not. */
 const READ = /^apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
 
 /** Whether a kube-apiserver uses a file, according to its metrics. @param wanted SHA-256 of the file */
 export function goesBy(metrics: string, minor: number, wanted: string): boolean {
-  if (minor >= SAYS_SINCE) return LOADED.exec(metrics)?.[1] === wanted;
+  if (minor >= REPORTS_HASH_SINCE_MINOR) return LOADED.exec(metrics)?.[1] === wanted;
   // if a new KMS plugin in the file is unhealthy, the previous file stays in use
   return !lastOf(metrics, READ)?.labels.includes('status="failure"');
 }
@@ -215,7 +215,7 @@ async function notLoaded({ connections, run, journal, signal }: RotationContext,
   const pending = connections.controlPlane.map(async ({ name, bundle }) => {
     const file = bundle.files.find(({ path }) => path === ENCRYPTION_CONFIG);
     if (!file) return [];
-    if (version.minor < SAYS_SINCE && left > 0)
+    if (version.minor < REPORTS_HASH_SINCE_MINOR && left > 0)
       return [`${name}: its API server reloads the file automatically; ${left} s left`];
     try {
       const api = await connections.nodeClients.get(name)?.api();

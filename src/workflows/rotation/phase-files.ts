@@ -1,12 +1,12 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { mapValues, type Tree, toJson } from '../../config/tree.ts';
 import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
-import { type Connections, rejectUnreachable, withBundles } from '../../operation/connections.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { type Connections, rejectUnreachable, withDesiredFiles } from '../../operation/connections.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import type { Journal, Subject } from '../../pki/rotation/journal.ts';
-import { currentBundle, userPaths } from '../../rollout/renewed-bundle.ts';
-import { differingTrust, rotatedBundle } from '../../rollout/rotated-bundle.ts';
+import { currentFiles, userPaths } from '../../rollout/renewed-files.ts';
+import { differingTrust, rotatedFiles } from '../../rollout/rotated-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -37,10 +37,10 @@ export function otherChanges(nodes: readonly string[]): BootstrapError {
 }
 
 /** @throws BootstrapError `refused` if nothing was ever applied to the node */
-async function filesOf(node: ManagedNode, subjects: readonly Subject[]): Promise<Record<'now' | 'next', Bundle>> {
-  const now = await currentBundle(node);
+async function filesOf(node: ManagedNode, subjects: readonly Subject[]): Promise<Record<'now' | 'next', NodeFiles>> {
+  const now = await currentFiles(node);
   if (!now) throw otherChanges([node.name]);
-  return { now, next: rotatedBundle(now, node.bundle, subjects, userPaths(node)) };
+  return { now, next: rotatedFiles(now, node.bundle, subjects, userPaths(node)) };
 }
 
 /**
@@ -62,7 +62,7 @@ export async function withPhaseFiles(
     workers: workers.filter(({ name }) => !unreachable.has(name)),
     unreachable: new Map([...connections.unreachable, ...unreachable]),
   };
-  return withBundles(reachable, found);
+  return withDesiredFiles(reachable, found);
 }
 
 /** @throws BootstrapError `refused` if control-plane nodes no longer have the CAs and keys of the current phase, for example after a rollback */

@@ -3,14 +3,14 @@ import { fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { controllerOf } from '../../rollout/drain.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { count, listed } from '../../util/text.ts';
-import type { Finding } from './survey.ts';
+import type { RotationFinding } from './survey.ts';
 import { ROOT_CA } from './trust-findings.ts';
 
 /**
  * Milliseconds after which every new pod gets a changed kube-root-ca.crt. The kubelet updates running pods with each sync, which
  * takes up to 90 s, and gives new pods its cached version.
  */
-export const SEEN_BY_PODS_AFTER = 120_000;
+export const POD_UPDATE_MS = 120_000;
 
 /**
  * Pods that use the API and started before both CAs were trusted, grouped by their controller. Whether a pod reloads the CA
@@ -23,7 +23,7 @@ export function podFindings(
   replicaSets: readonly JsonMap[],
   tokenSecrets: ReadonlySet<string>,
   startedBefore: number,
-): readonly Finding[] {
+): readonly RotationFinding[] {
   // after a rolling restart, the old pods may still be terminating
   const kept = pods.filter((pod) => !textAt(pod, 'metadata', 'deletionTimestamp'));
   const old = kept.filter((pod) => hasOldContainer(pod, tokenSecrets, startedBefore));
@@ -41,8 +41,8 @@ export function podFindings(
 export function byOwner(
   pods: readonly JsonMap[],
   replicaSets: readonly JsonMap[],
-  say: (owner: Owner, names: readonly string[], pods: readonly JsonMap[]) => Pick<Finding, 'what' | 'remedy'>,
-): readonly Finding[] {
+  say: (owner: Owner, names: readonly string[], pods: readonly JsonMap[]) => Pick<RotationFinding, 'what' | 'remedy'>,
+): readonly RotationFinding[] {
   const groups = new Map<string, { readonly owner: Owner; readonly pods: JsonMap[] }>();
   for (const pod of pods) {
     const owner = ownerOf(pod, replicaSets);

@@ -25,16 +25,16 @@ import {
   begun,
   canRollBack,
   current,
-  entered,
+  enterPhase,
   following,
   isNotDeployed,
   type Journal,
   markWorkersDone,
   nextAction,
   type Phase,
-  placed,
-  proven,
-  resumed,
+  markPlaced,
+  markVerified,
+  markResumed,
   rolledBack,
   type Subject,
 } from '../../pki/rotation/journal.ts';
@@ -44,13 +44,13 @@ import { finishRotation, type GivenAuthority, prepareNew, writeJournal } from '.
 import { restoredJournal } from '../../pki/rotation/restore.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
-import { BootstrapError, describeFault, type ErrorCode, type Fault, uniqueFaults } from '../../util/errors.ts';
+import { BootstrapError, describeFault, type ErrorCode, type Diagnostic, uniqueFaults } from '../../util/errors.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import { type ApplyRequest, applyRendered, ROTATE } from '../apply/apply.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
 import { actAfter } from './after-phase.ts';
-import { checkBeforePhase, refuseOtherChanges } from './before-phase.ts';
-import { otherEncryption, refuseUnreadable } from './encryption.ts';
+import { checkBeforePhase, rejectOtherChanges } from './before-phase.ts';
+import { otherEncryption, rejectUnreadable } from './encryption.ts';
 import { requirePhaseFiles, settingsDigest, withPhaseFiles } from './phase-files.ts';
 import { workersBehind, workersOf } from './workers.ts';
 
@@ -70,10 +70,10 @@ export async function beginRotation(
 ): Promise<Journal> {
   const { store, loaded, settings } = run;
   const there = readJournal(store);
-  refuseOther(there, settings.subjects, rollback);
-  refuseWhereNotCarried(loaded.cluster, settings.subjects, there !== undefined);
+  rejectOtherRotation(there, settings.subjects, rollback);
+  rejectUnsupportedRotation(loaded.cluster, settings.subjects, there !== undefined);
   if (rollback) return reversible(there);
-  return there && !isOverhauled(there, loaded.cluster) ? there : prepared(run);
+  return there && !isOverhauled(there, loaded.cluster) ? there : prepareJournal(run);
 }
 
 /** Whether the cluster file has changed before any file of this rotation was applied. */
@@ -84,7 +84,7 @@ function isOverhauled(journal: Journal, { encryption: [wanted] }: Cluster): bool
 }
 
 /** Only one rotation at a time, because each changes what the components trust. */
-function refuseOther(there: Journal | undefined, subjects: readonly Subject[], isTurned: boolean): void {
+function rejectOtherRotation(there: Journal | undefined, subjects: readonly Subject[], isTurned: boolean): void {
   if (!there) return;
   const same =
     there.subjects.length === subjects.length && subjects.every((subject) => there.subjects.includes(subject));
@@ -100,7 +100,7 @@ function refuseOther(there: Journal | undefined, subjects: readonly Subject[], i
 }
 
 /** Generates the new keys and certificates, then the journal, which marks the rotation as in progress. */
-async function prepared(run: RotationRun): Promise<Journal> {
+async function prepareJournal(run: RotationRun): Promise<Journal> {
   const { loaded, store, settings } = run;
   const inventory = pkiInventory(loaded.cluster);
   if (!store.read('ca.crt')) {
@@ -112,7 +112,7 @@ async function prepared(run: RotationRun): Promise<Journal> {
   const encryption = subjects.includes('encryption') ? await otherEncryption(run) : undefined;
   for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
     run.note(`created ${store.shown(path)}`);
-  return noted(run, { ...begun(subjects, new Date(), encryption), settings: settingsDigest(loaded.cluster, subjects) });
+  return saveJournal(run, { ...begun(subjects, new Date(), encryption), settings: settingsDigest(loaded.cluster, subjects) });
 }
 
 /** @throws BootstrapError if no rotation can be rolled back */
@@ -154,7 +154,7 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
 
 /** Records in the cluster directory that the rotation is being rolled back. */
 export async function turnBack(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
-  const back = await noted(run, rolledBack(journal, new Date()));
+  const back = await saveJournal(run, rolledBack(journal, new Date()));
   // after the journal, so that the same call can repeat it
   await turnWriting(run.store, back);
   return back;
@@ -166,9 +166,9 @@ async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<
   const { cluster } = loaded;
   const rendered = await renderedIfPossible(run, { dryRun: true });
   if (!rendered) return;
-  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   await withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS }, async (connections) => {
-    await refuseOtherChanges({ run, connections, journal }, rendered);
+    await rejectOtherChanges({ run, connections, journal }, rendered);
   });
 }
 
@@ -176,7 +176,7 @@ async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<
 async function turnForward(run: RotationRun, journal: Journal): Promise<void> {
   // before the journal, which needs it
   if (journal.encryption?.to) await takeUp(run.store, journal.encryption.to);
-  await noted(run, journal);
+  await saveJournal(run, journal);
   await renderedIfPossible(run, {});
 }
 
@@ -193,8 +193,8 @@ const renderedIfPossible = ({ space, loaded }: RotationRun, options: RenderDirec
  * @param isUnderWay the cluster file has enabled this since the rotation began
  * @throws BootstrapError `refused`
  */
-function refuseWhereNotCarried(cluster: Cluster, subjects: readonly Subject[], isUnderWay: boolean): void {
-  if (!cluster.nodes.length) {
+function rejectUnsupportedRotation(cluster: Cluster, subjects: readonly Subject[], isUnderWay: boolean): void {
+  if (!cluster.controlPlaneNodes.length) {
     const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
     const hint = 'for a new CA, remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`';
     throw new BootstrapError('refused', message, { hint });
@@ -219,15 +219,15 @@ function refuseWhereNotCarried(cluster: Cluster, subjects: readonly Subject[], i
  */
 export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> {
   const warn = warnOnce(run.onEvent);
-  let journal = resumed(from, new Date());
+  let journal = markResumed(from, new Date());
   // rendering depends on the phase in the journal on disk
-  if (current(journal).phase !== current(from).phase) await noted(run, journal);
+  if (current(journal).phase !== current(from).phase) await saveJournal(run, journal);
   // an interrupted run may have skipped workers in the last phase
   let isDue = workersBehind(run.loaded.cluster, journal).length > 0;
   // otherwise the control-plane nodes are still being updated
   let isInPlace = !isNotDeployed(from) && current(from).placed !== undefined;
   while (isDue || nextAction(journal) !== 'end') {
-    const outcome = await throughPhase(run, journal, isInPlace, warn);
+    const outcome = await runPhase(run, journal, isInPlace, warn);
     if (outcome.pause !== undefined) return outcome;
     journal = outcome.journal;
     isDue = false;
@@ -241,7 +241,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
  * Applies and verifies the current phase, if that is not done yet, and enters the next one.
  * @param isInPlace an earlier run has updated all control-plane nodes for this phase
  */
-async function throughPhase(
+async function runPhase(
   run: RotationRun,
   from: Journal,
   isInPlace: boolean,
@@ -252,7 +252,7 @@ async function throughPhase(
   // rendering uses the phase in the journal on disk
   const rendered = await renderClusterDirectory(space, loaded, {});
   warn(rendered.warnings);
-  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const behind = workersBehind(cluster, from);
   // check all machines before the first one is changed
   const machines = new Set([...needed, ...(isNotDeployed(from) ? workersOf(cluster, from) : behind)]);
@@ -263,9 +263,9 @@ async function throughPhase(
     const pki = { ...identities, nodes: new Map([...identities.nodes].filter(([name]) => needed.has(name))) };
     if (from.encryption) {
       const { providers = new Map() } = identities.encryption ?? {};
-      await run.step('looking for data that cannot be decrypted', () => refuseUnreadable(run, connections, providers));
+      await run.step('looking for data that cannot be decrypted', () => rejectUnreadable(run, connections, providers));
     }
-    if (!isNotDeployed(from)) await refuseOtherChanges({ run, connections, journal: from }, rendered);
+    if (!isNotDeployed(from)) await rejectOtherChanges({ run, connections, journal: from }, rendered);
     if (isInPlace) await requirePhaseFiles(connections, from);
     let journal = from;
     const { phase } = current(journal);
@@ -275,15 +275,15 @@ async function throughPhase(
       const text = isEnd ? 'only the old one is trusted again' : phaseText(phase, subjects);
       run.onEvent({ kind: 'phase', phase, text, isProven: false });
       await place(run, rendered, connections, needed);
-      journal = await noted(run, placed(journal, new Date()));
+      journal = await saveJournal(run, markPlaced(journal, new Date()));
     } else await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
     const context = { run, connections, journal, pki, signal };
     const isDue = nextAction(journal) === 'prove';
     if (isDue) {
       await actAfter(context, phase);
-      journal = await noted(run, proven(journal, new Date()));
+      journal = await saveJournal(run, markVerified(journal, new Date()));
     }
-    journal = await takeWorkersAlong(run, rendered, connections, journal, behind);
+    journal = await updateWorkers(run, rendered, connections, journal, behind);
     if (isDue) run.onEvent({ kind: 'phase', phase, text: phaseText(phase, subjects), isProven: true });
     const next = following(journal);
     if (!next) return { journal, pause: undefined };
@@ -293,7 +293,7 @@ async function throughPhase(
       : await checkBeforePhase({ ...context, journal }, next, rendered);
     if (pause !== undefined) return { journal, pause };
     const settings = settingsDigest(cluster, subjects);
-    return { journal: await noted(run, entered({ ...journal, settings }, next, new Date())), pause };
+    return { journal: await saveJournal(run, enterPhase({ ...journal, settings }, next, new Date())), pause };
   });
 }
 
@@ -345,7 +345,7 @@ export interface RotationRun extends Run, Pick<ApplyRequest, 'space' | 'loaded' 
 /** Prints each warning only once, even if it occurs in several phases. */
 function warnOnce(onEvent: Run['onEvent']) {
   const told = new Set<string>();
-  return (faults: readonly Fault[]) => {
+  return (faults: readonly Diagnostic[]) => {
     const fresh = uniqueFaults(faults).filter((fault) => !told.has(describeFault(fault)));
     for (const fault of fresh) told.add(describeFault(fault));
     onEvent({ kind: 'faults', faults: fresh });
@@ -353,7 +353,7 @@ function warnOnce(onEvent: Run['onEvent']) {
 }
 
 /** Writes the progress to disk before the next action. */
-export async function noted(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
+export async function saveJournal(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
   await writeJournal(run.store, journal);
   return journal;
 }
@@ -393,7 +393,7 @@ export async function restoreRotation(
 ): Promise<Journal> {
   const { cluster } = loaded;
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-  const needed = new Set(cluster.nodes.map(({ name }) => name));
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   return withConnections(run, { space, cluster, rendered, needed }, async ({ controlPlane }) => {
     const { witnesses } = await readGenerationRecords(controlPlane);
     const outdated = findStaleDirectory(rendered.trust, [...witnesses.values()]);
@@ -422,7 +422,7 @@ export async function restoreRotation(
  * Applies the current phase to workers, several in parallel, and checks each. Unreachable ones are reported, and must be updated
  * before the next phase that would disconnect them.
  */
-export async function takeWorkersAlong(
+export async function updateWorkers(
   run: RotationRun,
   rendered: RenderedDirectory,
   connections: Connections,
@@ -436,5 +436,5 @@ export async function takeWorkersAlong(
   for (const [name, error] of away)
     run.warn(`${name} was not updated: ${withoutNodeName(name, error)}`, `${next} updates it once it is reachable`);
   const taken = names.filter((name) => !away.has(name));
-  return taken.length ? noted(run, markWorkersDone(journal, taken)) : journal;
+  return taken.length ? saveJournal(run, markWorkersDone(journal, taken)) : journal;
 }

@@ -6,7 +6,7 @@ import { commonNameOf } from '../../pki/certificate.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { isoSeconds } from '../../util/text.ts';
-import { podFindings, SEEN_BY_PODS_AFTER } from './pod-findings.ts';
+import { podFindings, POD_UPDATE_MS } from './pod-findings.ts';
 import { type CaPair, certificatesOf, comesFrom, isActiveNamespace, ROOT_CA, trustFindings } from './trust-findings.ts';
 
 export interface SurveyInput {
@@ -30,7 +30,7 @@ export interface SurveyInput {
  * @returns sorted findings, with only the names of Secrets
  * @throws ProbeError if the API does not return everything
  */
-export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly Finding[]> {
+export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly RotationFinding[]> {
   const found = await look(input);
   return sorted(whoTrusts(input, found, await othersOf(input, found)));
 }
@@ -42,7 +42,7 @@ export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly Fi
  */
 export async function surveyBeforeDistrust(
   input: SurveyInput & { readonly signing: SigningTime; readonly kubeletIdentities: ReadonlyMap<string, string> },
-): Promise<readonly Finding[]> {
+): Promise<readonly RotationFinding[]> {
   const { kubernetes, signing, kubeletIdentities, now } = input;
   const found = await look(input);
   const kubelets = await othersOf(input, found);
@@ -116,7 +116,7 @@ function othersOf({ api, takenAlong, now, signal }: SurveyInput, { nodes = [] }:
 const foreign = ({ leftBehind }: SurveyInput, kubelets: readonly KubeletLook[]) =>
   kubelets.filter(({ node }) => !leftBehind.includes(node));
 
-function whoTrusts(input: SurveyInput, found: Found, kubelets: readonly KubeletLook[]): readonly Finding[] {
+function whoTrusts(input: SurveyInput, found: Found, kubelets: readonly KubeletLook[]): readonly RotationFinding[] {
   const { kubernetes, frontProxy, trustedSince, leftBehind } = input;
   const { namespaces = [], rootCas = [], tokenSecrets = [], pods = [], replicaSets = [] } = found;
   const staying = namespaces.filter(isActiveNamespace).map(nameOf);
@@ -136,7 +136,7 @@ function whoTrusts(input: SurveyInput, found: Found, kubelets: readonly KubeletL
       })),
     ...kubeletTrustFindings(foreign(input, kubelets), trustedSince),
     ...kubelets.flatMap(({ node }) => (leftBehind.includes(node) ? [leftBehindFinding(node)] : [])),
-    ...podFindings(pods, replicaSets, new Set(tokenSecrets.map(fullName)), trustedSince + SEEN_BY_PODS_AFTER),
+    ...podFindings(pods, replicaSets, new Set(tokenSecrets.map(fullName)), trustedSince + POD_UPDATE_MS),
   ];
 }
 
@@ -155,7 +155,7 @@ const KINDS = [
 ] as const;
 
 /** Something that a rotation cannot update itself and that would or might lose its connection. */
-export interface Finding {
+export interface RotationFinding {
   readonly kind: (typeof KINDS)[number];
   /** `ConfigMap default/kube-root-ca.crt`, `Node worker1`. */
   readonly object: string;
@@ -170,13 +170,13 @@ export interface Finding {
 }
 
 /** Sorts by kind, then by object. */
-export function sorted(findings: readonly Finding[]): readonly Finding[] {
-  const rank = ({ kind }: Finding) => KINDS.indexOf(kind);
-  const text = ({ object, what }: Finding) => `${object} ${what}`;
+export function sorted(findings: readonly RotationFinding[]): readonly RotationFinding[] {
+  const rank = ({ kind }: RotationFinding) => KINDS.indexOf(kind);
+  const text = ({ object, what }: RotationFinding) => `${object} ${what}`;
   return [...findings].sort((a, b) => rank(a) - rank(b) || (text(a) < text(b) ? -1 : text(a) > text(b) ? 1 : 0));
 }
 
-export function workloadsOf(findings: readonly Finding[]): readonly Workload[] {
+export function workloadsOf(findings: readonly RotationFinding[]): readonly Workload[] {
   const all = findings.flatMap(({ workload }) => workload ?? []);
   return [...new Map(all.map((each) => [`${each.kind} ${each.namespace}/${each.name}`, each])).values()];
 }
@@ -187,7 +187,7 @@ const KUBELET_SIGNER = 'kubernetes.io/kube-apiserver-client-kubelet';
 export const nodeObject = (node: string): string => `Node ${node}`;
 
 /** A kubelet that would lose its connection. */
-export const kubeletFinding = (node: string, what: string, remedy: string): Finding => ({
+export const kubeletFinding = (node: string, what: string, remedy: string): RotationFinding => ({
   kind: 'kubelet',
   object: nodeObject(node),
   what,
@@ -229,8 +229,8 @@ function renewedNodes(issued: Issued): ReadonlySet<string> {
  * Certificates that the cluster has signed with the old CA, if their requests are still listed (they are deleted an hour after
  * their approval). Kubelet certificates are checked separately.
  */
-function requestFindings(issued: Issued): readonly Finding[] {
-  return issued.flatMap(({ request, signer, user, isClient, isOld, notAfter }): readonly Finding[] => {
+function requestFindings(issued: Issued): readonly RotationFinding[] {
+  return issued.flatMap(({ request, signer, user, isClient, isOld, notAfter }): readonly RotationFinding[] => {
     if (!isOld || signer === KUBELET_SIGNER) return [];
     const end = new Date(notAfter).toISOString().slice(0, 10);
     const base = { kind: 'certificate-request', object: `CertificateSigningRequest ${request}` } as const;
@@ -246,7 +246,7 @@ function requestFindings(issued: Issued): readonly Finding[] {
 }
 
 /** @param identities node → the client certificates of its kubelet as PEM; '' if it has none yet */
-function controlPlaneKubeletFindings(identities: ReadonlyMap<string, string>, pair: CaPair): readonly Finding[] {
+function controlPlaneKubeletFindings(identities: ReadonlyMap<string, string>, pair: CaPair): readonly RotationFinding[] {
   return [...identities].flatMap(([node, pem]) => {
     const [leaf] = certificatesOf(pem);
     if (!leaf || !comesFrom(leaf, pair.old)) return [];
@@ -256,7 +256,7 @@ function controlPlaneKubeletFindings(identities: ReadonlyMap<string, string>, pa
 }
 
 /** Kubelets that bootstrap does not manage. Their trusted CAs cannot be read directly, and are loaded only at startup. */
-function kubeletTrustFindings(looks: readonly KubeletLook[], trustedSince: number): readonly Finding[] {
+function kubeletTrustFindings(looks: readonly KubeletLook[], trustedSince: number): readonly RotationFinding[] {
   return looks.flatMap(({ node, problem, startedAt }) => {
     if (startedAt !== undefined && startedAt >= trustedSince) return [];
     if (problem === REFUSED) {
@@ -273,7 +273,7 @@ function kubeletTrustFindings(looks: readonly KubeletLook[], trustedSince: numbe
 }
 
 /** A worker in the cluster file that was unreachable so far. */
-function leftBehindFinding(node: string): Finding {
+function leftBehindFinding(node: string): RotationFinding {
   const remedy = `run the same command again once it is reachable; if it is permanently lost, \`kubectl delete node ${node}\`, and remove it from the cluster file`;
   return kubeletFinding(node, 'is unreachable over SSH, and was not updated yet', remedy);
 }
@@ -296,9 +296,9 @@ export interface SigningTime {
 }
 
 /** How far kube-controller-manager backdates certificates (measured with 1.36.2: start and end, by 5 minutes). */
-const BACKDATED = 5 * 60_000;
+const BACKDATED_MS = 5 * 60_000;
 /** Tolerated difference between the clocks of two machines. */
-const SLACK = 60_000;
+const CLOCK_TOLERANCE_MS = 60_000;
 
 /**
  * Nodes whose kubelet still has a client certificate of the old CA, judged by its expiry: certificates of the new CA are valid
@@ -310,11 +310,11 @@ function kubeletCertificateFindings(
   { since, duration }: SigningTime,
   renewed: ReadonlySet<string>,
   now: number,
-): readonly Finding[] {
+): readonly RotationFinding[] {
   return looks.flatMap(({ node, certificateEnds: ends, startedAt }) => {
     // unreachable kubelets are reported separately
     if (renewed.has(node) || startedAt === undefined) return [];
-    const isOfNew = ends && ends >= since + duration - BACKDATED - SLACK && ends <= now + duration + SLACK;
+    const isOfNew = ends && ends >= since + duration - BACKDATED_MS - CLOCK_TOLERANCE_MS && ends <= now + duration + CLOCK_TOLERANCE_MS;
     if (isOfNew) return [];
     const what =
       ends === undefined

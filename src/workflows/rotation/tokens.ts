@@ -8,7 +8,7 @@ import { below, type JsonMap, listAt, parseJson, textAt } from '../../util/json.
 import { type Pem, Secret } from '../../util/secret.ts';
 import { count, isoSeconds, listed } from '../../util/text.ts';
 import { byOwner, restartCommand } from './pod-findings.ts';
-import { type Finding, list, type SurveyInput, sorted } from './survey.ts';
+import { type RotationFinding, list, type SurveyInput, sorted } from './survey.ts';
 
 /**
  * Finds tokens of the old key that are still in use: in Secrets, and in pods that may not have received a new one yet. Tokens
@@ -22,7 +22,7 @@ export async function surveyTokens(
   input: Pick<SurveyInput, 'api' | 'signal' | 'now'>,
   oldKey: Pem,
   signingSince: number,
-): Promise<readonly Finding[]> {
+): Promise<readonly RotationFinding[]> {
   const [secrets, pods, replicaSets] = await Promise.all([
     list(input, '/api/v1/secrets', 200, 'type=kubernetes.io/service-account-token'),
     list(input, '/api/v1/pods', 100),
@@ -35,8 +35,8 @@ export async function surveyTokens(
 }
 
 /** @param old IDs of the old keys */
-function secretTokenFindings(secrets: readonly JsonMap[], old: ReadonlySet<string>): readonly Finding[] {
-  return secrets.flatMap((secret): readonly Finding[] => {
+function secretTokenFindings(secrets: readonly JsonMap[], old: ReadonlySet<string>): readonly RotationFinding[] {
+  return secrets.flatMap((secret): readonly RotationFinding[] => {
     const id = signedWith(new SecretToken(decodedAt(secret, 'data', 'token')));
     if (id === undefined || !old.has(id)) return [];
     const patch = '[{"op":"remove","path":"/data/token"}]';
@@ -48,11 +48,11 @@ function secretTokenFindings(secrets: readonly JsonMap[], old: ReadonlySet<strin
 }
 
 /** The default lifetime that the kubelet requests (ServiceAccount admission, WarnOnlyBoundTokenExpirationSeconds). */
-const DEFAULT_LIFE = 3607;
+const DEFAULT_LIFETIME_SECONDS = 3607;
 /** The kubelet requests a new token after a day at the latest (pkg/kubelet/token, maxTTL), with a random offset. */
-const LONGEST_USE = 24 * 3600;
+const LONGEST_USE_SECONDS = 24 * 3600;
 /** Additional seconds for that offset, the next sync of the pod, and until the client reads the file again. */
-const MARGIN = 180;
+const MARGIN_SECONDS = 180;
 
 /** Pods that started before the rotation and may not have received a token of the new key yet. */
 function podTokenFindings(
@@ -60,7 +60,7 @@ function podTokenFindings(
   replicaSets: readonly JsonMap[],
   signingSince: number,
   now: number,
-): readonly Finding[] {
+): readonly RotationFinding[] {
   const until = (pod: JsonMap) => signingSince + longestUse(pod) * 1000;
   const using = pods.filter((pod) => {
     if (/^(Succeeded|Failed)$/.test(textAt(pod, 'status', 'phase'))) return false;
@@ -80,9 +80,9 @@ function longestUse(pod: JsonMap): number {
     .flatMap((source) => {
       if (below(source, 'serviceAccountToken') === undefined) return [];
       const seconds = below(source, 'serviceAccountToken', 'expirationSeconds');
-      return [typeof seconds === 'number' ? seconds : DEFAULT_LIFE];
+      return [typeof seconds === 'number' ? seconds : DEFAULT_LIFETIME_SECONDS];
     });
-  return lives.length ? Math.min(LONGEST_USE, Math.max(...lives) * 0.8) + MARGIN : 0;
+  return lives.length ? Math.min(LONGEST_USE_SECONDS, Math.max(...lives) * 0.8) + MARGIN_SECONDS : 0;
 }
 
 /** A service-account token. It is only ever sent to a kube-apiserver. */
@@ -104,7 +104,7 @@ export function signedWith(token: SecretToken): string | undefined {
 }
 
 /** Seconds; the minimum is 600. */
-const TOKEN_LIFE = 3600;
+const TOKEN_SECONDS = 3600;
 
 /**
  * Requests a new token for the service account `kube-system/default` from a kube-apiserver.
@@ -112,7 +112,7 @@ const TOKEN_LIFE = 3600;
  */
 export async function mintToken(api: ObjectApi, options: CallOptions = {}): Promise<SecretToken> {
   const path = `/api/v1/namespaces/kube-system/serviceaccounts/default/token`;
-  const spec = { expirationSeconds: TOKEN_LIFE };
+  const spec = { expirationSeconds: TOKEN_SECONDS };
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'TokenRequest', spec };
   const answer = await api.request('POST', path, { ...options, body, fresh: true });
   const token = textAt(answer.body, 'status', 'token');

@@ -4,7 +4,7 @@ import { pemBlocks, unlessDamaged } from '../../pki/pem-blocks.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
-import type { Finding, Found } from './survey.ts';
+import type { RotationFinding, Found } from './survey.ts';
 
 export const ROOT_CA = 'kube-root-ca.crt';
 
@@ -14,7 +14,7 @@ export const isActiveNamespace = (namespace: JsonMap): boolean =>
 
 /** An object in the API that contains a trusted CA. */
 interface TrustPlace {
-  readonly kind: Finding['kind'];
+  readonly kind: RotationFinding['kind'];
   readonly in: keyof Found;
   /** Which CA it contains. */
   readonly ca: 'kubernetes' | 'frontProxy';
@@ -24,7 +24,7 @@ interface TrustPlace {
   /** Follows `trusts only the old CA`; `{}` is replaced with the names of the fields. */
   readonly detail: string;
   readonly remedy: (object: JsonMap) => string;
-  readonly severity: Finding['severity'];
+  readonly severity: RotationFinding['severity'];
 }
 
 const authentication = (ca: TrustPlace['ca'], field: string, clients: string): TrustPlace => ({
@@ -40,7 +40,7 @@ const authentication = (ca: TrustPlace['ca'], field: string, clients: string): T
 
 /** The user's own servers that kube-apiserver calls. They keep their certificates until the user renews them. */
 const called = (
-  kind: Finding['kind'],
+  kind: RotationFinding['kind'],
   list: keyof Found,
   objectKind: string,
   bundles: TrustPlace['bundles'],
@@ -120,9 +120,9 @@ const PLACES: readonly TrustPlace[] = [
 export function trustFindings(
   found: Found,
   pairs: Readonly<Record<TrustPlace['ca'], CaPair | undefined>>,
-): readonly Finding[] {
+): readonly RotationFinding[] {
   return PLACES.flatMap((place) =>
-    (found[place.in] ?? []).flatMap((object): readonly Finding[] => {
+    (found[place.in] ?? []).flatMap((object): readonly RotationFinding[] => {
       const pair = pairs[place.ca];
       const bundles = Object.entries(place.bundles(object));
       const old = bundles.filter(([, bundle]) => pair && trustsOnlyOld(bundle, pair)).map(([name]) => name);

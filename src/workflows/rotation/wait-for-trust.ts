@@ -34,7 +34,7 @@ export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions
 }
 
 /** The CAs that aggregated API servers should trust, by field of the ConfigMap; undefined = not checked. */
-type WantedAuthentication = Readonly<Record<'client-ca-file' | 'requestheader-client-ca-file', Pem | undefined>>;
+type DesiredAuthentication = Readonly<Record<'client-ca-file' | 'requestheader-client-ca-file', Pem | undefined>>;
 
 const AUTHENTICATION = 'extension-apiserver-authentication';
 export const AUTHENTICATION_PATH = `/api/v1/namespaces/kube-system/configmaps/${AUTHENTICATION}`;
@@ -42,7 +42,7 @@ export const AUTHENTICATION_PATH = `/api/v1/namespaces/kube-system/configmaps/${
 /** Waits until the ConfigMap for aggregated API servers contains these CAs. Like `waitForRootCas`. */
 export function waitForAuthentication(
   api: ApiClient,
-  wanted: WantedAuthentication,
+  wanted: DesiredAuthentication,
   how: 'at-least' | 'exactly',
   options: WaitOptions,
 ): Promise<readonly string[]> {
@@ -53,7 +53,7 @@ export function waitForAuthentication(
 
 function unsettledAuthentication(
   configMap: JsonMap | undefined,
-  wanted: WantedAuthentication,
+  wanted: DesiredAuthentication,
   how: 'at-least' | 'exactly',
 ): readonly string[] {
   if (!configMap) return [`${AUTHENTICATION} does not exist`];
@@ -74,7 +74,7 @@ function unsettledAuthentication(
  */
 export async function forgetOldAuthentication(
   api: ApiClient,
-  wanted: WantedAuthentication,
+  wanted: DesiredAuthentication,
   options: WaitOptions,
 ): Promise<readonly string[]> {
   const call = { signal: options.signal };
@@ -93,7 +93,7 @@ export function polled(
 }
 
 /** Waits and shows the progress. Fails if something is still pending at the end. */
-export async function waited(
+export async function awaitPhaseChecks(
   { run, signal }: RotationContext,
   wait: (options: WaitOptions) => Promise<readonly string[]>,
 ): Promise<void> {

@@ -9,7 +9,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import { readPods } from '../../render/static-pods/read-pods.ts';
 import { podNameOf, type StaticPod } from '../../render/static-pods/static-pod.ts';
-import { BootstrapError, errorAt, type Fault, type Located } from '../../util/errors.ts';
+import { BootstrapError, errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { Change, ChangeInput, CurrentFile } from '../change-cluster-file.ts';
@@ -51,7 +51,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
     manifest,
     parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml',
   );
-  if (!errors.length) refuseOther(input, manifest, placed, pod, names);
+  if (!errors.length) rejectOther(input, manifest, placed, pod, names);
   const { current, entries } = input;
   const via = options.via ?? 'file';
   const wanted = wantedNodes(input, options.node);
@@ -114,7 +114,7 @@ function wantedNodes({ cluster }: ChangeInput, names: readonly string[] | undefi
 }
 
 /** An existing copy must be identical. @throws BootstrapError `cluster-file` if it belongs to another pod */
-function refuseOther(
+function rejectOther(
   { space, entries }: ChangeInput,
   manifest: Manifest,
   { path, isCopy }: ReturnType<typeof placeManifest>,
@@ -132,7 +132,7 @@ function refuseOther(
   throw cannotAdd(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
 }
 
-function cannotAdd({ shown }: Manifest, faults: readonly Fault[], cause?: unknown): BootstrapError {
+function cannotAdd({ shown }: Manifest, faults: readonly Diagnostic[], cause?: unknown): BootstrapError {
   const errors = faults.filter(({ severity }) => severity === 'error');
   const message = `${shown} is not added: ${count(errors.length, 'error')}`;
   return new BootstrapError('cluster-file', message, { faults, cause });
@@ -145,7 +145,7 @@ function cannotAdd({ shown }: Manifest, faults: readonly Fault[], cause?: unknow
 function addFaults(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {
   if (!(error instanceof BootstrapError) || !error.faults.length) return error;
   const faults = error.faults
-    .map((fault): Fault => {
+    .map((fault): Diagnostic => {
       const isNew = isIn(fault.at, current.shown) && fault.at?.path.startsWith(`spec.staticPods[${entry}]`);
       const at = { path: fault.at?.path ?? '', origin: { kind: 'option', text: 'the new entry' } } as const;
       return isNew ? { ...fault, at } : fault;

@@ -4,9 +4,9 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { manifestPod } from '../../health/manifest.ts';
 import { declaredPods, type ObservedPods, type ObservePodsInput, observePods } from '../../health/pods/observe.ts';
-import type { Wanted } from '../../health/pods/state.ts';
+import type { DesiredPods } from '../../health/pods/state.ts';
 import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';
-import type { Bundle } from '../../node-files/node-files.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -20,11 +20,11 @@ import { withoutNodeName } from '../../util/wait.ts';
 import { findPod, podOfName } from './entries.ts';
 
 /** The cluster, the desired files and the selected nodes. */
-export interface PodsSite {
+export interface PodsContext {
   readonly space: Workspace;
   readonly cluster: Cluster;
   readonly rendered: RenderedDirectory;
-  readonly wanted: Wanted;
+  readonly wanted: DesiredPods;
   /** In the order of the cluster file. */
   readonly nodes: readonly string[];
 }
@@ -34,7 +34,7 @@ export function podsSite(
   cluster: Cluster,
   rendered: RenderedDirectory,
   chosen: ReadonlySet<string>,
-): PodsSite {
+): PodsContext {
   const declared = declaredPods(cluster, rendered.bundles, rendered.served);
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
@@ -43,10 +43,10 @@ export function podsSite(
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
-export function lookAround(run: Run, { space, cluster, rendered, wanted, nodes }: PodsSite): Promise<ObservedPods> {
+export function lookAround(run: Run, { space, cluster, rendered, wanted, nodes }: PodsContext): Promise<ObservedPods> {
   const published = readPublished(space.dir);
   // the API is available through any control-plane node
-  const machines = new Set([...cluster.nodes.map(({ name }) => name), ...nodes]);
+  const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
   return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
     const { controlPlane, workers, unreachable } = connections;
     const reached = [...controlPlane, ...workers];
@@ -56,13 +56,13 @@ export function lookAround(run: Run, { space, cluster, rendered, wanted, nodes }
 }
 
 async function apiOf(connections: Connections, cluster: Cluster): Promise<ObservePodsInput['api']> {
-  if (!cluster.nodes.length) return undefined;
+  if (!cluster.controlPlaneNodes.length) return undefined;
   await refreshAll(connections);
   return readyApi(connections).catch((error: unknown) => ({ why: errorText(error) }));
 }
 
 /** Node → path → pod. */
-function manifestsOf(bundles: readonly Bundle[]): Wanted['manifests'] {
+function manifestsOf(bundles: readonly NodeFiles[]): DesiredPods['manifests'] {
   return new Map(
     bundles.map(({ node, files }) => [
       node,
@@ -121,10 +121,10 @@ export interface PodLogs {
 }
 
 /** Milliseconds between two reads with `follow`. */
-const POLL = 1000;
+const POLL_MS = 1000;
 
 /** Reads the logs of a static pod on its nodes, without the API. @returns whether any of the nodes was reachable */
-export function readPodLogs(run: Run, site: PodsSite, request: PodLogsRequest): Promise<boolean> {
+export function readPodLogs(run: Run, site: PodsContext, request: PodLogsRequest): Promise<boolean> {
   const { space, cluster, rendered, wanted, nodes } = site;
   const { name, follow, show, isNodeChosen, ...read } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
@@ -140,7 +140,7 @@ export function readPodLogs(run: Run, site: PodsSite, request: PodLogsRequest): 
     let found = await readAll(reached, pod, read);
     show({ pod, nodes: found });
     while (follow) {
-      await pause(POLL, run.signal);
+      await pause(POLL_MS, run.signal);
       run.signal.throwIfAborted();
       const since = await readAll(reached, pod, read, found);
       show({ pod, nodes: since });
@@ -153,7 +153,7 @@ export function readPodLogs(run: Run, site: PodsSite, request: PodLogsRequest): 
 }
 
 /** The nodes that should run the pod, if known; otherwise all selected ones. */
-function nodesOf({ wanted: { declared }, nodes }: PodsSite, name: string): readonly string[] {
+function nodesOf({ wanted: { declared }, nodes }: PodsContext, name: string): readonly string[] {
   const names = declared.map(({ podName }) => podName);
   const pod = findPod(name, names, nodes);
   const on = nodes.filter((each) => declared.some(({ podName, node }) => podName === pod && node === each));

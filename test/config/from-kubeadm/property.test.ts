@@ -160,14 +160,14 @@ const rendered = ({ extraArgs }: Pick<ComponentSettings, 'extraArgs'>) =>
 function expectSame(made: Cluster, documents: readonly Json[]): void {
   const [config, ...others] = documents as readonly [Json, ...Json[]];
   const controlPlane = others.filter(({ kind }) => kind !== 'KubeletConfiguration');
-  expect(made.nodes.map(({ name }) => name)).toEqual(controlPlane.map((_, i) => `cp${i + 1}`));
+  expect(made.controlPlaneNodes.map(({ name }) => name)).toEqual(controlPlane.map((_, i) => `cp${i + 1}`));
   expect(made.pki.algorithm).toBe(config['encryptionAlgorithm'] ?? 'RSA-2048');
   const { disabled: noDns = false, ...dns } = (config['dns'] ?? {}) as { readonly disabled?: boolean };
   expect(made.dns).toMatchObject({ disabled: noDns, ...dns });
   expect(made.proxy.disabled).toBe((config['proxy'] as Json | undefined)?.['disabled'] ?? false);
   expect(made.pki.serviceAccountAlgorithm).toBe(made.pki.algorithm);
   expect(made.etcd.kind).toBe((config['etcd'] as Json | undefined)?.['external'] ? 'external' : 'local');
-  for (const [i, node] of made.nodes.entries()) {
+  for (const [i, node] of made.controlPlaneNodes.entries()) {
     for (const block of ['apiServer', 'controllerManager', 'scheduler'] as const) {
       expect(rendered(node[block])).toEqual(flags(config[block]));
       expect(node[block].extraEnvs).toEqual((config[block] as Json | undefined)?.['extraEnvs'] ?? []);

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { bundleDigest } from '../../../src/node-files/node-files.ts';
+import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { apply, bundle, MANIFESTS, makeBox, manifest, program, put } from './node-box.ts';
 
 const PODS = ['etcd', 'kube-apiserver', 'kube-scheduler', 'kube-vip'];
@@ -81,7 +81,7 @@ test('a changed API server stops only kube-vip, and a changed scheduler nothing 
 
 test.each(['the promotion', 'the next activation'])('next to a learner, the API server starts with %s', async (how) => {
   const { box, agent } = await runningNode();
-  const number = await agent.stage(revision('etcd'), bundleDigest(revision('etcd')), 'ann@desk');
+  const number = await agent.stage(revision('etcd'), nodeFilesDigest(revision('etcd')), 'ann@desk');
   await agent.activate(number, { kubelet: 'none', confirmSeconds: 0, isLearner: true });
   await agent.activate(number, { kubelet: 'none', confirmSeconds: 0, isLearner: true });
   const declared = () => PODS.filter((pod) => box.has(`${MANIFESTS}/${pod}.yaml`));

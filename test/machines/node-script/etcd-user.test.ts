@@ -7,7 +7,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { driftOf } from '../../../src/health/drift.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { RunOptions } from '../../../src/machines/transport.ts';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 import { apply, bundle, file, makeBox, manifest, NODE_SCRIPT, program, put, thrown } from './node-box.ts';
@@ -22,7 +22,7 @@ const canMount = (): boolean => {
 };
 
 /** A bundle with etcd running as root or as its own user. */
-function node(user: number, name = 'etcd', rights = ''): Bundle {
+function node(user: number, name = 'etcd', rights = ''): NodeFiles {
   const context = user ? `    securityContext:\n      runAsGroup: ${user}\n      runAsUser: ${user}\n` : rights;
   const text = `metadata:\n  name: etcd\nspec:\n  containers:\n  - command:\n    - --data-dir=${DATA}\n${context}`;
   const owner = user ? `${user}:${user}` : 'root:root';

@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { NodeAgent } from '../../../src/machines/agent.ts';
 import type { Holder } from '../../../src/machines/open-agent.ts';
-import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import {
   apply,
   type Box,
@@ -24,7 +24,7 @@ import { stateOf } from './state-of.ts';
 
 // @module-tag slow: 80 s
 /** Small bundles that differ in all types of changes. */
-const sample = (word: 'one' | 'two'): Bundle =>
+const sample = (word: 'one' | 'two'): NodeFiles =>
   bundle(
     [
       file('/etc/kubernetes/pki/ca.crt', `certificate ${word}\n`),
@@ -73,7 +73,7 @@ interface Step {
 }
 
 const activate = { kubelet: 'reload', confirmSeconds: 1 } as const;
-const staged = (agent: NodeAgent) => agent.stage(NEW, bundleDigest(NEW), 'ann@desk');
+const staged = (agent: NodeAgent) => agent.stage(NEW, nodeFilesDigest(NEW), 'ann@desk');
 
 const STEPS: Readonly<Record<string, Step>> = {
   lock: { before: (agent) => agent.unlock(), step: (agent) => agent.lock(WHO) },

@@ -21,11 +21,11 @@ import { readNodeScript } from '../../../src/machines/node-script.ts';
 import { type Holder, openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, RunOptions, Transport } from '../../../src/machines/transport.ts';
 import {
-  type Bundle,
-  type BundleFile,
-  bundleDigest,
+  type NodeFiles,
+  type NodeFile,
+  nodeFilesDigest,
   type FileEffect,
-  makeBundle,
+  makeNodeFiles,
 } from '../../../src/node-files/node-files.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
 import { replay, SYSTEMCTL, showUnit } from '../../recorded/recorded.ts';
@@ -164,13 +164,13 @@ export function file(
   path: string,
   content: string,
   { mode = 0o644, kind = 'none', owner = 'root:root' }: FileOptions = {},
-): BundleFile {
+): NodeFile {
   const effect: FileEffect =
     kind === 'manifest' ? { kind, pod: path } : kind === 'pods' ? { kind, pods: ['etcd'] } : { kind };
   return { path, content: Buffer.from(content), mode, owner, sensitive: path.endsWith('.key'), effect };
 }
 
-export const manifest = (name: string, content: string): BundleFile =>
+export const manifest = (name: string, content: string): NodeFile =>
   file(`${MANIFESTS}/${name}.yaml`, content, { mode: 0o600, kind: 'manifest' });
 
 const DIRECTORIES = [
@@ -178,12 +178,12 @@ const DIRECTORIES = [
   { path: '/etc/kubernetes/pki', mode: 0o755, owner: 'root:root' },
 ];
 
-export function bundle(files: readonly BundleFile[], directories = DIRECTORIES): Bundle {
-  return makeBundle('cp1', directories, files);
+export function bundle(files: readonly NodeFile[], directories = DIRECTORIES): NodeFiles {
+  return makeNodeFiles('cp1', directories, files);
 }
 
 /** A small bundle with every type of file; all of them contain `word`. */
-export function sample(word: string): Bundle {
+export function sample(word: string): NodeFiles {
   return bundle([
     file('/etc/kubernetes/pki/ca.crt', `certificate ${word}\n`),
     file('/etc/kubernetes/pki/ca.key', `key ${word}\n`, { mode: 0o600 }),
@@ -198,7 +198,7 @@ export function sample(word: string): Bundle {
   ]);
 }
 
-export async function facts(agent: NodeAgent, wanted?: Bundle): Promise<NodeFacts> {
+export async function facts(agent: NodeAgent, wanted?: NodeFiles): Promise<NodeFacts> {
   return agent.facts({
     paths: wanted?.files.map(({ path }) => path) ?? [],
     etcdDataDir: '/var/lib/etcd',
@@ -208,18 +208,18 @@ export async function facts(agent: NodeAgent, wanted?: Bundle): Promise<NodeFact
 
 export async function put(
   agent: NodeAgent,
-  wanted: Bundle,
+  wanted: NodeFiles,
   kubelet: KubeletAction = 'none',
   confirmSeconds = 0,
 ): Promise<number> {
-  const number = await agent.stage(wanted, bundleDigest(wanted), 'ann@desk');
+  const number = await agent.stage(wanted, nodeFilesDigest(wanted), 'ann@desk');
   await agent.activate(number, { kubelet, confirmSeconds });
   return number;
 }
 
 export async function apply(
   agent: NodeAgent,
-  wanted: Bundle,
+  wanted: NodeFiles,
   kubelet: KubeletAction = 'none',
   confirmSeconds = 0,
 ): Promise<number> {
@@ -248,7 +248,7 @@ export function tree(box: Box): Readonly<Record<string, string>> {
 }
 
 /** The result of `tree` for an installed bundle. */
-export function wholly(wanted: Bundle): Readonly<Record<string, string>> {
+export function wholly(wanted: NodeFiles): Readonly<Record<string, string>> {
   return Object.fromEntries(
     wanted.files.map(({ path, mode, content }) => [path, `${mode.toString(8)} ${content.toString('utf8')}`]),
   );

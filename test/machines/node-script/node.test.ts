@@ -16,7 +16,7 @@ import {
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
-import { bundleDigest } from '../../../src/node-files/node-files.ts';
+import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import {
@@ -175,7 +175,7 @@ const onNodeWith = (shell: string) => () => {
     const agent = box.agent();
     const one = sample('one');
     await agent.lock(WHO);
-    const number = await agent.stage(one, bundleDigest(one), 'ann@desk');
+    const number = await agent.stage(one, nodeFilesDigest(one), 'ann@desk');
     const { placed, removed } = await agent.activate(number, { kubelet: 'start', confirmSeconds: 60 });
     expect(number).toBe(1);
     expect([...placed].sort()).toEqual(one.files.map(({ path }) => path));
@@ -194,7 +194,7 @@ const onNodeWith = (shell: string) => () => {
       'restart kubelet.service',
     ]);
     const seen = await facts(agent);
-    expect(seen.transaction).toEqual({ state: 'placed', to: 1, from: 0, digest: bundleDigest(one) });
+    expect(seen.transaction).toEqual({ state: 'placed', to: 1, from: 0, digest: nodeFilesDigest(one) });
     expect(seen.current).toBeUndefined();
     await agent.commit(number);
     await agent.unlock();
@@ -204,7 +204,7 @@ const onNodeWith = (shell: string) => () => {
       current: 1,
       transaction: undefined,
       lock: undefined,
-      revisions: [{ number: 1, digest: bundleDigest(one), by: 'ann@desk' }],
+      revisions: [{ number: 1, digest: nodeFilesDigest(one), by: 'ann@desk' }],
     });
     expect(after.index.map(({ path }) => path).sort()).toEqual(one.files.map(({ path }) => path));
     // files of the current revision are always included
@@ -277,7 +277,7 @@ const onNodeWith = (shell: string) => () => {
     const inodes = () => sample('one').files.map(({ path }) => lstatSync(box.at(path)).ino);
     const before = inodes();
     await agent.lock(WHO);
-    const number = await agent.stage(sample('one'), bundleDigest(sample('one')), 'ann@desk');
+    const number = await agent.stage(sample('one'), nodeFilesDigest(sample('one')), 'ann@desk');
     expect(await agent.activate(number, { kubelet: 'none', confirmSeconds: 0 })).toEqual({ placed: [], removed: [] });
     await agent.commit(number);
     expect(inodes()).toEqual(before);
@@ -288,7 +288,7 @@ const onNodeWith = (shell: string) => () => {
     const { box, agent } = await withOne();
     await agent.lock(WHO);
     const two = sample('two');
-    const number = await agent.stage(two, bundleDigest(two), 'ann@desk');
+    const number = await agent.stage(two, nodeFilesDigest(two), 'ann@desk');
     const { removed } = await agent.activate(number, { kubelet: 'restart', confirmSeconds: 0 });
     expect(removed).toEqual([`${MANIFESTS}/only-one.yaml`]);
     await agent.commit(number);
@@ -312,7 +312,7 @@ const onNodeWith = (shell: string) => () => {
     await agent.unlock();
     const spied = box.agent({}, { token: 'this-run', isDead: () => true });
     await spied.lock(WHO);
-    const number = await spied.stage(sample('two'), bundleDigest(sample('two')), 'ann@desk');
+    const number = await spied.stage(sample('two'), nodeFilesDigest(sample('two')), 'ann@desk');
     expect(await renamed((one) => one.activate(number, { kubelet: 'none', confirmSeconds: 0 }))).toEqual(pairs);
     expect(tree(box)).toEqual(wholly(sample('two')));
     expect(await renamed((one) => one.revert('no'))).toEqual(pairs);
@@ -328,7 +328,7 @@ const onNodeWith = (shell: string) => () => {
       // as an earlier version installed it: created if missing, and never changed again
       const old = bundle([...sample('one').files, file(IDENTITY, 'delivered\n', { mode: 0o600 })]);
       await agent.lock(WHO);
-      const number = await agent.stage(old, bundleDigest(old), 'ann@desk');
+      const number = await agent.stage(old, nodeFilesDigest(old), 'ann@desk');
       const index = box.state(`revisions/${number}/index`);
       const lines = readFileSync(index, 'utf8');
       writeFileSync(index, lines.replace(`none\t${IDENTITY}`, `seed\t${IDENTITY}`));
@@ -342,7 +342,7 @@ const onNodeWith = (shell: string) => () => {
 
       const two = sample('two');
       const { placed, removed } = await (async () =>
-        agent.activate(await agent.stage(two, bundleDigest(two), 'ann@desk'), {
+        agent.activate(await agent.stage(two, nodeFilesDigest(two), 'ann@desk'), {
           kubelet: 'none',
           confirmSeconds: 0,
         }))();
@@ -410,7 +410,7 @@ const onNodeWith = (shell: string) => () => {
     expect(seen.files.get(key)?.mode).toBe(0o644);
     expect(seen.files.get(certificate)?.type).toBe('file');
     await agent.lock(WHO);
-    const number = await agent.stage(one, bundleDigest(one), 'ann@desk');
+    const number = await agent.stage(one, nodeFilesDigest(one), 'ann@desk');
     const { placed } = await agent.activate(number, { kubelet: 'none', confirmSeconds: 0 });
     await agent.commit(number);
     expect(placed).toEqual([certificate, key, '/etc/kubernetes/admin.conf']);
@@ -647,7 +647,7 @@ const onNodeWith = (shell: string) => () => {
     if (!before || !joining) throw new Error('no bundles');
     await apply(agent, before);
     await agent.lock(WHO);
-    const revision = await agent.stage(joining, bundleDigest(joining), WHO);
+    const revision = await agent.stage(joining, nodeFilesDigest(joining), WHO);
     const boot = box.own('recover');
     await delay(300);
     await agent.activate(revision, { kubelet: 'none', confirmSeconds: 0 });
@@ -727,7 +727,7 @@ const onNodeWith = (shell: string) => () => {
     const manifests = (n: number) => bundle([manifest('etcd', `${n}\n`)]);
     const numbers = async () => (await facts(agent)).revisions.map(({ number }) => number);
     await agent.lock(WHO);
-    for (let n = 2; n <= 7; n++) await agent.stage(manifests(n), bundleDigest(manifests(n)), 'ann@desk');
+    for (let n = 2; n <= 7; n++) await agent.stage(manifests(n), nodeFilesDigest(manifests(n)), 'ann@desk');
     expect(await numbers()).toEqual([1, 2, 3, 4, 5, 6, 7]);
     await apply(agent, manifests(8));
     expect(await numbers()).toEqual([1, 8]);

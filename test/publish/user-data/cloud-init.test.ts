@@ -5,7 +5,7 @@ import { gunzipSync } from 'node:zlib';
 import { afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
@@ -31,7 +31,7 @@ runcmd:
 const OWN_SCRIPT = '#!/bin/sh\necho "theirs ran before: $(ls -d /etc/kubernetes 2>&1)"\nexit 1\n';
 
 let cluster: Cluster;
-let bundle: Bundle;
+let bundle: NodeFiles;
 beforeAll(async () => {
   const made = await realCluster(SINGLE);
   const [first] = made.bundles;
@@ -44,7 +44,7 @@ async function userData(
   wish: Partial<UserDataSettings> = {},
   of: Awaited<ReturnType<typeof realCluster>> = { cluster, bundles: [bundle] },
 ): Promise<UserData> {
-  const [node] = of.cluster.nodes;
+  const [node] = of.cluster.controlPlaneNodes;
   const [first] = of.bundles;
   if (!node || !first) throw new Error('no node');
   const all: UserDataSettings = {

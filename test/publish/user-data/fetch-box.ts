@@ -1,7 +1,7 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Bundle, type BundleFile, type FileEffect, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, type FileEffect, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { type Sealed, seal } from '../../../src/publish/user-data/seal.ts';
@@ -21,7 +21,7 @@ export interface Tried extends Ended {
 }
 
 /** A small bundle, which installs quickly. */
-export const FEW: Bundle = makeBundle(
+export const FEW: NodeFiles = makeNodeFiles(
   'cp1',
   [{ path: '/etc/kubernetes/pki', mode: 0o700, owner: 'root:root' }],
   [
@@ -34,12 +34,12 @@ export const FEW: Bundle = makeBundle(
   ],
 );
 
-function file(path: string, mode: number, text: string, effect: FileEffect = { kind: 'none' }): BundleFile {
+function file(path: string, mode: number, text: string, effect: FileEffect = { kind: 'none' }): NodeFile {
   return { path, mode, owner: 'root:root', sensitive: true, effect, content: Buffer.from(text) };
 }
 
 /** A machine in a local directory, whose user-data contains a URL to download its files. */
-export function fetchBox(bundle: Bundle, url: string, sealed: Sealed = sealedOf(bundle)) {
+export function fetchBox(bundle: NodeFiles, url: string, sealed: Sealed = sealedOf(bundle)) {
   const boot = scratchBoot();
   const bin = join(boot.beside, 'bin');
   const calls = join(boot.beside, 'calls');
@@ -118,7 +118,7 @@ exec "\${0##*/}" "$@"
 
 export type FetchBox = ReturnType<typeof fetchBox>;
 
-export function sealedOf(bundle: Bundle): Sealed {
+export function sealedOf(bundle: NodeFiles): Sealed {
   return seal(packPayload(bundle).content);
 }
 

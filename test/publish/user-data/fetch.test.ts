@@ -6,7 +6,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { seal, sealedName, urlFor } from '../../../src/publish/user-data/seal.ts';
 import { needTool } from '../../support/tools.ts';
@@ -94,7 +94,7 @@ async function expectUntouched(made: FetchBox, said: RegExp, env: NodeJS.Process
 }
 
 /** The bundle that `bootstrap` renders for a control-plane node. */
-async function real(): Promise<Bundle> {
+async function real(): Promise<NodeFiles> {
   const [bundle] = await realBundles(SINGLE);
   if (!bundle) throw new Error('no bundle');
   return bundle;

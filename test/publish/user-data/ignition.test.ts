@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Ajv2019 } from 'ajv/dist/2019.js';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { makeBundle } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { firstBootFiles } from '../../../src/publish/user-data/first-boot.ts';
 import { ignitionConfig } from '../../../src/publish/user-data/ignition.ts';
 import { packPayload, revisionFiles } from '../../../src/publish/user-data/payload.ts';
@@ -46,12 +46,12 @@ beforeAll(async () => {
   const others = new Map(rsa.bundle.files.filter(({ path }) => !/\.yaml$/.test(path)).map((file) => [file.path, file]));
   const files = ha.bundle.files.map((file) => others.get(file.path) ?? file);
   machines.set('single, ECDSA', single).set('single, RSA', rsa).set('ha, ECDSA', ha);
-  machines.set('ha, RSA', machineOf(makeBundle('cp1', ha.bundle.directories, files)));
+  machines.set('ha, RSA', machineOf(makeNodeFiles('cp1', ha.bundle.directories, files)));
   // as with spec.leastPrivilege: Ignition cannot write units with this mode
   const secretive = single.bundle.files.map((file) =>
     /kubelet\.service/.test(file.path) ? { ...file, mode: 0o600 } : file,
   );
-  machines.set('secret units', machineOf(makeBundle('cp1', single.bundle.directories, secretive)));
+  machines.set('secret units', machineOf(makeNodeFiles('cp1', single.bundle.directories, secretive)));
 });
 
 class Key extends Secret {}
@@ -184,7 +184,7 @@ describe('a machine that was set up by Ignition', () => {
     const [some] = bundle.files;
     if (!some) throw new Error('an empty bundle');
     const own = { ...some, path: '/etc/hostname', content: Buffer.from('cp1.example.com\n'), mode: 0o644 };
-    const named = machineOf(makeBundle('cp1', bundle.directories, [...bundle.files, own]));
+    const named = machineOf(makeNodeFiles('cp1', bundle.directories, [...bundle.files, own]));
     expect(treeOf(boot(config(named)).root)['/etc/hostname']).toBe('file 644 cp1.example.com\n');
   });
 

@@ -4,7 +4,7 @@ import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, describe, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { bundle, file, MANIFESTS, manifest, program } from '../../machines/node-script/node-box.ts';
 import { seededRandom } from '../../support/random.ts';
 import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from './scratch.ts';
@@ -46,7 +46,7 @@ afterEach(() => {
   for (const boot of boots.splice(0)) boot.remove();
 });
 
-function machine(wanted: Bundle = SMALL): ScratchBoot {
+function machine(wanted: NodeFiles = SMALL): ScratchBoot {
   const boot = scratchBoot();
   boots.push(boot);
   mkdirSync(boot.at('/var/lib/cloud/scripts/per-boot'), { recursive: true });
@@ -77,7 +77,7 @@ case $0 in ${cases.join(' ')} esac`,
 }
 
 /** At any time, manifests must be complete with all files they need, and recorded files must exist. */
-function expectSound(boot: ScratchBoot, wanted: Bundle): void {
+function expectSound(boot: ScratchBoot, wanted: NodeFiles): void {
   const tree = boot.tree();
   const all = filesOf(wanted);
   const isPlaced = (path: string) => tree[path] === all[path];
@@ -105,7 +105,7 @@ function nextBoot(boot: ScratchBoot): void {
   expect(ran.status).toBe(0);
 }
 
-function expectWhole(boot: ScratchBoot, wanted: Bundle): void {
+function expectWhole(boot: ScratchBoot, wanted: NodeFiles): void {
   const { '/etc/bootstrap': _, ...tree } = boot.tree();
   const isOwn = (path: string) => path.startsWith('/var/lib/bootstrap');
   const files = Object.entries(tree).filter(([path, what]) => what.startsWith('file ') && !isOwn(path));

@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { afterEach, describe, expect, test } from 'vitest';
 import { loadUnifiedDiff } from '../../../src/config/unified-diff.ts';
-import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
 import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
@@ -56,7 +56,7 @@ afterEach(() => {
 });
 
 /** A machine with its user-data before the first boot. */
-function machine(wanted: Bundle = SMALL, options: ScratchOptions = {}): ScratchBoot {
+function machine(wanted: NodeFiles = SMALL, options: ScratchOptions = {}): ScratchBoot {
   const boot = scratchBoot(options);
   boots.push(boot);
   boot.deliver(bootFiles(machineOf(wanted)));
@@ -76,7 +76,7 @@ function rest(boot: ScratchBoot): Readonly<Record<string, string>> {
 const files = (tree: Readonly<Record<string, string>>) =>
   Object.fromEntries(Object.entries(tree).filter(([, what]) => what.startsWith('file ')));
 
-function expectWhole(boot: ScratchBoot, wanted: Bundle): void {
+function expectWhole(boot: ScratchBoot, wanted: NodeFiles): void {
   expect(files(rest(boot))).toEqual(filesOf(wanted));
   for (const { path, mode } of wanted.directories) expect(boot.tree()[path]).toBe(`dir ${mode.toString(8)}`);
   expect(boot.read('/var/lib/bootstrap/current')).toBe('1\n');
@@ -151,7 +151,7 @@ describe('a first boot', () => {
     try {
       const seen = await facts(box.agent(), wanted);
       expect(seen.current).toBe(1);
-      expect(seen.revisions).toMatchObject([{ number: 1, digest: bundleDigest(wanted), by: 'user-data' }]);
+      expect(seen.revisions).toMatchObject([{ number: 1, digest: nodeFilesDigest(wanted), by: 'user-data' }]);
       expect(seen.lock).toBeUndefined();
       const plan = planNode({
         bundle: wanted,
@@ -451,7 +451,7 @@ describe('after a first boot', () => {
       });
       expect(boot.read('/etc/kubernetes/admin.conf')).toBe('changed by hand\n');
       // a revision that was only copied to the node is enough
-      await agent.stage(sample('next'), bundleDigest(sample('next')), 'ann@desk');
+      await agent.stage(sample('next'), nodeFilesDigest(sample('next')), 'ann@desk');
       await agent.activate(1, { kubelet: 'none', confirmSeconds: 60 });
       await agent.commit(1);
       expect(rest(boot)).toMatchObject(filesOf(SMALL));

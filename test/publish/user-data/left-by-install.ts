@@ -1,5 +1,5 @@
 import { expect } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import type { Machine, Secrets } from '../../../src/publish/user-data/seal.ts';
 import { bootFiles, machineOf, scratchBoot } from './scratch.ts';
 
@@ -28,7 +28,7 @@ export function without(tree: Tree, ...paths: readonly string[]): Tree {
 }
 
 /** Binary content, and characters with a special meaning in URLs, JSON or a shell. */
-const USERS: readonly Partial<BundleFile>[] = [
+const USERS: readonly Partial<NodeFile>[] = [
   { path: '/etc/kubernetes/extra/blob', content: Buffer.from(Array.from({ length: 512 }, (_, i) => i % 256)) },
   {
     path: '/etc/kubernetes/extra/text "a b"',
@@ -41,14 +41,14 @@ const USERS: readonly Partial<BundleFile>[] = [
 ];
 
 /** The same bundle with unusual files of the user. */
-function withUsers(bundle: Bundle): Bundle {
+function withUsers(bundle: NodeFiles): NodeFiles {
   const common = { mode: 0o644, owner: 'root:root', sensitive: false, effect: { kind: 'none' } } as const;
   const files = USERS.map((file) => ({ path: '', content: Buffer.alloc(0), ...common, ...file }));
-  return makeBundle(bundle.node, bundle.directories, [...bundle.files, ...files]);
+  return makeNodeFiles(bundle.node, bundle.directories, [...bundle.files, ...files]);
 }
 
 /** All secret texts in a bundle, except for those that are also in public files. */
-export function secretsIn({ files }: Bundle): readonly string[] {
+export function secretsIn({ files }: NodeFiles): readonly string[] {
   const open = files
     .filter(({ sensitive }) => !sensitive)
     .map(({ content }) => content.toString())
@@ -58,7 +58,7 @@ export function secretsIn({ files }: Bundle): readonly string[] {
 }
 
 /** The first machine of a cluster, with unusual files. */
-export function cp1([bundle]: readonly Bundle[]): Machine {
+export function cp1([bundle]: readonly NodeFiles[]): Machine {
   if (!bundle) throw new Error('there is no node');
   return machineOf(withUsers(bundle));
 }

@@ -2,11 +2,11 @@ import { createHash } from 'node:crypto';
 import { gunzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { bootFiles, filesOf, machineOf, realBundles, SINGLE, scratchBoot } from './scratch.ts';
 
-const fileAt = (path: string, content: Buffer): BundleFile => ({
+const fileAt = (path: string, content: Buffer): NodeFile => ({
   path,
   content,
   mode: 0o600,
@@ -15,15 +15,15 @@ const fileAt = (path: string, content: Buffer): BundleFile => ({
   effect: { kind: 'none' },
 });
 
-const bundleOf = (contents: readonly Buffer[]): Bundle =>
-  makeBundle(
+const bundleOf = (contents: readonly Buffer[]): NodeFiles =>
+  makeNodeFiles(
     'cp1',
     [],
     contents.map((content, i) => fileAt(`/opt/${i}`, content)),
   );
 
 /** The files that install.sh unpacks with a real shell. */
-function installed(bundle: Bundle): Readonly<Record<string, string>> {
+function installed(bundle: NodeFiles): Readonly<Record<string, string>> {
   const boot = scratchBoot();
   try {
     boot.deliver(bootFiles(machineOf(bundle)));
@@ -37,7 +37,7 @@ function installed(bundle: Bundle): Readonly<Record<string, string>> {
 }
 
 /** Reports which files differ, and where, instead of printing them. */
-function expectSame(bundle: Bundle): void {
+function expectSame(bundle: NodeFiles): void {
   const [wanted, found] = [filesOf(bundle), installed(bundle)];
   const differing = Object.entries(wanted).filter(([path, text]) => found[path] !== text);
   expect(
@@ -152,7 +152,7 @@ describe('an unpacked payload', () => {
       '=',
     ];
     expectSame(
-      makeBundle(
+      makeNodeFiles(
         'cp1',
         names.map((name) => ({ path: `/opt/${name}`, mode: 0o700, owner: 'root:root' })),
         names.map((name) => fileAt(`/opt/${name}/${name}`, Buffer.from(`${name}\n`))),
@@ -163,7 +163,7 @@ describe('an unpacked payload', () => {
   test.each(['/etc/a\tb', '/etc/a\nb', '/etc/a\0b', 'etc/a', '/etc/../a', '/etc//a', '/etc/a/'])(
     'cannot contain the name %j, and nothing is packed',
     (path) => {
-      expect(() => packPayload(makeBundle('cp1', [], [fileAt(path, Buffer.from('x'))]))).toThrow(
+      expect(() => packPayload(makeNodeFiles('cp1', [], [fileAt(path, Buffer.from('x'))]))).toThrow(
         /^cp1: ".*" is not a valid file path for a node$/,
       );
     },
@@ -218,8 +218,8 @@ describe.each([
 });
 
 /** A copy with the fields in a different order. */
-function structuredCloneOf({ node, directories, files }: Bundle): Bundle {
-  return makeBundle(
+function structuredCloneOf({ node, directories, files }: NodeFiles): NodeFiles {
+  return makeNodeFiles(
     node,
     [...directories].reverse(),
     [...files].reverse().map((file) => ({ ...file, content: Buffer.from(file.content) })),

@@ -17,7 +17,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { ensurePki } from '../../../src/pki/ensure.ts';
 import { pkiInventory } from '../../../src/pki/inventory.ts';
 import { generateKey } from '../../../src/pki/keys.ts';
@@ -42,14 +42,14 @@ const ETCD_DATA = '/var/lib/etcd';
 const made = new Map<string, ReturnType<typeof realCluster>>();
 
 /** Renders a spec in YAML with real keys; one bundle per node. The result is cached. */
-export async function realBundles(spec: string): Promise<readonly Bundle[]> {
+export async function realBundles(spec: string): Promise<readonly NodeFiles[]> {
   const cluster = made.get(spec) ?? realCluster(spec);
   made.set(spec, cluster);
   return (await cluster).bundles;
 }
 
 /** Like `realBundles`, but with new keys. */
-export async function realCluster(spec: string): Promise<{ cluster: Cluster; bundles: readonly Bundle[] }> {
+export async function realCluster(spec: string): Promise<{ cluster: Cluster; bundles: readonly NodeFiles[] }> {
   const cluster = clusterOf(file(spec));
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-pki-'));
   try {
@@ -67,11 +67,11 @@ profiles: [single]
 kubernetesVersion: v1.36.2
 nodes: [{name: cp1, addresses: [10.0.0.11]}]`;
 
-export function machineOf(bundle: Bundle, more: Partial<Machine> = {}): Machine {
+export function machineOf(bundle: NodeFiles, more: Partial<Machine> = {}): Machine {
   const etcdDataDir = bundle.files.some(({ path }) => path.endsWith('/manifests/etcd.yaml')) ? ETCD_DATA : undefined;
   return {
     bundle,
-    digest: bundleDigest(bundle),
+    digest: nodeFilesDigest(bundle),
     hostname: bundle.node,
     etcdDataDir,
     prepare: '',
@@ -212,7 +212,7 @@ export function treeOf(root: string, below = '/'): Readonly<Record<string, strin
 }
 
 /** The files of a bundle in the format of `treeOf`. */
-export function filesOf(bundle: Bundle): Readonly<Record<string, string>> {
+export function filesOf(bundle: NodeFiles): Readonly<Record<string, string>> {
   return Object.fromEntries(
     bundle.files.map(({ path, mode, content }) => [path, `file ${mode.toString(8)} ${content.toString('latin1')}`]),
   );

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';
@@ -23,7 +23,7 @@ files: [{path: /etc/motd, content: hello}]
 nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: cp2, addresses: [10.0.0.12]}, {name: cp3, addresses: [10.0.0.13]}]`;
 }
 
-const bundles = new Map<Keys, Bundle>();
+const bundles = new Map<Keys, NodeFiles>();
 beforeAll(async () => {
   for (const keys of Object.keys(KEYS) as Keys[]) {
     const [bundle] = await realBundles(specOf(keys));
@@ -31,7 +31,7 @@ beforeAll(async () => {
   }
 });
 
-function bundleOf(keys: Keys): Bundle {
+function bundleOf(keys: Keys): NodeFiles {
   const bundle = bundles.get(keys);
   if (!bundle) throw new Error('no bundle');
   return bundle;
@@ -47,7 +47,7 @@ const WISH: UserDataSettings = {
 
 async function made(keys: Keys, wish: Partial<UserDataSettings>) {
   const cluster = clusterOf(file(specOf(keys)));
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   if (!node) throw new Error('no node');
   return userDataOf(cluster, node, bundleOf(keys), { ...WISH, ...wish }, SCRIPTS);
 }

@@ -2,17 +2,17 @@ import { stringify } from 'yaml';
 import { checkPod, type Where } from '../../../src/render/static-pods/check-pod.ts';
 import { readPods } from '../../../src/render/static-pods/read-pods.ts';
 import type { StaticPod } from '../../../src/render/static-pods/static-pod.ts';
-import { describeFault, type Fault } from '../../../src/util/errors.ts';
+import { describeFault, type Diagnostic } from '../../../src/util/errors.ts';
 import { emitYaml } from '../../../src/util/yaml-emit.ts';
 
 export const WHERE: Where = { via: 'file', node: 'node01', minor: 36 };
 
 /** `error pod.yaml:1:2: path: message; hint`, without the place where `short`. */
-export function lines(faults: readonly Fault[]): readonly string[] {
+export function lines(faults: readonly Diagnostic[]): readonly string[] {
   return faults.map((fault) => `${fault.severity} ${describeFault(fault)}`);
 }
 
-export function short(faults: readonly Fault[]): readonly string[] {
+export function short(faults: readonly Diagnostic[]): readonly string[] {
   return lines(faults).map((line) => line.replace(/pod\.yaml:\d+:\d+: /, ''));
 }
 

@@ -158,7 +158,7 @@ describe('errors are reported with their place', () => {
     const two = `${WEB}---\n${WEB.replace('static-web', 'other')}`;
     const { cluster, lines } = await toldOf({ 'two.yaml': two }, '    - {source: two.yaml}');
     expect(lines).toEqual([]);
-    expect(cluster.nodes[0]?.staticPods).toHaveLength(1);
+    expect(cluster.controlPlaneNodes[0]?.staticPods).toHaveLength(1);
     expect((await toldOf({ 'two.yaml': two }, '    - {source: two.yaml, name: one}')).lines).toEqual([
       'error cluster.yaml:6:32: spec.staticPods[0].name: 2 pods are in this file, so "name" would give all of them the same name; use an entry for each pod, or remove "name"',
     ]);
@@ -210,6 +210,6 @@ describe('errors are reported with their place', () => {
 });
 
 test('two control-plane nodes of one pod share what was read of it', () => {
-  const { nodes } = clusterOf(controlPlane([{ manifest: named('web') }]));
+  const { controlPlaneNodes: nodes } = clusterOf(controlPlane([{ manifest: named('web') }]));
   expect(nodes[0]?.staticPods[0]?.source).toBe(nodes[1]?.staticPods[0]?.source);
 });

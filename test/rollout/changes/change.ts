@@ -1,14 +1,14 @@
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { etcdSetting } from '../../../src/health/process.ts';
 import type { EtcdMemberView } from '../../../src/health/quorum.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/refusal.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { State } from './state.ts';
 
 /** The input of the rules for a change of a healthy cluster. */
 export function changeBetween(before: State, after: State): ClusterChange {
-  const names = new Set(before.cluster.nodes.map(({ name }) => name));
+  const names = new Set(before.cluster.controlPlaneNodes.map(({ name }) => name));
   const runs = (node: string) => {
     const bundle = before.bundles.find((each) => each.node === node);
     return bundle && names.has(node) ? runningWith(bundle) : undefined;
@@ -20,8 +20,8 @@ export function changeBetween(before: State, after: State): ClusterChange {
     return etcd ? [{ ...MEMBER, name: setting('name'), endpointNode: node, peerUrls }] : [];
   });
   // a machine is identified by its position in the file, even if its name changes
-  const controlPlane = after.cluster.nodes.flatMap(({ name: node, index }) => {
-    const now = runs(before.cluster.nodes.find((each) => each.index === index)?.name ?? '');
+  const controlPlane = after.cluster.controlPlaneNodes.flatMap(({ name: node, index }) => {
+    const now = runs(before.cluster.controlPlaneNodes.find((each) => each.index === index)?.name ?? '');
     const bundle = after.bundles.find((each) => each.node === node);
     return now && bundle ? [{ node, now, wanted: runningWith(bundle), etcdData: [], isReturn: false }] : [];
   });
@@ -45,7 +45,7 @@ export function changeBetween(before: State, after: State): ClusterChange {
     readyApis: names,
     etcd,
     workers: after.cluster.workers.map(({ name }) => name),
-    served: [...after.cluster.nodes, ...after.cluster.workers].map(({ name }) => name),
+    served: [...after.cluster.controlPlaneNodes, ...after.cluster.workers].map(({ name }) => name),
     networking: after.cluster.networking,
     encryption: new Map(controlPlane.map(({ node, wanted }) => [node, wanted.encryption])),
     retired: new Set(),

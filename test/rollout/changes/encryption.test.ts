@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { readProviders, storedUnencrypted } from '../../../src/pki/encryption.ts';
 import { encryption } from '../../../src/rollout/changes/etcd.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/refusal.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 
 const WRITER = 'secretbox:3f2a91bc';
 const WRITES = `secrets ${WRITER} identity`;

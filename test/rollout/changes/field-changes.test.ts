@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/field-changes.ts';
 import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../../src/config/schema.ts';
 import { parsePath } from '../../../src/config/set-option.ts';
-import { refusalsOf } from '../../../src/rollout/changes/refuse-changes.ts';
+import { refusalsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import { changeBetween } from './change.ts';
 import { ALONE, DANGERS, SAMPLES, SITES, type Site } from './samples.ts';
 import { changed, restartsBetween, type States, startStates } from './state.ts';

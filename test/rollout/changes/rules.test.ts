@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { parsePath } from '../../../src/config/set-option.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/refusal.ts';
-import { refusalsOf, refuse } from '../../../src/rollout/changes/refuse-changes.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
+import { refusalsOf, rejectAll } from '../../../src/rollout/changes/reject-changes.ts';
 import type { Json } from '../../../src/util/json.ts';
 import { objectsServer } from '../objects/objects-server.ts';
 import { apiOf, changeBetween } from './change.ts';
@@ -136,7 +136,7 @@ test('if the API does not report the current IP ranges, none of them may change'
 
 test('the error lists all rejected fields with alternatives', () => {
   const refusal = () =>
-    refuse([
+    rejectAll([
       { field: 'spec.etcd.local.dataDir', what: 'cp1: one' },
       { field: 'spec.etcd.local.dataDir', what: 'cp2: two' },
       { field: 'spec.nodes[].role', what: 'cp3 is no control-plane node any more' },

@@ -7,7 +7,7 @@ import type { Cluster } from '../../../src/config/cluster.ts';
 import type { RestartedProcess } from '../../../src/config/field-changes.ts';
 import { loadCluster } from '../../../src/config/load.ts';
 import type { Segment } from '../../../src/config/tree.ts';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { ensureEncryption } from '../../../src/pki/encryption.ts';
 import type { EnsuredPki } from '../../../src/pki/ensure.ts';
 import { type Inventory, pkiInventory } from '../../../src/pki/inventory.ts';
@@ -27,7 +27,7 @@ const PROFILES = fileURLToPath(new URL('../../../profiles', import.meta.url));
 /** Everything that is derived from a cluster file. */
 export interface State {
   readonly cluster: Cluster;
-  readonly bundles: readonly Bundle[];
+  readonly bundles: readonly NodeFiles[];
   readonly objects: readonly ClusterObject[];
 }
 

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import type { Process } from '../../../src/health/process.ts';
 import { type Release, releaseOf } from '../../../src/kubernetes/version.ts';
 import type { PodComponent } from '../../../src/render/layout.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/refusal.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Running } from '../../../src/rollout/changes/running.ts';
 import { unknownVersions, versions } from '../../../src/rollout/changes/versions.ts';
 

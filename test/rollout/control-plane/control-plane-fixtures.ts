@@ -2,9 +2,9 @@ import type { ClusterNode } from '../../../src/config/cluster.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { NodeAgent } from '../../../src/machines/agent.ts';
 import type { NodeFacts } from '../../../src/machines/node-facts.ts';
-import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import type { ApplyContext, ClusterView, Observer } from '../../../src/rollout/control-plane/observer.ts';
-import type { ReadinessInput } from '../../../src/rollout/control-plane/proofs.ts';
+import type { ReadinessInput } from '../../../src/rollout/control-plane/readiness.ts';
 import type { ApplyEvent } from '../../../src/rollout/events.ts';
 import { observedDigest } from '../../../src/rollout/plan/plan-document.ts';
 import type { FileChange, NodePlan } from '../../../src/rollout/plan/types.ts';
@@ -29,7 +29,7 @@ export const GOOD: ReadinessInput = {
 export const lost = (node: string) => new BootstrapError('unreachable', `${node}: the connection broke`);
 
 /** A file that the nodes do not have. */
-const FILE: BundleFile = {
+const FILE: NodeFile = {
   path: '/etc/kubernetes/x',
   content: Buffer.from('x'),
   mode: 0o644,
@@ -142,7 +142,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     (name): ManagedNode => ({
       name,
       node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
-      bundle: makeBundle(name, [], [FILE]),
+      bundle: makeNodeFiles(name, [], [FILE]),
       digest: 'd',
       agent: agentOf(name),
       look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { etcdSetting } from '../../../src/health/process.ts';
 import type { EtcdMemberView } from '../../../src/health/quorum.ts';
-import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import {
   memberChanges,
@@ -17,7 +17,7 @@ import { UNTOLD } from '../../health/status-fixtures.ts';
 const MACHINES = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5', 'cp6', 'cp7'];
 const urlOf = (name: string) => `https://10.0.0.1${name.slice(2)}:2380`;
 
-const manifest = (name: string): BundleFile => ({
+const manifest = (name: string): NodeFile => ({
   path: '/etc/kubernetes/manifests/etcd.yaml',
   content: Buffer.from(`apiVersion: v1
 kind: Pod
@@ -33,7 +33,7 @@ spec:
   effect: { kind: 'manifest', pod: 'etcd' },
 });
 
-const bundleOf = (name: string) => makeBundle(name, [], [manifest(name)]);
+const bundleOf = (name: string) => makeNodeFiles(name, [], [manifest(name)]);
 
 /** A simulated cluster: its etcd members, which of them run, and which have data. */
 interface Model {

@@ -2,9 +2,9 @@ import { describe, expect, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
-import { makeBundle } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
-import { checkReadiness } from '../../../src/rollout/control-plane/proofs.ts';
+import { checkReadiness } from '../../../src/rollout/control-plane/readiness.ts';
 import { fakeCluster } from './control-plane-fixtures.ts';
 
 /** A control-plane node whose only pod is `default/static-web`, which is not ready. */
@@ -25,7 +25,7 @@ function controlPlaneNode(): {
     },
   } as unknown as ApiClient;
   const nodeClient = { node: 'cp1', learn: () => {}, api: async () => api } as unknown as NodeClient;
-  const bundle = makeBundle(
+  const bundle = makeNodeFiles(
     'cp1',
     [],
     [

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import type { ClusterView } from '../../../src/rollout/control-plane/observer.ts';
 import { planAll, type RolloutRequest } from '../../../src/rollout/control-plane/plan.ts';
 import { rollOutPlan } from '../../../src/rollout/control-plane/roll-out.ts';
@@ -252,7 +252,7 @@ async function expiredSite() {
   const found = site();
   const ca = await testAuthority();
   const [old, valid] = await Promise.all([ca.issue({ made: -40, validity: 30 }), ca.issue()]);
-  const file = (path: string, text: string): BundleFile => ({
+  const file = (path: string, text: string): NodeFile => ({
     path,
     content: Buffer.from(text),
     mode: 0o644,
@@ -263,7 +263,7 @@ async function expiredSite() {
   const files = [file(SERVER, valid.certificate), file('/etc/kubernetes/pki/etcd/ca.crt', ca.ca)];
   const controlPlane = found.controlPlane.map((controlPlaneNode) => ({
     ...controlPlaneNode,
-    bundle: makeBundle(controlPlaneNode.name, [], files),
+    bundle: makeNodeFiles(controlPlaneNode.name, [], files),
   }));
   const onNode = (text: string) => {
     const state = (content: string) => ({
@@ -304,7 +304,7 @@ test('nothing changes if the desired certificates have expired too', async () =>
     const files = controlPlaneNode.bundle.files.map((file) =>
       file.path === SERVER ? { ...file, content: Buffer.from(old.certificate) } : file,
     );
-    return { ...controlPlaneNode, bundle: makeBundle(controlPlaneNode.name, [], files) };
+    return { ...controlPlaneNode, bundle: makeNodeFiles(controlPlaneNode.name, [], files) };
   });
   expect(ca.ca).toContain('CERTIFICATE');
   see(silent);

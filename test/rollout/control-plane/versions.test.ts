@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { makeBundle } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { planAll, type RolloutRequest } from '../../../src/rollout/control-plane/plan.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
 import { fakeCluster } from './control-plane-fixtures.ts';
@@ -21,7 +21,7 @@ function site(now: string, wanted: string) {
   const controlPlane = cluster.controlPlane.map((controlPlaneNode) => ({
     ...controlPlaneNode,
     node: { ...controlPlaneNode.node, etcd: { dataDir: '/var/lib/etcd' } } as typeof controlPlaneNode.node,
-    bundle: makeBundle(
+    bundle: makeNodeFiles(
       controlPlaneNode.name,
       [],
       [

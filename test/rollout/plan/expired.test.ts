@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { type ExpiredInput, expiredOn } from '../../../src/rollout/plan/expired.ts';
 import { pathsToRead } from '../../../src/rollout/plan/make-plan.ts';
 import { type TestAuthority, testAuthority } from '../../health/probe-pki.ts';
@@ -20,7 +20,7 @@ beforeAll(async () => {
   [valid, old] = await Promise.all([issue(undefined), issue(OLD)]);
 });
 
-const file = (path: string, content: string): BundleFile => ({
+const file = (path: string, content: string): NodeFile => ({
   path,
   content: Buffer.from(content),
   mode: 0o644,
@@ -41,12 +41,12 @@ interface CheckResult {
 }
 
 function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: CheckResult) {
-  const bundle: Bundle = makeBundle(
+  const bundle: NodeFiles = makeNodeFiles(
     'cp1',
     [],
     [...PATHS.map((path) => file(path, wanted[path] ?? valid)), file(`${PKI}/ca-bundle.crt`, ours.ca)],
   );
-  const text = ({ path, content }: BundleFile) => onNode[path] ?? content.toString();
+  const text = ({ path, content }: NodeFile) => onNode[path] ?? content.toString();
   const states = bundle.files.map(
     (each) => [each.path, { type: 'file', sha256: sha256(text(each)), mode: 0o644, owner: 'root:root' }] as const,
   );

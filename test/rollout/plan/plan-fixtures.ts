@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { loadUnifiedDiff } from '../../../src/config/unified-diff.ts';
 import type { FileFacts, NodeFacts } from '../../../src/machines/node-facts.ts';
-import { type Bundle, bundleDigest } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { NONE_EXPIRED } from '../../../src/rollout/plan/expired.ts';
 import { makePlan, type PlanInput, pathsToRead, planNode } from '../../../src/rollout/plan/make-plan.ts';
 import type { EtcdSeen, Situation } from '../../../src/rollout/plan/order.ts';
@@ -48,7 +48,7 @@ export function bareNode(more: Partial<NodeFacts> = {}): FakeNode {
 }
 
 /** A node whose only revision `current` is this bundle. */
-export function nodeWith(bundle: Bundle, current = 3, more: Partial<NodeFacts> = {}): FakeNode {
+export function nodeWith(bundle: NodeFiles, current = 3, more: Partial<NodeFacts> = {}): FakeNode {
   const states = bundle.files.map(({ path, content, mode, owner, effect }) => ({
     path,
     sha256: sha256(content),
@@ -71,7 +71,7 @@ export function nodeWith(bundle: Bundle, current = 3, more: Partial<NodeFacts> =
       manifests: bundle.files.flatMap(({ path, effect }) =>
         effect.kind === 'manifest' ? [path.slice(MANIFESTS.length + 1)] : [],
       ),
-      revisions: [{ number: current, digest: bundleDigest(bundle), at: '2026-07-01T00:00:00.000Z', by: 'ann@desk' }],
+      revisions: [{ number: current, digest: nodeFilesDigest(bundle), at: '2026-07-01T00:00:00.000Z', by: 'ann@desk' }],
       current,
       index: states,
       ...more,
@@ -102,7 +102,7 @@ export function edited(node: FakeNode, path: string, content: Buffer | string | 
 }
 
 /** The plan for a node, which can read only the files it requests. */
-export function planned(bundle: Bundle, { facts, disk }: FakeNode, now = NOW): NodePlan {
+export function planned(bundle: NodeFiles, { facts, disk }: FakeNode, now = NOW): NodePlan {
   // the facts contain only requested files
   const asked = new Set([...bundle.files, ...facts.index].map(({ path }) => path));
   const files = new Map([...facts.files].filter(([path]) => asked.has(path)));
@@ -126,7 +126,7 @@ export const membersSeen = (answering: readonly string[], healthy = answering, l
 
 /** The plan of a complete cluster; by default it is healthy and the first node is the leader. */
 export function planOf(
-  bundles: readonly Bundle[],
+  bundles: readonly NodeFiles[],
   nodes: readonly FakeNode[],
   more: Partial<PlanInput> & { readonly etcd?: Situation['etcd'] | 'external'; readonly apis?: readonly string[] } = {},
 ): Plan {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { type Bundle, type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import { type Output, render, specOf } from '../../render/fixtures.ts';
@@ -10,22 +10,22 @@ const CONFIG = '/var/lib/kubelet/config.yaml';
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/20-bootstrap.conf';
 const KUBELET_KEY = '/etc/kubernetes/pki/kubelet/client.key';
 
-const first = ({ bundles: [bundle] }: Output): Bundle => {
+const first = ({ bundles: [bundle] }: Output): NodeFiles => {
   if (!bundle) throw new Error('nothing was rendered');
   return bundle;
 };
-const bundleOf = async (more: object = {}): Promise<Bundle> => first(await render(specOf(1, more)));
+const bundleOf = async (more: object = {}): Promise<NodeFiles> => first(await render(specOf(1, more)));
 const bundle = await bundleOf();
 
 const paths = ({ changes }: NodePlan) => changes.map(({ kind, path }) => `${kind} ${path}`);
 const pods = (plan: NodePlan) => plan.pods.map(({ pod, kind, why }) => `${pod} ${kind}: ${why.join('; ')}`);
-const replaced = (of: Bundle, path: string, change: Partial<BundleFile>): Bundle =>
-  makeBundle(
+const replaced = (of: NodeFiles, path: string, change: Partial<NodeFile>): NodeFiles =>
+  makeNodeFiles(
     of.node,
     of.directories,
     of.files.map((file) => (file.path === path ? { ...file, ...change } : file)),
   );
-const contentOf = (of: Bundle, path: string): string =>
+const contentOf = (of: NodeFiles, path: string): string =>
   of.files.find((file) => file.path === path)?.content.toString() ?? '';
 
 describe('a node without any revision', () => {
@@ -133,7 +133,7 @@ describe('every single file', () => {
 
   test('is deleted if it is in the revision and no longer desired', () => {
     for (const { path } of bundle.files) {
-      const less = makeBundle(
+      const less = makeNodeFiles(
         bundle.node,
         bundle.directories,
         bundle.files.filter((file) => file.path !== path),
@@ -192,7 +192,7 @@ describe('pods', () => {
   });
 
   test('stop with their manifest, start if it was unreadable, and restart if it moves', () => {
-    const without = makeBundle(
+    const without = makeNodeFiles(
       bundle.node,
       [],
       bundle.files.filter(({ path }) => path !== APISERVER),
@@ -223,7 +223,7 @@ describe('the kubelet', () => {
     });
     const unit = await bundleOf({ kubelet: { extraArgs: { v: 4 } } });
     expect(planned(unit, nodeWith(bundle))).toMatchObject({ kubelet: 'reload', kubeletWhy: [`${DROP_IN} changes`] });
-    const without = makeBundle(
+    const without = makeNodeFiles(
       bundle.node,
       [],
       bundle.files.filter(({ path }) => path !== DROP_IN),

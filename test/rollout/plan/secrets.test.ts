@@ -3,7 +3,7 @@ import fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../../src/cli/output/plan-text.ts';
-import { type Bundle, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { mayHoldSecret } from '../../../src/rollout/plan/file-changes.ts';
 import { planDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
@@ -26,8 +26,8 @@ if (!bundle) throw new Error('nothing was rendered');
 const secret = () => randomBytes(24).toString('hex');
 
 /** The same bundle with a secret in every sensitive file. */
-const withSecrets = (of: Bundle, text: string): Bundle =>
-  makeBundle(
+const withSecrets = (of: NodeFiles, text: string): NodeFiles =>
+  makeNodeFiles(
     of.node,
     of.directories,
     of.files.map((file) => (file.sensitive ? { ...file, content: Buffer.from(`key ${text} ${file.path}\n`) } : file)),
@@ -49,7 +49,7 @@ describe('no secret is shown', () => {
 
   test('from deleted files', () => {
     const gone = bundle.files.filter(({ sensitive }) => sensitive);
-    const less = makeBundle(
+    const less = makeNodeFiles(
       bundle.node,
       [],
       bundle.files.filter(({ sensitive }) => !sensitive),

@@ -2,14 +2,14 @@ import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../../src/cli/output/plan-text.ts';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
-import type { Bundle } from '../../../src/node-files/node-files.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { render, specOf } from '../../render/fixtures.ts';
 import { manifest } from '../../render/static-pods/fixtures.ts';
 import { bareNode, edited, nodeWith, planned, planOf } from './plan-fixtures.ts';
 
 const FILE = '/etc/kubernetes/manifests/default_static-web.yaml';
 const pod = (spec: object = {}) => ({ manifest: manifest(spec, { name: 'static-web' }), nodes: ['cp2'] });
-const bundlesOf = async (...staticPods: readonly object[]): Promise<readonly Bundle[]> =>
+const bundlesOf = async (...staticPods: readonly object[]): Promise<readonly NodeFiles[]> =>
   (await render(specOf(3, { staticPods }))).bundles;
 
 const without = await bundlesOf();
@@ -17,7 +17,7 @@ const withPod = await bundlesOf(pod());
 const changed = await bundlesOf(pod({ hostNetwork: true }));
 const other = await bundlesOf({ ...pod(), name: 'other' });
 
-const podsOf = (wanted: readonly Bundle[], there: readonly Bundle[]) =>
+const podsOf = (wanted: readonly NodeFiles[], there: readonly NodeFiles[]) =>
   planOf(
     wanted,
     there.map((bundle) => nodeWith(bundle)),

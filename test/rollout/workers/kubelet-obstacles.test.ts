@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type BundleFile, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { planWorkers } from '../../../src/rollout/workers/plan.ts';
 import { fakeHost, kubeletFile } from './worker-fixtures.ts';
 
@@ -12,11 +12,11 @@ interface Kubelet {
 /** The files of a worker whose kubelet is configured like this. */
 function bundleWith({ node = 'w1', socket = '/var/run/containerd/containerd.sock', dns = '10.96.0.10' }: Kubelet) {
   const config = `kind: KubeletConfiguration\nclusterDNS:\n- ${dns}\ncontainerRuntimeEndpoint: unix://${socket}\n`;
-  const kubeconfig: BundleFile = {
+  const kubeconfig: NodeFile = {
     ...kubeletFile(`kind: Config\nusers:\n- name: system:node:${node}\n  user: {}\n`),
     path: '/etc/kubernetes/kubelet.conf',
   };
-  return makeBundle('w1', [], [kubeletFile(config), kubeconfig]);
+  return makeNodeFiles('w1', [], [kubeletFile(config), kubeconfig]);
 }
 
 async function obstacles(wanted: Kubelet, alone = false): Promise<readonly string[]> {

@@ -5,7 +5,7 @@ import type { WorkerNode } from '../../../src/health/managed-node.ts';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { NodeFacts } from '../../../src/machines/node-facts.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../../src/machines/runtime-pods.ts';
-import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../../src/node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, nodeFilesDigest, makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import type { ApplyEvent } from '../../../src/rollout/events.ts';
 import { planWorkers, type WorkerPlan } from '../../../src/rollout/workers/plan.ts';
 import type { WorkerContext } from '../../../src/rollout/workers/roll-out.ts';
@@ -15,7 +15,7 @@ import { bareNode, MANIFESTS, nodeWith } from '../plan/plan-fixtures.ts';
 export const hex = (text: string): string => createHash('sha256').update(text).digest('hex');
 
 /** `default/web` with an image that represents all contents of a manifest. */
-export function webFile(image: string, name = 'web'): BundleFile {
+export function webFile(image: string, name = 'web'): NodeFile {
   const digest = hex(image);
   const manifest = `apiVersion: v1
 kind: Pod
@@ -36,7 +36,7 @@ spec:
   };
 }
 
-export function kubeletFile(text = 'kind: KubeletConfiguration\n'): BundleFile {
+export function kubeletFile(text = 'kind: KubeletConfiguration\n'): NodeFile {
   return {
     path: '/var/lib/kubelet/config.yaml',
     content: Buffer.from(text),
@@ -47,7 +47,7 @@ export function kubeletFile(text = 'kind: KubeletConfiguration\n'): BundleFile {
   };
 }
 
-export const kubeconfigFile = (server: string): BundleFile => ({
+export const kubeconfigFile = (server: string): NodeFile => ({
   path: '/etc/kubernetes/kubelet.conf',
   content: Buffer.from(`clusters:\n- cluster:\n    server: https://${server}\n`),
   mode: 0o600,
@@ -56,19 +56,19 @@ export const kubeconfigFile = (server: string): BundleFile => ({
   effect: { kind: 'kubelet' },
 });
 
-export const bundleOf = (node: string, ...files: readonly BundleFile[]): Bundle =>
-  makeBundle(node, [], [kubeletFile(), ...files]);
+export const bundleOf = (node: string, ...files: readonly NodeFile[]): NodeFiles =>
+  makeNodeFiles(node, [], [kubeletFile(), ...files]);
 
 interface Transaction {
   readonly to: number;
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   readonly state: 'placed' | 'placing';
 }
 
 /** A simulated worker whose calls succeed and whose kubelet runs its manifests; tests can override that. */
-export function fakeHost(name: string, wanted: Bundle, current?: Bundle) {
+export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
   const calls: string[] = [];
-  const staged = new Map<number, Bundle>(current ? [[1, current]] : []);
+  const staged = new Map<number, NodeFiles>(current ? [[1, current]] : []);
   let committed = current;
   let number = current ? 1 : 0;
   let transaction: Transaction | undefined;
@@ -88,12 +88,12 @@ export function fakeHost(name: string, wanted: Bundle, current?: Bundle) {
     cutOff: new Map<string, string>(),
     health: { ok: true, failing: [], seen: 'ok' } as { ok: boolean; failing: string[]; seen: string },
     /** Leaves an unconfirmed revision of an earlier run. */
-    leave(bundle: Bundle, state: Transaction['state'] = 'placed') {
+    leave(bundle: NodeFiles, state: Transaction['state'] = 'placed') {
       transaction = { to: number + 1, bundle, state };
       staged.set(number + 1, bundle);
     },
     /** The current files. */
-    placed: (): Bundle | undefined => transaction?.bundle ?? committed,
+    placed: (): NodeFiles | undefined => transaction?.bundle ?? committed,
     revision: (): number => number,
     isUnconfirmed: (): boolean => transaction !== undefined,
   };
@@ -117,7 +117,7 @@ export function fakeHost(name: string, wanted: Bundle, current?: Bundle) {
         state: transaction.state,
         to: transaction.to,
         from: number,
-        digest: bundleDigest(transaction.bundle),
+        digest: nodeFilesDigest(transaction.bundle),
       },
     };
   };
@@ -146,7 +146,7 @@ export function fakeHost(name: string, wanted: Bundle, current?: Bundle) {
     name,
     node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
     bundle: wanted,
-    digest: bundleDigest(wanted),
+    digest: nodeFilesDigest(wanted),
     monitor: async () => {},
     look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
     probe: async () => undefined,

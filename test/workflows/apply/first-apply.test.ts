@@ -6,7 +6,7 @@ import { type Connections, readyApi } from '../../../src/operation/connections.t
 import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
 import { apiObjects } from '../../../src/workflows/apply/api-objects.ts';
-import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
+import type { TaskInput, TaskContext } from '../../../src/workflows/apply/plan.ts';
 
 const { signal } = new AbortController();
 
@@ -51,8 +51,8 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
       request: { objects: { objects: [generationsObject({ generations: [], trust: new Set() })], nodes: [] } },
     },
     loaded: { cluster: {} },
-  } as unknown as Findings;
-  const site = { run: startRun('bootstrap apply', { signal, onEvent: () => {} }), objects: [] } as unknown as Site;
+  } as unknown as TaskInput;
+  const site = { run: startRun('bootstrap apply', { signal, onEvent: () => {} }), objects: [] } as unknown as TaskContext;
   await (await apiObjects(found, []))?.run?.(site);
   return mark !== '';
 }

@@ -20,7 +20,7 @@ async function errorFor(
   const pull = async (images: readonly string[]) => ({
     missing: new Map(images.filter((image) => image.includes('kube-vip')).map((image) => [image, 'no route to host'])),
   });
-  const node = { name: 'cp1', node: cluster.nodes[0], bundle: bundles[0], agent: { pull } } as unknown as ManagedNode;
+  const node = { name: 'cp1', node: cluster.controlPlaneNodes[0], bundle: bundles[0], agent: { pull } } as unknown as ManagedNode;
   const plan = { pods: [{ pod: 'kube-vip', kind: 'start' }] } as unknown as NodePlan;
   return pullImages([{ node, plan }], () => undefined).then(
     () => ({ message: '' }),

@@ -4,7 +4,7 @@ import type { Cluster } from '../../../src/config/cluster.ts';
 import type { Connections } from '../../../src/operation/connections.ts';
 import type { Run } from '../../../src/operation/run.ts';
 import { packages } from '../../../src/workflows/apply/packages.ts';
-import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
+import type { TaskInput, TaskContext } from '../../../src/workflows/apply/plan.ts';
 import { bundleOf, fakeHost } from '../../rollout/workers/worker-fixtures.ts';
 
 test('a kubelet is upgraded to another minor version only after its node was drained, even if an earlier run was interrupted', async () => {
@@ -58,9 +58,9 @@ test('a kubelet is upgraded to another minor version only after its node was dra
 
   const upgrade = async (signal: AbortSignal) => {
     const found = { loaded: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
-    const task = await packages(found as unknown as Findings, []);
+    const task = await packages(found as unknown as TaskInput, []);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
-    const site = { run, context: { signal }, times: { proofSeconds: 0.1 } } as Site;
+    const site = { run, context: { signal }, times: { proofSeconds: 0.1 } } as TaskContext;
     return { task, said: await task?.run?.(site).then(() => 'done', String) };
   };
   expect((await upgrade(interrupted.signal)).said).toContain('interrupted');

@@ -107,7 +107,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
         [0, 1, 2, 3].map((i) => put(`secrets/default/s${i}`, `k8s:enc:secretbox:v1:${name}:${'x'.repeat(500)}`)),
       );
       const file = etcd.snapshot();
-      const cluster = { common: { apiServer: { extraArgs: [] } }, nodes: [] } as unknown as Cluster;
+      const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const snapshot = await readSnapshotFile(file, file);
       const kms = { name: 'vault', endpoint: 'unix:///run/kms/vault.sock' };
       for (const wanted of [
@@ -137,7 +137,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
       ]);
       const file = etcd.snapshot();
       const snapshot = await readSnapshotFile(file, file);
-      const cluster = { common: { apiServer: { extraArgs: [] } }, nodes: [] } as unknown as Cluster;
+      const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const unread = async () => {
         const encryption = await ensureEncryption([], begun(['encryption'], new Date(), {}), store, randomBytes);
         const rendered = { bundles: [], identities: { encryption } as unknown as Pki };

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
-import { refuseOthers, rejectOtherCluster, unfinished } from '../../../src/workflows/etcd/restore.ts';
+import { rejectOthers, rejectOtherCluster, findUnfinishedRestore } from '../../../src/workflows/etcd/restore.ts';
 import { sourceOf } from '../../../src/workflows/etcd/snapshot.ts';
 
 const member = (node: string, id: number, index: number, serves: boolean, leader = 1): MemberReport => ({
@@ -41,12 +41,12 @@ test('a restore is rejected if members that are no longer in the cluster file co
   });
   if (!own || !second) throw new Error('no members');
   const [cp1, cp2, cp3] = [known('cp1', '10.0.0.11'), known('cp2', '10.0.0.12'), known('cp3', '10.0.0.13')];
-  expect(() => refuseOthers([cp1, cp2, cp3], [own])).toThrow('cp2 and cp3 are etcd members, but not in the cluster');
-  expect(() => refuseOthers([cp1], [own])).not.toThrow();
+  expect(() => rejectOthers([cp1, cp2, cp3], [own])).toThrow('cp2 and cp3 are etcd members, but not in the cluster');
+  expect(() => rejectOthers([cp1], [own])).not.toThrow();
   // a dead machine that cannot be removed from etcd without a quorum
-  expect(() => refuseOthers([cp1, cp2, cp3], [own, second])).not.toThrow();
+  expect(() => rejectOthers([cp1, cp2, cp3], [own, second])).not.toThrow();
   // if no member responds
-  expect(() => refuseOthers([], [own])).not.toThrow();
+  expect(() => rejectOthers([], [own])).not.toThrow();
 });
 
 const [first, second, third] = ['a', 'b', 'c'].map((digit, i) => ({
@@ -82,15 +82,15 @@ test('a snapshot is matched to its cluster by its content or its metadata; if bo
 test('a restore is resumed if it is active on any node, or prepared everywhere with etcd stopped; otherwise it starts again', () => {
   const ready = { sha256: 'x', time: '1', state: 'stopped' } as const;
   const placed = { ...ready, state: 'placed' } as const;
-  expect(unfinished([undefined, undefined], 'x')).toBeUndefined();
-  expect(unfinished([ready, ready], 'x')).toBe(ready);
-  expect(unfinished([ready, { ...ready, state: 'prepared' }], 'x')).toBeUndefined();
-  expect(unfinished([ready, undefined], 'x')).toBeUndefined();
-  expect(unfinished([ready, { ...ready, time: '2' }], 'x')).toBeUndefined();
+  expect(findUnfinishedRestore([undefined, undefined], 'x')).toBeUndefined();
+  expect(findUnfinishedRestore([ready, ready], 'x')).toBe(ready);
+  expect(findUnfinishedRestore([ready, { ...ready, state: 'prepared' }], 'x')).toBeUndefined();
+  expect(findUnfinishedRestore([ready, undefined], 'x')).toBeUndefined();
+  expect(findUnfinishedRestore([ready, { ...ready, time: '2' }], 'x')).toBeUndefined();
   // the last one is already finished
-  expect(unfinished([ready, placed, undefined], 'x')).toBe(placed);
-  expect(unfinished([placed, placed], 'another')).toBeUndefined();
+  expect(findUnfinishedRestore([ready, placed, undefined], 'x')).toBe(placed);
+  expect(findUnfinishedRestore([placed, placed], 'another')).toBeUndefined();
   // one node has other data, or none
   for (const other of [{ ...placed, sha256: 'y' }, { ...ready, state: 'prepared' } as const])
-    expect(unfinished([placed, other], 'x')).toBeUndefined();
+    expect(findUnfinishedRestore([placed, other], 'x')).toBeUndefined();
 });

@@ -3,7 +3,7 @@ import { parse } from 'yaml';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
 import { objectsOf } from '../../../src/workflows/apply/api-objects.ts';
-import { completeConfig, kubeadmBundles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
+import { completeConfig, kubeadmFiles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';
 
@@ -35,7 +35,7 @@ test('the configuration for kubeadm contains the flags and directories that the 
 
 test('control-plane nodes get the keys of all CAs, and kubeconfigs that kubeadm can renew', async () => {
   const { loaded, rendered } = await open(`profiles: [ha]\n${THREE}`);
-  const [first] = kubeadmBundles(loaded, rendered);
+  const [first] = kubeadmFiles(loaded, rendered);
   const text = (path: string) => first?.files.find((each) => each.path === path)?.content.toString() ?? '';
   expect(text('/etc/kubernetes/pki/etcd/ca.key')).toContain('PRIVATE KEY');
   expect(text('/etc/kubernetes/pki/front-proxy-ca.key')).toContain('PRIVATE KEY');

@@ -11,10 +11,10 @@ import {
   settle,
   writingOf,
 } from '../../../src/pki/encryption.ts';
-import { begun, entered } from '../../../src/pki/rotation/journal.ts';
+import { begun, enterPhase } from '../../../src/pki/rotation/journal.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
-import { keepReading, refuseUnread } from '../../../src/workflows/encryption-status.ts';
+import { keepReading, rejectUnread } from '../../../src/workflows/encryption-status.ts';
 import {
   encryptionBetween,
   encryptionMetrics,
@@ -42,7 +42,7 @@ async function rotating(phase: 'trust' | 'encrypt') {
     randomBytes,
     await makeKey(store, randomBytes),
   );
-  const journal = entered(begun(['encryption'], NOW, { from, to }), phase, NOW);
+  const journal = enterPhase(begun(['encryption'], NOW, { from, to }), phase, NOW);
   await writeJournal(store, journal);
   const run = {
     store,
@@ -86,7 +86,7 @@ test('the providers that encrypt are not recorded as decrypt-only, because apply
   const own = await writingOf(SECRETBOX, store, randomBytes);
   const writes = readProviders(`secrets ${own.provider} identity`);
   // one node has lost its file
-  await expect(refuseUnread(store, 'etcd', [own], [writes, new Map()])).rejects.toThrow(
+  await expect(rejectUnread(store, 'etcd', [own], [writes, new Map()])).rejects.toThrow(
     'etcd contains data that is encrypted with a key that not all API servers have',
   );
   expect(alsoRead(store)).toEqual([]);

@@ -56,7 +56,7 @@ vi.mock(import('../../../src/workflows/rotation/after-phase.ts'), () => ({
 }));
 vi.mock(import('../../../src/workflows/rotation/before-phase.ts'), () => ({
   checkBeforePhase: async () => undefined,
-  refuseOtherChanges: async () => undefined,
+  rejectOtherChanges: async () => undefined,
 }));
 
 beforeEach(() => {

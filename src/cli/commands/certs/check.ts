@@ -20,12 +20,12 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
 }
 
 /** A line for each certificate, and below each group the command that fixes it. */
-function checkText(found: Overview, findings: readonly Finding[], { columns, color }: Io): string {
+function checkText(found: Overview, findings: readonly CertificateFinding[], { columns, color }: Io): string {
   if (!findings.length) return wrap(allWell(found), columns).join('\n');
   const now = found.now.getTime();
-  const label = ({ node, name }: Finding) => [node, name].filter(Boolean).join(' ');
+  const label = ({ node, name }: CertificateFinding) => [node, name].filter(Boolean).join(' ');
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
-  const todoOf = ({ command, advice }: Finding) => [command && `\`${command}\``, advice].filter(Boolean).join('; ');
+  const todoOf = ({ command, advice }: CertificateFinding) => [command && `\`${command}\``, advice].filter(Boolean).join('; ');
   return [...grouped(findings.map((finding) => [todoOf(finding), finding]))]
     .flatMap(([todo, some]) => [
       ...some.flatMap((finding) => {
@@ -37,7 +37,7 @@ function checkText(found: Overview, findings: readonly Finding[], { columns, col
     .join('\n');
 }
 
-function inWords({ state, facts, row, where }: Finding, now: number): string {
+function inWords({ state, facts, row, where }: CertificateFinding, now: number): string {
   const place = where ? ` (${where})` : '';
   if (!facts) return `${row?.problems.join('; ') || state}${place}`;
   const on = `on ${day(facts.notAfter)}${place}`;
@@ -61,7 +61,7 @@ function allWell({ rows, now, expiresWithin = '30d' }: Overview): string {
   return `${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
 }
 
-function checkData({ cluster, now, live, expiresWithin }: Overview, findings: readonly Finding[]): Data {
+function checkData({ cluster, now, live, expiresWithin }: Overview, findings: readonly CertificateFinding[]): Data {
   return {
     cluster: cluster.name,
     ok: findings.length === 0,
@@ -84,7 +84,7 @@ function checkData({ cluster, now, live, expiresWithin }: Overview, findings: re
 }
 
 /** A certificate that has expired, expires soon, is not valid yet, or cannot be read. */
-interface Finding {
+interface CertificateFinding {
   readonly node: string | undefined;
   readonly name: string;
   /** Undefined for a certificate that is only on a control-plane node. */
@@ -99,12 +99,12 @@ interface Finding {
 }
 
 /** All expired and expiring certificates, the first to expire on top. */
-function findingsOf(found: Overview): readonly Finding[] {
+function findingsOf(found: Overview): readonly CertificateFinding[] {
   const all = [...found.rows.flatMap((row) => ofRow(row, found)), ...ofControlPlane(found)];
   return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
 }
 
-function ofRow(row: CertificateRow, found: Overview): readonly Finding[] {
+function ofRow(row: CertificateRow, found: Overview): readonly CertificateFinding[] {
   // a certificate that does not match the configuration is not an expiry problem, unless it cannot be read
   if (row.time === 'ok') return [];
   const { name, age, node, facts } = row;
@@ -113,7 +113,7 @@ function ofRow(row: CertificateRow, found: Overview): readonly Finding[] {
   return [{ node, name: label, row, state, facts, ...fixFor(row, found) }];
 }
 
-function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin = '30d' }: Overview): Partial<Finding> {
+function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin = '30d' }: Overview): Partial<CertificateFinding> {
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }
@@ -139,10 +139,10 @@ function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin =
 }
 
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
-function ofControlPlane({ live, clusterFlags }: Overview): readonly Finding[] {
+function ofControlPlane({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
   if (!live) return [];
   const apply = { command: `bootstrap apply${clusterFlags}` };
-  const shown = live.served.flatMap(({ node, server, port, facts, state, row }): readonly Finding[] => {
+  const shown = live.served.flatMap(({ node, server, port, facts, state, row }): readonly CertificateFinding[] => {
     // clients do not verify self-signed certificates of a process, and the process regenerates them
     if (state === 'ok' || facts.issuedBy === 'itself' || row?.facts?.fingerprint === facts.fingerprint) return [];
     const onNode = row && live.agreements.get(row)?.node;
@@ -152,7 +152,7 @@ function ofControlPlane({ live, clusterFlags }: Overview): readonly Finding[] {
         : apply;
     return [{ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...how }];
   });
-  const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly Finding[] => {
+  const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly CertificateFinding[] => {
     if (kind !== 'own' || state === 'ok') return [];
     const how =
       state === 'expired'
@@ -160,10 +160,10 @@ function ofControlPlane({ live, clusterFlags }: Overview): readonly Finding[] {
         : { advice: `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}` };
     return [{ node, name: 'kubelet', state, facts, where: 'its own, on the node', ...how }];
   });
-  const files = live.differing.flatMap(({ node, row, facts, state }): readonly Finding[] =>
+  const files = live.differing.flatMap(({ node, row, facts, state }): readonly CertificateFinding[] =>
     state === 'ok' ? [] : [{ node, name: row.name, state, facts, where: 'on the node', ...apply }],
   );
-  const isTold = ({ node, facts }: Finding) =>
+  const isTold = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
   return [...files, ...shown.filter((finding) => !isTold(finding)), ...own];
 }

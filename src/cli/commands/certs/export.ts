@@ -6,7 +6,7 @@ import { isEncrypted } from '../../../pki/age/keys.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { Inventory } from '../../../pki/inventory.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
-import { refuseDuringRotation } from '../../../pki/rotation/journal.ts';
+import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { removeFiles } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -33,7 +33,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const removes = options.removeKey === true;
   const work = async () => {
     const store = openPkiStore(space.dir);
-    refuseDuringRotation(store, 'exported');
+    rejectDuringRotation(store, 'exported');
     const keys = inventory.authorities.filter(({ name }) => chosen.includes(name));
     await keepOutOfGit(space.dir, ...keys.map(({ path }) => join(out, `${path}.key`)));
     const exported = await exportAuthorities(inventory, store, chosen, out);
@@ -41,7 +41,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     io.note(removalText(exported, space, io));
     await confirm(io, 'Delete the keys here?', { yes: options.yes });
     // delete the rendered copies first: if only they were left, the key in pki/ would be reported as lost
-    const nodes = loaded.cluster.nodes.map(({ name }) => name);
+    const nodes = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     for (const { entry } of exported) {
       await removeFiles(renderedKeys(join(space.dir, 'nodes'), nodes, entry));
       await store.remove([`${entry.path}.key`]);

@@ -5,7 +5,7 @@ import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki
 import { stillMissing } from '../../../pki/external/requests.ts';
 import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
 import { day } from '../../../pki/life.ts';
-import { refuseDuringRotation } from '../../../pki/rotation/journal.ts';
+import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 import type { CommonOptions } from '../../command-parts.ts';
@@ -27,7 +27,7 @@ export async function certsImport(options: CommonOptions, ...paths: readonly str
     const now = new Date();
     if (!dryRun) store.removeStaleTemps();
     const accepted = acceptGiven(inventory, store, files, now);
-    if (accepted.authorities.length) refuseDuringRotation(store, 'imported');
+    if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
     const written = dryRun ? [] : await takeIn(accepted, store);
     return { accepted, written, missing: dryRun ? [] : stillMissing(inventory, store, now) };
   };

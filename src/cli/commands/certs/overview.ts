@@ -49,7 +49,7 @@ export async function overview(options: OverviewOptions, io: Io) {
   const store = isReader ? withoutKeys(stored) : stored;
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
-  refuseNothing(listed, space, isReader);
+  rejectNothing(listed, space, isReader);
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space)));
@@ -78,7 +78,7 @@ export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
   return !nodes.length || nodes.some(({ why }) => why === undefined);
 }
 
-function refuseNothing({ certificates, serviceAccount }: ListedPki, { show, dir }: Workspace, isReader: boolean): void {
+function rejectNothing({ certificates, serviceAccount }: ListedPki, { show, dir }: Workspace, isReader: boolean): void {
   if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;
   const pki = show(join(dir, 'pki'));
   if (isReader)
@@ -91,7 +91,7 @@ function refuseNothing({ certificates, serviceAccount }: ListedPki, { show, dir 
 }
 
 /** Reports a copy of a certificate that is out of date: in a kubeconfig, or in the directory of the static pod server. */
-function withCopy(row: ListedCertificate, { nodes }: Cluster, { dir }: Workspace): ListedCertificate {
+function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster, { dir }: Workspace): ListedCertificate {
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
   const isServer = row.name === 'serve';
   const file = isServer ? `serve/${CERTIFICATE}` : `${row.name}.conf`;

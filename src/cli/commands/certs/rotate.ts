@@ -77,7 +77,7 @@ async function rotation(options: RotationOptions, chosen: Chosen): Promise<numbe
   if (options.status) return show(readJournal(store));
   const loaded = await loadChecked(space, options, undefined, 'keep');
   await unlock(io, space, loaded.cluster);
-  const all = new Set(loaded.cluster.nodes.map(({ name }) => name));
+  const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   if (options.fromNodes) {
     const command = 'bootstrap certs rotate-ca --from-nodes';
     const run = { command, locked: space };

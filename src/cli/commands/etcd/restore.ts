@@ -15,7 +15,7 @@ export async function etcdRestore(
       hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`',
     });
   }
-  const nodes = cluster.nodes.map(({ name }) => name);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   requireConfirmation(io, consent);
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';

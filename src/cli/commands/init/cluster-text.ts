@@ -20,7 +20,7 @@ import type { CheckedCluster, Workspace } from '../../../operation/load-cluster.
 import type { Endpoints } from '../../../pki/endpoints.ts';
 import type { PkiSource } from '../../../pki/import.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
-import { BootstrapError, describeOrigin, type Fault, type Origin, uniqueFaults } from '../../../util/errors.ts';
+import { BootstrapError, describeOrigin, type Diagnostic, type Origin, uniqueFaults } from '../../../util/errors.ts';
 import { type Json, sameJson } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { readKubeadmCluster, readManagedCluster } from '../../../workflows/kubeadm/read-kubeadm-cluster.ts';
@@ -132,7 +132,7 @@ export async function checkedAtSource(
 ): Promise<CheckedCluster> {
   const { sources } = text;
   if (!sources) return check();
-  const failed = (faults: readonly Fault[]) =>
+  const failed = (faults: readonly Diagnostic[]) =>
     clusterFileError(sources.name, uniqueFaults([...sources.faults, ...faultsAtSource(text, clusterFile, faults)]));
   const checked = await check().catch((error: unknown) => {
     const isPlaced = error instanceof BootstrapError && error.code === 'cluster-file' && error.faults.length > 0;
@@ -146,8 +146,8 @@ export async function checkedAtSource(
 export function faultsAtSource(
   { sources }: ClusterText,
   clusterFile: string,
-  faults: readonly Fault[],
-): readonly Fault[] {
+  faults: readonly Diagnostic[],
+): readonly Diagnostic[] {
   return sources ? faults.map((fault) => atSource(fault, clusterFile, sources.tree)) : faults;
 }
 
@@ -266,7 +266,7 @@ export interface ClusterText {
   /** Fields that options set, other than `--set`. */
   readonly settings: readonly Setting[];
   readonly notes: readonly string[];
-  readonly warnings: readonly Fault[];
+  readonly warnings: readonly Diagnostic[];
   /** The user asked for a cluster on this machine, so changing it needs no confirmation. */
   readonly namesThisMachine?: boolean;
   /** Settings of the kubeadm configuration that it does not contain; undefined without a kubeadm configuration. */
@@ -287,7 +287,7 @@ interface Sources {
   readonly name: string;
   /** The content of the file, each value with its place in the source. */
   readonly tree: Tree;
-  readonly faults: readonly Fault[];
+  readonly faults: readonly Diagnostic[];
 }
 
 type ConvertedText = Omit<ClusterText, 'settings'> & { readonly sources: Sources };

@@ -161,8 +161,8 @@ export function initReport(
   const [created, adopted] = [sources !== undefined, pki !== undefined];
   const shown = space.show(space.dir);
   const where = shown === '.' ? 'this directory' : shown;
-  const hasControlPlane = cluster.nodes.length > 0;
-  const what = `${machinesIn(cluster.nodes.length, cluster.workers.length)}, Kubernetes ${cluster.version.text}${cluster.profiles.length ? `, ${cluster.profiles.join(' + ')}` : ''}`;
+  const hasControlPlane = cluster.controlPlaneNodes.length > 0;
+  const what = `${machinesIn(cluster.controlPlaneNodes.length, cluster.workers.length)}, Kubernetes ${cluster.version.text}${cluster.profiles.length ? `, ${cluster.profiles.join(' + ')}` : ''}`;
   const nothing =
     !created &&
     !rendered.pki.length &&
@@ -249,7 +249,7 @@ const PACKAGES = `packages: {repository: "${COMMUNITY_PACKAGES}"}`;
 
 function nextSteps(space: Workspace, cluster: Cluster, flags: string): readonly string[] {
   const nodes = allNodes(cluster);
-  const [controlPlaneNode] = cluster.nodes;
+  const [controlPlaneNode] = cluster.controlPlaneNodes;
   const path = (...below: readonly string[]) => shellQuoted(space.show(join(space.dir, ...below)).replace(/^-/, './-'));
   const machines = nodes.length > 1 ? 'machines' : 'a machine';
   const isHere = nodes.every(({ transport }) => transport === 'local');

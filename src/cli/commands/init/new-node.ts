@@ -1,7 +1,7 @@
 import type { Taint } from '../../../config/cluster.ts';
 import { FORMATS } from '../../../config/formats.ts';
 import { isAddress } from '../../../kubernetes/addresses.ts';
-import { errorAt, type Fault } from '../../../util/errors.ts';
+import { errorAt, type Diagnostic } from '../../../util/errors.ts';
 
 export const SSH_FIELDS = ['host', 'user', 'port', 'identityFile', 'jumpHost'] as const;
 
@@ -43,7 +43,7 @@ export function readNodes(described: readonly string[], option?: string) {
   const example = option ? `${option} cp1=10.0.0.11` : 'cp4=10.0.0.14';
   const form = `must have the form name=address; for example ${example}, for dual stack ${example},fd00::${example.slice(-2)}`;
   const nodes: NewNode[] = [];
-  const faults: Fault[] = [];
+  const faults: Diagnostic[] = [];
   for (const text of described) {
     const source = option ? `${option} ${text}` : text;
     const [, name, addresses] = /^([^=\s]+)=([^=\s]+)$/.exec(text) ?? [];
@@ -53,11 +53,11 @@ export function readNodes(described: readonly string[], option?: string) {
   return { nodes, faults };
 }
 
-export const optionFault = (text: string, message: string, hint?: string): Fault =>
+export const optionFault = (text: string, message: string, hint?: string): Diagnostic =>
   errorAt({ path: '', origin: { kind: 'option', text } }, message, hint);
 
 /** Invalid and repeated names, addresses and users. */
-export function nodeFaults(nodes: readonly NewNode[]): readonly Fault[] {
+export function nodeFaults(nodes: readonly NewNode[]): readonly Diagnostic[] {
   const names = new Set<string>();
   const owners = new Map<string, string>();
   return nodes.flatMap((node) => {

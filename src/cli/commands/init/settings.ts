@@ -3,7 +3,7 @@ import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
 import { pathBelow } from '../../../config/contents.ts';
 import { CONTROL_PLANE_TAINT } from '../../../config/defaults.ts';
-import { BootstrapError, type Fault } from '../../../util/errors.ts';
+import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { emitYaml } from '../../../util/yaml-emit.ts';
 import type { InitOptions } from './init.ts';
@@ -107,7 +107,7 @@ export function asSet({ path, value }: Setting): string {
 }
 
 /** Makes faults refer to the options that the user wrote, instead of their `--set`. */
-export function faultsAsWritten(faults: readonly Fault[], settings: readonly Setting[]): readonly Fault[] {
+export function faultsAsWritten(faults: readonly Diagnostic[], settings: readonly Setting[]): readonly Diagnostic[] {
   const sources = new Map(settings.map((each) => [`--set ${asSet(each)}`, each.source]));
   return faults.map((fault) => {
     const { at } = fault;

@@ -21,7 +21,7 @@ import { openRendered } from '../../run.ts';
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */
 export async function drain(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
   const { opened, request } = await open(options, names, 5);
-  const own = opened.cluster.nodes.filter(({ name }) => names.includes(name));
+  const own = opened.cluster.controlPlaneNodes.filter(({ name }) => names.includes(name));
   if (own.length > 1)
     throw new BootstrapError('usage', `${own.map(({ name }) => name).join(' and ')} are control-plane nodes`, {
       hint: 'take down one at a time: the cluster needs the others',
@@ -70,6 +70,6 @@ async function open(options: ApplyOptions, names: readonly string[], minutes = 5
 }
 
 /** One or two control-plane nodes cannot replace each other. */
-function causesOutage({ nodes, etcd }: Cluster, names: readonly string[]): boolean {
+function causesOutage({ controlPlaneNodes: nodes, etcd }: Cluster, names: readonly string[]): boolean {
   return nodes.length < (etcd.kind === 'local' ? 3 : 2) && nodes.some(({ name }) => names.includes(name));
 }

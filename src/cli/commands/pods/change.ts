@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import { readBytes, readTextFile, textOf } from '../../../config/read-file.ts';
 import { addPods, type Manifest } from '../../../workflows/static-pods/add.ts';
 import { removePod, setStopped } from '../../../workflows/static-pods/remove.ts';
-import { MAX_INPUT, readStdin } from '../../io.ts';
+import { MAX_INPUT_BYTES, readStdin } from '../../io.ts';
 import { type ChangeOptions, changeFile } from '../../rollout/change-file.ts';
 
 interface AddOptions extends ChangeOptions {
@@ -30,5 +30,5 @@ async function loadManifest(file: string): Promise<Manifest> {
     return { shown, bytes, text: textOf(bytes, shown), path: undefined };
   }
   const path = resolve(file);
-  return { shown: file, bytes: readBytes(path, file, MAX_INPUT), text: readTextFile(path, file), path };
+  return { shown: file, bytes: readBytes(path, file, MAX_INPUT_BYTES), text: readTextFile(path, file), path };
 }

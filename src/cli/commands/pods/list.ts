@@ -8,7 +8,7 @@ import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, timeInWords } from '../../../util/text.ts';
 import { podOfName } from '../../../workflows/static-pods/entries.ts';
-import { lookAround, type PodsSite, podsSite } from '../../../workflows/static-pods/inspect.ts';
+import { lookAround, type PodsContext, podsSite } from '../../../workflows/static-pods/inspect.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { type Data, type Io, pick, type TextOptions, yamlText } from '../../io.ts';
 import { reportFaults, table, wrap } from '../../output/format.ts';
@@ -207,7 +207,7 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
 }
 
 /** @throws BootstrapError with errors in the cluster file, or `usage` if the node does not exist */
-export async function openPods(options: CommonOptions): Promise<PodsSite & { readonly io: Io }> {
+export async function openPods(options: CommonOptions): Promise<PodsContext & { readonly io: Io }> {
   const { io, space, loaded, cluster, rendered } = await openRendered(options);
   const chosen = chosenNodes(cluster, options.node);
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
@@ -215,7 +215,7 @@ export async function openPods(options: CommonOptions): Promise<PodsSite & { rea
 }
 
 /** The current state of the user's pods on the chosen nodes; `isBlind`: none of them is reachable. */
-async function podsNow(site: PodsSite & { readonly io: Io }) {
+async function podsNow(site: PodsContext & { readonly io: Io }) {
   const { io, nodes, wanted } = site;
   const seen: ObservedPods = await withRun(io, { command: 'bootstrap pods' }, (run) => lookAround(run, site));
   io.progress('');

@@ -8,9 +8,9 @@ import { systemErrorCode, systemErrorReason } from '../../../util/errors.ts';
 /** Maximum number of characters that wait to be written; further lines are dropped. */
 const MOST_WAITING = 4 * 1024 * 1024;
 /** Milliseconds until the next attempt if a pipe is full. */
-const FULL_PIPE = 50;
+const FULL_PIPE_MS = 50;
 /** Maximum milliseconds to wait for the rest at exit. */
-const LAST_WAIT = 1000;
+const EXIT_WAIT_MS = 1000;
 
 /**
  * Writes a log without blocking the server: if the reader is slow or gone, or the disk is full, lines are dropped.
@@ -48,7 +48,7 @@ export function logWriter(descriptor: number, onTrouble: (why: string) => void) 
     /** Waits until everything is written, for at most a second. */
     async end() {
       const limit = new AbortController();
-      await Promise.race([writing, pause(LAST_WAIT, limit.signal)]);
+      await Promise.race([writing, pause(EXIT_WAIT_MS, limit.signal)]);
       limit.abort();
     },
   };
@@ -64,7 +64,7 @@ async function writeAll(descriptor: number, content: Buffer): Promise<void> {
       rest = rest.subarray(bytesWritten);
     } catch (error) {
       if (systemErrorCode(error) !== 'EAGAIN') throw error;
-      await later(FULL_PIPE, undefined, { ref: false });
+      await later(FULL_PIPE_MS, undefined, { ref: false });
     }
   }
 }

@@ -16,7 +16,7 @@ import { accessLine, logWriter } from './log.ts';
 import { serveUnit } from './unit.ts';
 
 /** Milliseconds for pending responses when the server stops. */
-const GRACE = 10_000;
+const GRACE_MS = 10_000;
 
 /** `serve`: serves each node its list of static pods until a signal stops it. */
 export async function serve(options: ServeOptions): Promise<number> {
@@ -69,7 +69,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
     await untilStopped(reading);
     io.note('stopping; a second signal exits immediately');
     closeMetrics?.();
-    grace = GRACE;
+    grace = GRACE_MS;
   } finally {
     await server?.close(grace);
     reading.stop();

@@ -53,7 +53,7 @@ export interface ClusterChange extends ProcessChange {
 }
 
 /** A change that would break a running cluster, or that this version does not support yet. */
-export type Refusal = {
+export type Rejection = {
   /** The current state, the desired state and the consequence. */
   readonly what: string;
 } & (
@@ -66,10 +66,10 @@ export type Refusal = {
 );
 
 /** Checks for one kind of change. Returns an empty list if it does not occur or is harmless. */
-export type Rule<Change = ClusterChange> = (change: Change) => readonly Refusal[];
+export type Rule<Change = ClusterChange> = (change: Change) => readonly Rejection[];
 
 /** A rule that has to query the API or etcd. */
-export type AskingRule<Change = ClusterChange> = (change: Change) => Promise<readonly Refusal[]>;
+export type AskingRule<Change = ClusterChange> = (change: Change) => Promise<readonly Rejection[]>;
 
 /**
  * Whether a control-plane node already runs with this cluster-wide setting, because an earlier change was interrupted. Then both

@@ -1,6 +1,6 @@
 import { ETCD_MANIFEST } from '../health/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/manifest.ts';
-import { type Bundle, type BundleFile, makeBundle } from '../node-files/node-files.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../node-files/node-files.ts';
 import type { Subject } from '../pki/rotation/journal.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
@@ -11,7 +11,7 @@ import { isWithin } from '../render/view/common.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { stateOf } from './plan/file-changes.ts';
-import { asDesired, hasSameFiles, isOfPki, originalOf, withCertificates } from './renewed-bundle.ts';
+import { asDesired, hasSameFiles, isOfPki, originalOf, withCertificates } from './renewed-files.ts';
 
 /** Files that a rotation can add to a node or remove from it, and the parts of the pod that uses them. */
 interface OptionalFiles {
@@ -42,12 +42,12 @@ const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
  * Everything else is kept, whichever release or cluster file it is from.
  * @param own files of the user, which are kept
  */
-export function rotatedBundle(
-  kept: Bundle,
-  desired: Bundle,
+export function rotatedFiles(
+  kept: NodeFiles,
+  desired: NodeFiles,
   subjects: readonly Subject[],
   own: ReadonlySet<string> = new Set(),
-): Bundle {
+): NodeFiles {
   const rotated = subjects
     .flatMap((subject) => OPTIONAL_FILES[subject] ?? [])
     .reduce((bundle, optional) => withOptional(bundle, desired, optional), withCertificates(kept, desired, own));
@@ -56,8 +56,8 @@ export function rotatedBundle(
 }
 
 /** The paths of the CAs, keys and encryption settings that differ between two bundles of a node. */
-export function differingTrust(a: Bundle, b: Bundle): readonly string[] {
-  const digestIn = (bundle: Bundle, path: string) => {
+export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
+  const digestIn = (bundle: NodeFiles, path: string) => {
     const file = fileAt(bundle, path);
     return file && stateOf(file).sha256;
   };
@@ -68,13 +68,13 @@ export function differingTrust(a: Bundle, b: Bundle): readonly string[] {
 const isTrust = (path: string): boolean =>
   path === ENCRYPTION_PROVIDERS || (isOfPki(path) && /[/-](ca|ca-bundle|sa)\.\w+$/.test(path));
 
-const fileAt = ({ files }: Bundle, wanted: string) => files.find(({ path }) => path === wanted);
+const fileAt = ({ files }: NodeFiles, wanted: string) => files.find(({ path }) => path === wanted);
 
-function withOptional(bundle: Bundle, desired: Bundle, optional: OptionalFiles): Bundle {
-  const isOptional = ({ path }: BundleFile) => optional.paths.includes(originalOf(path));
+function withOptional(bundle: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {
+  const isOptional = ({ path }: NodeFile) => optional.paths.includes(originalOf(path));
   const isAddedOrRemoved = optional.paths.some((path) => !fileAt(bundle, path) !== !fileAt(desired, path));
   // the copies for a component (spec.leastPrivilege) stay where its manifest expects them
-  const replaced = (file: BundleFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
+  const replaced = (file: NodeFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
   const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : bundle.files.filter(isOptional).map(replaced);
   const files = [...bundle.files.filter((file) => !isOptional(file)), ...wanted];
   const directories = desired.directories.filter(
@@ -84,16 +84,16 @@ function withOptional(bundle: Bundle, desired: Bundle, optional: OptionalFiles):
   const updated = files.map((file) =>
     file.path === manifestPath(optional.pod) ? withPodParts(file, files, desired, optional) : file,
   );
-  return makeBundle(bundle.node, [...bundle.directories, ...directories], updated);
+  return makeNodeFiles(bundle.node, [...bundle.directories, ...directories], updated);
 }
 
 /** A manifest with the flags and volumes that the desired one has for these files. */
 function withPodParts(
-  manifest: BundleFile,
-  files: readonly BundleFile[],
-  desired: Bundle,
+  manifest: NodeFile,
+  files: readonly NodeFile[],
+  desired: NodeFiles,
   optional: OptionalFiles,
-): BundleFile {
+): NodeFile {
   const pod = readManifest(manifest.content);
   const next = readManifest(fileAt(desired, manifest.path)?.content ?? '');
   if (!pod || !next || sameJson(partsOf(pod, optional), partsOf(next, optional))) return manifest;

@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/managed-node.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
-import { revisionBundle } from '../machines/revisions.ts';
-import { type Bundle, type BundleFile, makeBundle } from '../node-files/node-files.ts';
+import { revisionFiles } from '../machines/revisions.ts';
+import { type NodeFiles, type NodeFile, makeNodeFiles } from '../node-files/node-files.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
 import { ENDPOINTS_FILE, ETCD_PART, ETCD_PKI, HAPROXY_DIR, PKI, PKI_PARTS, POD_SERVER_CA } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
@@ -22,8 +22,8 @@ import { stateOf } from './plan/file-changes.ts';
  * @returns undefined if nothing was ever applied to the node
  * @throws BootstrapError `refused` if the machine is a different node
  */
-export async function renewedBundle(node: ManagedNode): Promise<Bundle | undefined> {
-  const kept = await currentBundle(node);
+export async function renewedFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
+  const kept = await currentFiles(node);
   return kept && withCertificates(kept, node.bundle, userPaths(node));
 }
 
@@ -36,16 +36,16 @@ export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<stri
  * @returns undefined if nothing was ever applied to the node
  * @throws BootstrapError `refused` if the machine is a different node
  */
-export async function currentBundle(node: ManagedNode): Promise<Bundle | undefined> {
+export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
   const { agent, bundle } = node;
   const { current, files, transaction } = await agent.facts(factsRequest(node));
-  const revision = current === undefined ? undefined : await revisionBundle(agent, current);
+  const revision = current === undefined ? undefined : await revisionFiles(agent, current);
   if (!revision) return undefined;
   // during a transaction the node has files of two revisions
   const isSettled = !transaction || transaction.state === 'preparing';
   const open = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
   const contents = await agent.read([...new Set([...RUNNING_PATHS, ...open])]);
-  const found = revision.files.map((file): BundleFile => {
+  const found = revision.files.map((file): NodeFile => {
     const now = files.get(file.path);
     const { mode, owner, sha256: digest } = isSettled && now?.type === 'file' ? now : stateOf(file);
     const content = [file.content, contents.get(file.path)].find((each) => each && sha256(each) === digest);
@@ -54,7 +54,7 @@ export async function currentBundle(node: ManagedNode): Promise<Bundle | undefin
       ? { path, effect, mode, owner, content, sensitive: file.sensitive }
       : { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
-  const kept = makeBundle(node.name, revision.directories, found);
+  const kept = makeNodeFiles(node.name, revision.directories, found);
   const other = otherNode(runningWith(kept), runningWith(bundle));
   if (other)
     throw new BootstrapError('refused', `the machine of ${other.to} is the node ${other.from}`, {
@@ -68,7 +68,7 @@ export async function currentBundle(node: ManagedNode): Promise<Bundle | undefin
  * restart.
  * @param own files of the user, which are kept
  */
-export function withCertificates(kept: Bundle, desired: Bundle, own: ReadonlySet<string> = new Set()): Bundle {
+export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: ReadonlySet<string> = new Set()): NodeFiles {
   const desiredFile = (path: string) => desired.files.find((file) => file.path === path);
   const renewed = kept.files.flatMap((file) => {
     const { path, mode, owner } = file;
@@ -82,7 +82,7 @@ export function withCertificates(kept: Bundle, desired: Bundle, own: ReadonlySet
     const digest = desiredInputs(file, files, desired) ?? digestOf(inputs);
     return asDesired(file, files, desired) ?? withInputs(file, digest);
   });
-  return makeBundle(kept.node, kept.directories, restarted);
+  return makeNodeFiles(kept.node, kept.directories, restarted);
 }
 
 /** Certificates, keys and admin.conf, and the endpoints, which are the reason for some names in the certificates. */
@@ -98,7 +98,7 @@ export function originalOf(path: string): string {
     : path.replace(new RegExp(`^${PKI_PARTS}/[^/]+`), PKI);
 }
 
-const isReadAtStart = ({ effect }: BundleFile, manifest: BundleFile): boolean =>
+const isReadAtStart = ({ effect }: NodeFile, manifest: NodeFile): boolean =>
   effect.kind === 'pods' && manifest.effect.kind === 'manifest' && effect.pods.includes(manifest.effect.pod);
 
 /**
@@ -108,11 +108,11 @@ const isReadAtStart = ({ effect }: BundleFile, manifest: BundleFile): boolean =>
  * @param essence removes other parts of a pod that may differ
  */
 export function asDesired(
-  manifest: BundleFile,
-  files: readonly BundleFile[],
-  desired: Bundle,
+  manifest: NodeFile,
+  files: readonly NodeFile[],
+  desired: NodeFiles,
   essence = (pod: JsonMap) => pod,
-): BundleFile | undefined {
+): NodeFile | undefined {
   const next = desired.files.find(({ path }) => path === manifest.path);
   if (!next) return undefined;
   const [pod, nextPod] = [readManifest(manifest.content), readManifest(next.content)];
@@ -122,17 +122,17 @@ export function asDesired(
 }
 
 /** The digest of the files that the desired pod reads at startup; undefined unless the node has exactly these files. */
-function desiredInputs(manifest: BundleFile, files: readonly BundleFile[], desired: Bundle): string | undefined {
+function desiredInputs(manifest: NodeFile, files: readonly NodeFile[], desired: NodeFiles): string | undefined {
   const inputs = desired.files.filter((file) => isReadAtStart(file, manifest));
-  const isThere = (input: BundleFile) =>
+  const isThere = (input: NodeFile) =>
     files.some((file) => file.path === input.path && stateOf(file).sha256 === stateOf(input).sha256);
   return inputs.every(isThere) ? digestOf(inputs) : undefined;
 }
 
-const digestOf = (inputs: readonly BundleFile[]): string =>
+const digestOf = (inputs: readonly NodeFile[]): string =>
   inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
 
-function withInputs(manifest: BundleFile, digest: string): BundleFile {
+function withInputs(manifest: NodeFile, digest: string): NodeFile {
   const pod = readManifest(manifest.content);
   return pod ? { ...manifest, content: Buffer.from(emitYaml(stampPod(unstampedPod(pod), digest))) } : manifest;
 }
@@ -140,10 +140,10 @@ function withInputs(manifest: BundleFile, digest: string): BundleFile {
 const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));
 
 /** Whether `apply` would change nothing on a node with these files. */
-export function hasSameFiles(found: Bundle, desired: Bundle): boolean {
+export function hasSameFiles(found: NodeFiles, desired: NodeFiles): boolean {
   const etcd = found.files.find(({ path }) => path === ETCD_MANIFEST);
   const { files } = keepingFirstFlags(desired, etcd?.content);
   return isDeepStrictEqual(files.map(fileState), found.files.map(fileState));
 }
 
-const fileState = (file: BundleFile) => ({ path: file.path, ...stateOf(file) });
+const fileState = (file: NodeFile) => ({ path: file.path, ...stateOf(file) });

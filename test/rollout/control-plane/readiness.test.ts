@@ -6,9 +6,9 @@ import type { NodeClient } from '../../../src/health/node-client.ts';
 import { type MirrorPod, mirrorPodOf } from '../../../src/health/pods/mirror-pod.ts';
 import type { PodRun } from '../../../src/machines/agent.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
-import { makeBundle } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
-import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/proofs.ts';
+import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/readiness.ts';
 import { fakeCluster, GOOD } from './control-plane-fixtures.ts';
 
 const NAMES = ['kube-apiserver', 'kube-scheduler'];
@@ -140,7 +140,7 @@ describe('the checks of a running node', () => {
     if (!base) throw new Error('no control-plane node');
     const controlPlaneNode: ManagedNode = {
       ...base,
-      bundle: makeBundle(
+      bundle: makeNodeFiles(
         'cp1',
         [],
         [

@@ -3,7 +3,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { dataDirectory, encryption, etcdMembership, storedData } from './etcd.ts';
 import { apiPort, endpoints, heldAddress, networks, ownBalancers } from './network.ts';
 import { containerRuntime, nodeName, serviceTokens } from './node.ts';
-import type { AskingRule, ClusterChange, ProcessChange, Refusal, Rule } from './refusal.ts';
+import type { AskingRule, ClusterChange, ProcessChange, Rejection, Rule } from './rejection.ts';
 import { alarms, readableObjects } from './upgrade.ts';
 import { versions } from './versions.ts';
 
@@ -23,13 +23,13 @@ const PROCESS_RULES: readonly (Rule<ProcessChange> | AskingRule<ProcessChange>)[
 const RULES = [etcdMembership, encryption, ownBalancers, networks, alarms, readableObjects];
 
 /** Finds all changes that would harm a running cluster. */
-export async function refusalsOf(change: ClusterChange): Promise<readonly Refusal[]> {
+export async function refusalsOf(change: ClusterChange): Promise<readonly Rejection[]> {
   const found = [processRefusals(change), ...RULES.map((rule) => rule(confirmed(change)))];
   return (await Promise.all(found)).flat();
 }
 
 /** Finds the harmful changes that the API shows. */
-export async function processRefusals(change: ProcessChange): Promise<readonly Refusal[]> {
+export async function processRefusals(change: ProcessChange): Promise<readonly Rejection[]> {
   // a node may return to the version of its last confirmed revision
   const found = [versions(change), ...PROCESS_RULES.map((rule) => rule(confirmed(change)))];
   return (await Promise.all(found)).flat();
@@ -42,9 +42,9 @@ const confirmed = <Change extends ProcessChange>(change: Change): Change => ({
 });
 
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */
-export function refuse(refusals: readonly Refusal[]): void {
+export function rejectAll(refusals: readonly Rejection[]): void {
   if (!refusals.length) return;
-  const insteadOf = ({ field, way }: Refusal): readonly string[] =>
+  const insteadOf = ({ field, way }: Rejection): readonly string[] =>
     way === undefined ? FIELD_CHANGES[field].refused.instead : [way];
   const fields = [...new Set(refusals.map(({ field }) => field))].flatMap((field) => {
     const ofField = refusals.filter((refusal) => refusal.field === field);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { bundleDigest } from '../../src/node-files/node-files.ts';
+import { nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import type { NodeLeaf, Pki } from '../../src/pki/pki.ts';
 import { clusterKubeconfigs, renderCluster } from '../../src/render/render.ts';
 import { SecretPem } from '../../src/util/secret.ts';
@@ -144,7 +144,7 @@ describe('a bundle', () => {
 
   it('is the same every time', async () => {
     const [one, two] = [await render(specOf(3)), await render(specOf(3))];
-    expect(one.bundles.map(bundleDigest)).toEqual(two.bundles.map(bundleDigest));
+    expect(one.bundles.map(nodeFilesDigest)).toEqual(two.bundles.map(nodeFilesDigest));
   });
 
   it("carries the user's files as they are", async () => {
