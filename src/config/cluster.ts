@@ -341,7 +341,10 @@ export interface NodeFile {
 }
 
 /** All nodes: control-plane nodes first, each role in the order of the cluster file. */
-export function allNodes({ controlPlaneNodes: nodes, workers }: Pick<Cluster, 'controlPlaneNodes' | 'workers'>): readonly ClusterNode[] {
+export function allNodes({
+  controlPlaneNodes: nodes,
+  workers,
+}: Pick<Cluster, 'controlPlaneNodes' | 'workers'>): readonly ClusterNode[] {
   return [...nodes, ...workers];
 }
 

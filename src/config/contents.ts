@@ -1,6 +1,6 @@
 import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
-import { BootstrapError, errorAt, type Diagnostic, placedError } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, placedError } from '../util/errors.ts';
 import type { SpecContents } from './build-cluster.ts';
 import { controlPlaneTrees, type PatchTarget } from './cluster.ts';
 import { FORMATS } from './formats.ts';

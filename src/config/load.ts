@@ -1,5 +1,5 @@
 import { dirname } from 'node:path';
-import { BootstrapError, errorAt, type Diagnostic, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkCertificateLinks } from './ca-directories.ts';
 import { checkNetworking } from './checks/networking.ts';

@@ -1,5 +1,5 @@
 import { basename, dirname, join } from 'node:path';
-import { errorAt, type Diagnostic } from '../util/errors.ts';
+import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { asText, at, type Tree } from './tree.ts';
 

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { BootstrapError, errorAt, type Diagnostic, type Located, placedError } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../util/errors.ts';
 import { count, didYouMean } from '../util/text.ts';
 import { controlPlaneTrees } from './cluster.ts';
 import { OUTSIDE, pathBelow, TRUST_HINT } from './contents.ts';

@@ -17,8 +17,8 @@ import { linesOf } from '../kubernetes/yaml/data.ts';
 import { parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
 import {
   BootstrapError,
-  errorAt,
   type Diagnostic,
+  errorAt,
   type Located,
   type Origin,
   type Place,

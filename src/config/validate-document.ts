@@ -1,5 +1,5 @@
 import { validateCluster, validateProfile } from '../generated/validate-cluster.ts';
-import { errorAt, type Diagnostic, type Located } from '../util/errors.ts';
+import { type Diagnostic, errorAt, type Located } from '../util/errors.ts';
 import { didYouMean, grouped } from '../util/text.ts';
 import { FORMATS } from './formats.ts';
 import { KUBEADM_FIELDS } from './from-kubeadm/fields.ts';

@@ -119,7 +119,9 @@ export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string
  */
 export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSignal): Promise<void> {
   const { host, port } = apiPlace(cluster);
-  const there = await servedLeaf(host, { reach: { host, port }, seconds: CHECK_SECONDS, signal }).catch(() => undefined);
+  const there = await servedLeaf(host, { reach: { host, port }, seconds: CHECK_SECONDS, signal }).catch(
+    () => undefined,
+  );
   if (!there) {
     const what = `no server responds at ${formatHostPort({ host, port })}, so clients are not switched to it`;
     throw new BootstrapError('refused', what, {

@@ -3,7 +3,7 @@ import { servedCertificate } from '../clients/https-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { isStoredAs } from '../kubernetes/as-stored.ts';
 import { nameOf, readManifest } from '../kubernetes/manifest.ts';
-import type { NodeFiles, NodeFile } from '../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
 import { uniqueCertificates } from '../pki/certificate.ts';
 import { factsOf, hostIn } from '../pki/facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../render/layout.ts';

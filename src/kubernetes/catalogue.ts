@@ -30,7 +30,12 @@ export interface Catalogue {
    * Checks one flag: name, spelling, deprecation, type and range of each value, feature gates.
    * Several values mean that the flag is repeated; no values mean that a default is removed.
    */
-  checkFlag(component: Component, name: string, values: readonly string[], emulatedMinor?: number): readonly Diagnostic[];
+  checkFlag(
+    component: Component,
+    name: string,
+    values: readonly string[],
+    emulatedMinor?: number,
+  ): readonly Diagnostic[];
   /** Whether a component of Kubernetes has enabled a feature gate. `gates` are the explicit settings. */
   isGateOn(component: Component, gate: string, gates: ReadonlyMap<string, boolean>, emulatedMinor?: number): boolean;
   /** The KubeletConfiguration with all flags of the kubelet (name → values) that override its fields. */

@@ -1,4 +1,4 @@
-import { error, type Diagnostic, warning } from '../util/errors.ts';
+import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { isOlder, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
 export type EtcdMinor = '3.5' | '3.6' | '3.7';

@@ -1,4 +1,4 @@
-import { error, type Diagnostic, warning } from '../util/errors.ts';
+import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { quote } from '../util/text.ts';
 import type { Component } from './component.ts';
 import type { FlagFacts, FlagTable } from './flag-table.ts';

@@ -1,4 +1,4 @@
-import { error, type Diagnostic, warning } from '../util/errors.ts';
+import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { parseGoBool } from './go-values.ts';
 import { absence, availabilityIn, availableIn, type Histories, type Program, programText } from './history.ts';
 import { minorText } from './version.ts';

@@ -1,4 +1,4 @@
-import { error, type Diagnostic, warning } from '../util/errors.ts';
+import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import type { Component } from './component.ts';
 import { minorText } from './version.ts';

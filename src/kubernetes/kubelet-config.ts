@@ -1,4 +1,4 @@
-import { error, type Diagnostic, warning } from '../util/errors.ts';
+import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, mapOf } from '../util/json.ts';
 import { didYouMean, oneOf, quote } from '../util/text.ts';
 import { isAddress } from './addresses.ts';

@@ -11,7 +11,11 @@ export function readProblem(problem: string): Pick<Diagnostic, 'message' | 'hint
   return { message, ...(hint !== undefined && { hint }) };
 }
 
-export const errorFrom = (at: Located, problem: string): Diagnostic => ({ ...readProblem(problem), severity: 'error', at });
+export const errorFrom = (at: Located, problem: string): Diagnostic => ({
+  ...readProblem(problem),
+  severity: 'error',
+  at,
+});
 
 export const warningFrom = (at: Located, problem: string): Diagnostic => ({
   ...errorFrom(at, problem),

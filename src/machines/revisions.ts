@@ -1,4 +1,4 @@
-import { type NodeFiles, type NodeFile, type FileEffect, makeNodeFiles } from '../node-files/node-files.ts';
+import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import { type IndexEntry, readDirectoryLine, readIndexLine } from '../node-files/revision-index.ts';
 import { podOfFile } from '../render/static-pods/static-pod.ts';
 import type { NodeAgent } from './agent.ts';

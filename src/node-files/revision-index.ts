@@ -1,7 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
-import type { NodeFiles, NodeDirectory, NodeFile } from './node-files.ts';
+import type { NodeDirectory, NodeFile, NodeFiles } from './node-files.ts';
 
 /** The name of the node script in a revision, which the node uses for automatic actions. */
 export const SCRIPT_FILE = 'node.sh';

@@ -28,7 +28,7 @@ import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
 import { apiPlace, hasApi } from '../render/view/common.ts';
 import { withCertificates } from '../rollout/renewed-files.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../util/atomic-file.ts';
-import { BootstrapError, errorAt, type Diagnostic, warningAt } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
 import { Secret } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
@@ -327,7 +327,9 @@ export function guardPki(
     (path) => !store.read(`${path}.key`) && !store.read(`${path}.crt`) && !store.read(`${path}.pub`),
   );
   const copies = (file: string) =>
-    cluster.controlPlaneNodes.map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file)).filter((path) => existsSync(path));
+    cluster.controlPlaneNodes
+      .map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file))
+      .filter((path) => existsSync(path));
   if (absent.length && isRendered) {
     const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
     const saved = [...copies('ca.key'), ...copies('sa.key')].map(space.show);

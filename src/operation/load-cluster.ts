@@ -22,7 +22,7 @@ import { checkUserTemplates } from '../render/template/omissions.ts';
 import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import type { OwnAddons } from '../rollout/objects/addons.ts';
-import { BootstrapError, errorAt, errorText, type Diagnostic, uniqueFaults, warningAt } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, errorText, uniqueFaults, warningAt } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';

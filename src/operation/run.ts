@@ -1,6 +1,6 @@
 import type { ApplyEvent } from '../rollout/events.ts';
 import type { WorkerContext } from '../rollout/workers/roll-out.ts';
-import { BootstrapError, errorText, type Diagnostic } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorText } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
 import { log, spent } from '../util/log.ts';
 

@@ -1,5 +1,5 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
-import { error, type Diagnostic } from '../util/errors.ts';
+import { type Diagnostic, error } from '../util/errors.ts';
 import type { SecretPem } from '../util/secret.ts';
 import type { Certificate } from './certificate.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';

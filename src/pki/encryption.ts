@@ -3,7 +3,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { grouped } from '../util/text.ts';
-import { current, isNotDeployed, type Journal, hasReached } from './rotation/journal.ts';
+import { current, hasReached, isNotDeployed, type Journal } from './rotation/journal.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 
 /**

@@ -209,7 +209,11 @@ function newFiles({ authorities, serviceAccount, tokens }: Stored, made: Made) {
 }
 
 /** Names that the name constraints of a CA exclude from certificates that it should issue. */
-function excludedNames(authorities: Authorities, verdicts: readonly LeafVerdict[], store: PkiStore): readonly Diagnostic[] {
+function excludedNames(
+  authorities: Authorities,
+  verdicts: readonly LeafVerdict[],
+  store: PkiStore,
+): readonly Diagnostic[] {
   const issued = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
   return [...authorities.values()].flatMap(({ entry, certificate }) => {
     const own = issued.filter(({ authority }) => authority === entry.name);

@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
-import { BootstrapError, error, type Diagnostic } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeFaults } from './assess.ts';
 import type { Inventory } from './inventory.ts';

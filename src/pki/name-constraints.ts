@@ -1,5 +1,5 @@
 import { addressText, contains, parseCidr } from '../kubernetes/addresses.ts';
-import { error, type Diagnostic } from '../util/errors.ts';
+import { type Diagnostic, error } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import type { Certificate } from './certificate.ts';
 import { derContent, derElements } from './der.ts';

@@ -1,5 +1,5 @@
 import type { KeyObject } from 'node:crypto';
-import { BootstrapError, error, type Diagnostic, warning } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, error, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { type Certificate, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';

@@ -163,7 +163,9 @@ function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>,
     if (check.serves && !serves) return { found: 'its server is disabled', isRight: true };
     if (isFlag) return auditFlags(check, flags, names);
     // a configuration that contains the token for the static pod server is not read from the node
-    return config ? auditField(check, config, field) : { found: 'its configuration cannot be read', isRight: undefined };
+    return config
+      ? auditField(check, config, field)
+      : { found: 'its configuration cannot be read', isRight: undefined };
   };
   const { found, isRight } = given();
   if (!unread || !isRight) return { found, isRight };

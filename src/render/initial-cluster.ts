@@ -1,5 +1,5 @@
 import { readManifest } from '../kubernetes/manifest.ts';
-import type { NodeFiles, NodeFile } from '../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
 import { isList, type Json, type JsonMap, sameJson } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { manifestPath } from './draft-node.ts';

@@ -4,11 +4,11 @@ import type { Component } from '../kubernetes/component.ts';
 import { minorFacts } from '../kubernetes/facts.ts';
 import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/file-flags.ts';
 import {
-  type NodeFiles,
-  type NodeDirectory,
-  type NodeFile,
   type FileEffect,
   makeNodeFiles,
+  type NodeDirectory,
+  type NodeFile,
+  type NodeFiles,
 } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import type { Json, JsonMap } from '../util/json.ts';

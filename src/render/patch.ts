@@ -1,5 +1,5 @@
 import type { Patch, PatchTarget } from '../config/cluster.ts';
-import { errorAt, type Diagnostic } from '../util/errors.ts';
+import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, sameJson } from '../util/json.ts';
 
 interface Patched {

@@ -1,6 +1,6 @@
 import { basename } from 'node:path/posix';
 import { at, fromJson, locate } from '../config/tree.ts';
-import { errorAt, type Diagnostic } from '../util/errors.ts';
+import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, listAt } from '../util/json.ts';
 import type { NodeInput, PlannedPod } from './context.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';

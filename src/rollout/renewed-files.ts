@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/managed-node.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
 import { revisionFiles } from '../machines/revisions.ts';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
 import { ENDPOINTS_FILE, ETCD_PART, ETCD_PKI, HAPROXY_DIR, PKI, PKI_PARTS, POD_SERVER_CA } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
@@ -129,8 +129,7 @@ function desiredInputs(manifest: NodeFile, files: readonly NodeFile[], desired: 
   return inputs.every(isThere) ? digestOf(inputs) : undefined;
 }
 
-const digestOf = (inputs: readonly NodeFile[]): string =>
-  inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
+const digestOf = (inputs: readonly NodeFile[]): string => inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
 
 function withInputs(manifest: NodeFile, digest: string): NodeFile {
   const pod = readManifest(manifest.content);

@@ -1,6 +1,6 @@
 import { ETCD_MANIFEST } from '../health/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/manifest.ts';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import type { Subject } from '../pki/rotation/journal.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';

@@ -2,7 +2,7 @@ import type { ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { anyApi, type Connections, withConnections } from '../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
@@ -53,7 +53,10 @@ export function auditNodes(
     run.step('reading the nodes', async () => {
       const nodes = [...connections.controlPlane, ...connections.workers];
       const object = proxyObject(loaded, rendered);
-      const [proxy, ...bundles] = await Promise.all([object && liveProxy(connections, object), ...nodes.map(readNodeFiles)]);
+      const [proxy, ...bundles] = await Promise.all([
+        object && liveProxy(connections, object),
+        ...nodes.map(readNodeFiles),
+      ]);
       const wanted = { bundles: nodes.map(({ bundle }) => withNames(bundle)), proxy: configIn(object?.data) };
       return findingsOf({ bundles, proxy }, wanted);
     }),

@@ -18,7 +18,7 @@ import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { type Applied, type ApplyClusterRequest, apply, recovery } from './apply/apply.ts';
 import { unreadable } from './encryption-status.ts';
-import { type RestorePoint, readSnapshotFile, restore, findUnfinishedRestore } from './etcd/restore.ts';
+import { findUnfinishedRestore, type RestorePoint, readSnapshotFile, restore } from './etcd/restore.ts';
 import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn } from './etcd/snapshot.ts';
 
 /** The state of the etcd data, read from the machines without the API. */
@@ -116,7 +116,12 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
 }
 
 /** Creates an empty cluster that can decrypt the content of the snapshot. */
-async function createEmptyCluster(run: Run, request: RecoverRequest, sha256: string, unread: readonly ResourceEncryption[]) {
+async function createEmptyCluster(
+  run: Run,
+  request: RecoverRequest,
+  sha256: string,
+  unread: readonly ResourceEncryption[],
+) {
   const forget = await readAlso(openPkiStore(request.space.dir), unread);
   let isDecided = false;
   const onConfirmed = async () => {

@@ -70,7 +70,11 @@ async function renderWithout(
  * Whether `nodes/` contains the lines that a value adds to the files. Other lines may be from another version of bootstrap.
  * @returns undefined if it adds no lines, `nodes/` lacks these files, or contains only some of the lines
  */
-function isRendered({ dir }: Workspace, bundles: readonly NodeFiles[], without: readonly NodeFiles[]): boolean | undefined {
+function isRendered(
+  { dir }: Workspace,
+  bundles: readonly NodeFiles[],
+  without: readonly NodeFiles[],
+): boolean | undefined {
   const found = bundles.flatMap(({ node, files }) => {
     const others = without.find((each) => each.node === node)?.files ?? [];
     return files.flatMap(({ path, content }) => {

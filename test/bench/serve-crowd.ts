@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { connect, type TLSSocket } from 'node:tls';
-import { podsPath, tokenOf } from '../publish/serve/fixtures.ts';
+import { podsPath, tokenOf } from '../support/serve-fixtures.ts';
 
 /**
  * `serve-crowd NODES PORT POLL_SECONDS CA`: opens a connection for each node, which requests its pods once per poll interval. Measures

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { listFile, publishServed } from '../../src/publish/serve/published.ts';
-import { loopbackPair, podsPath, tokenOf, wantedFor } from '../publish/serve/fixtures.ts';
+import { loopbackPair, podsPath, tokenOf, wantedFor } from '../support/serve-fixtures.ts';
 
 /**
  * Compares `bootstrap serve` with nginx, each on one CPU with the client on another one. Then simulates NODES kubelets (default 20,000)

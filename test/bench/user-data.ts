@@ -2,8 +2,8 @@ import type { Format } from '../../src/publish/user-data/encode.ts';
 import { PROVIDERS, type ProviderName } from '../../src/publish/user-data/providers.ts';
 import { userDataOf } from '../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
-import { realBundles, SCRIPTS } from '../publish/user-data/scratch.ts';
 import { clusterOf, file } from '../support/spec.ts';
+import { realBundles, SCRIPTS } from '../support/user-data-machine.ts';
 
 /** Key types of a cluster with three control-plane nodes. All secrets are in the user-data. */
 const KEYS = [

@@ -4,9 +4,9 @@ import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, symlink
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
-import { programs } from '../machines/transport-fixtures.ts';
 import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
+import { programs } from '../support/transport-fixtures.ts';
 
 // @module-tag slow: 60 s
 
@@ -45,7 +45,7 @@ test.runIf(needTool('dpkg') && needTool('unshare'))(
     const source = join(emptyDir(), 'source');
     execFileSync('git', ['clone', '--quiet', ROOT, source]);
     symlinkSync(join(ROOT, 'node_modules'), join(source, 'node_modules'));
-    // the image takes minutes, and has its own scenario (41-jobs)
+    // the image takes minutes, and has its own scenario (delivery/jobs)
     const env = { ...process.env, PATH: `${programs({ mmdebstrap: 'exit 1' })}:${process.env['PATH']}` };
     execFileSync('npm', ['run', 'release'], { cwd: source, stdio: 'pipe', env });
     const release = join(source, 'release');

@@ -2,9 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { AUTHORITIES, type AuthorityPath, authorityOf, makeAuthorities, put, sign } from '../pki/external-tools.ts';
-import { opensslVerify } from '../pki/tools.ts';
 import { bootstrap, clusterDir, emptyDir, filesOf, type Ran, snapshot } from '../support/cli.ts';
+import { AUTHORITIES, type AuthorityPath, authorityOf, makeAuthorities, put, sign } from '../support/external-ca.ts';
+import { opensslVerify } from '../support/pki-tools.ts';
 import { file, THREE } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 

@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { connect } from 'node:tls';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../support/tools.ts';
+import { alive, begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../world/commands.ts';
 import { eventually, type World } from '../world/world.ts';
-import { alive, begin, parsed, run, sharedWorld, TIMEOUT_MS } from './rollout/site.ts';
 
 // @module-tag slow: 45 s
 const DAY = 86_400;

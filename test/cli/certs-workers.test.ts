@@ -1,8 +1,8 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { openssl } from '../pki/tools.ts';
 import { bootstrap, clusterDir, filesOf, snapshot } from '../support/cli.ts';
+import { openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
 
 const MASTER = '    - {name: cp1, addresses: [10.0.0.11]}\n';

@@ -1,9 +1,9 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { programs } from '../machines/transport-fixtures.ts';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
+import { programs } from '../support/transport-fixtures.ts';
 
 const SPEC = (password: string) =>
   file(`nodes: [{name: cp1, addresses: [192.0.2.1], transport: ssh}]

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { programs } from '../machines/transport-fixtures.ts';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
+import { programs } from '../support/transport-fixtures.ts';
 
 /** Runs `bootstrap` where each node is reached by this instead of ssh; gives all that it says. */
 function saidBy(dir: string, scripts: Readonly<Record<string, string>>, ...args: readonly string[]): string {

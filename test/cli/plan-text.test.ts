@@ -12,8 +12,7 @@ import { generateKey } from '../../src/pki/keys.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import type { Plan } from '../../src/rollout/plan/types.ts';
-import { temporaryDirectory } from '../pki/tools.ts';
-import { clusterOf, contextFor, render, specOf } from '../render/fixtures.ts';
+import { temporaryDirectory } from '../support/pki-tools.ts';
 import {
   bareNode,
   edited,
@@ -23,7 +22,8 @@ import {
   NOW,
   nodeWith,
   planOf,
-} from '../rollout/plan/plan-fixtures.ts';
+} from '../support/plan-fixtures.ts';
+import { clusterOf, contextFor, render, specOf } from '../support/render-fixtures.ts';
 
 const golden = fileURLToPath(new URL('../golden/plan', import.meta.url));
 const DAY = 864e5;

@@ -1,8 +1,8 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { makeAptBox } from '../machines/apt-box.ts';
 import { recorded } from '../recorded/recorded.ts';
+import { makeAptBox } from '../support/apt-box.ts';
 import { bootstrapWith, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';

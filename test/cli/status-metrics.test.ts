@@ -13,7 +13,7 @@ import {
   reached,
   wellCluster,
   withMember,
-} from '../health/status-fixtures.ts';
+} from '../support/status-fixtures.ts';
 
 /** Series without the cluster label → value. */
 function metricsOf(observed: ClusterObservation): Readonly<Record<string, number>> {

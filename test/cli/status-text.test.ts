@@ -24,7 +24,7 @@ import {
   wellCluster,
   withMember,
   withNode,
-} from '../health/status-fixtures.ts';
+} from '../support/status-fixtures.ts';
 
 const golden = fileURLToPath(new URL('../golden/status/', import.meta.url));
 const plain = createColors(false);

@@ -3,12 +3,12 @@ import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from '
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { makeAptBox, sha256Of } from '../machines/apt-box.ts';
-import { type ScratchBoot, scratchBoot } from '../publish/user-data/scratch.ts';
 import { replay } from '../recorded/recorded.ts';
+import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
+import { type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;

@@ -7,8 +7,8 @@ import { mirrorPodOf, mirrorPods } from '../../src/health/pods/mirror-pod.ts';
 import { removedApis } from '../../src/health/upgrade-findings.ts';
 import { nameOf } from '../../src/kubernetes/manifest.ts';
 import { checkResult, waitFor } from '../../src/util/wait.ts';
-import { type TestAuthority, testAuthority } from '../health/probe-pki.ts';
-import { httpsServer, listening } from '../health/probe-servers.ts';
+import { type TestAuthority, testAuthority } from '../support/probe-pki.ts';
+import { httpsServer, listening } from '../support/probe-servers.ts';
 
 let authority: TestAuthority;
 beforeAll(async () => {

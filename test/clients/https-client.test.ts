@@ -7,8 +7,8 @@ import { openHttp, servedLeaf } from '../../src/clients/https-client.ts';
 import type { ProbeError } from '../../src/clients/probe-error.ts';
 import type { Reach } from '../../src/machines/transport.ts';
 import { SecretPem } from '../../src/util/secret.ts';
-import { type TestAuthority, testAuthority } from '../health/probe-pki.ts';
-import { httpsServer, tcpServer } from '../health/probe-servers.ts';
+import { type TestAuthority, testAuthority } from '../support/probe-pki.ts';
+import { httpsServer, tcpServer } from '../support/probe-servers.ts';
 
 let authority: TestAuthority;
 let foreign: TestAuthority;

@@ -4,9 +4,9 @@ import { parse, stringify } from 'yaml';
 import { loadCluster } from '../../src/config/load.ts';
 import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../src/config/schema.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
-import { BootstrapError, describeFault, type Diagnostic } from '../../src/util/errors.ts';
+import { BootstrapError, type Diagnostic, describeFault } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';
-import { contextFor, fakePki } from '../render/fixtures.ts';
+import { contextFor, fakePki } from '../support/render-fixtures.ts';
 
 // @module-tag slow: 15 s
 /** All fields of the schema, with valid, invalid and hostile values of many types. */

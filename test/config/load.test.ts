@@ -203,7 +203,9 @@ describe('a valid cluster file', () => {
       certValidityHours: 8760,
       mustBeEncrypted: false,
     });
-    expect(cluster.controlPlaneNodes[0]?.taints).toEqual([{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }]);
+    expect(cluster.controlPlaneNodes[0]?.taints).toEqual([
+      { key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' },
+    ]);
   });
 
   test('keeps the spelling of numbers in flags', () => {

@@ -115,9 +115,13 @@ describe('an untrusted cluster file', () => {
 
   test('can do all of this with --trust-cluster-file', () => {
     const dir = site({ ssh_config: 'ProxyCommand x' });
-    const { controlPlaneNodes: nodes } = load(dir, 'ssh: {configFile: ssh_config}\nfiles: [{path: /etc/a, source: ../ci-secret}]', {
-      trusted: true,
-    });
+    const { controlPlaneNodes: nodes } = load(
+      dir,
+      'ssh: {configFile: ssh_config}\nfiles: [{path: /etc/a, source: ../ci-secret}]',
+      {
+        trusted: true,
+      },
+    );
     expect(String(nodes[0]?.files[0]?.content)).toBe('hush');
     expect(nodes[0]?.ssh).toMatchObject({ configFile: join(dir, 'ssh_config') });
     expect(nodes[0]?.ssh.config).toBeUndefined();

@@ -1,8 +1,8 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { table } from './figures.ts';
-import { CLUSTER, FIGURES, findMissing, HOME, KEEP, LOGS, RIG, RIG_SCRIPTS, ROOT, TIMES } from './places.ts';
+import { table } from './support/figures.ts';
+import { CLUSTER, FIGURES, findMissing, HOME, KEEP, LOGS, RIG, RIG_SCRIPTS, ROOT, TIMES } from './support/places.ts';
 
 /**
  * `npm run e2e [-- SCENARIO...]`: runs the scenarios of this folder on the rig. Lists everything that is missing before it starts. At the

@@ -5,7 +5,7 @@ import { BaseSequencer, type TestSpecification } from 'vitest/node';
 /** Sorts by file name: each scenario continues with the cluster of the previous one if it is healthy. */
 class ByName extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    return [...files].sort((a, b) => a.moduleId.localeCompare(b.moduleId, 'en', { numeric: true }));
+    return [...files].sort((a, b) => a.moduleId.localeCompare(b.moduleId, 'en'));
   }
 }
 
@@ -14,8 +14,8 @@ export default defineConfig({
     root: fileURLToPath(new URL('../..', import.meta.url)),
     include: ['test/e2e/**/*.test.ts'],
     // each takes half an hour, so they run only when they are named
-    exclude: process.argv.some((arg) => /^(?:46|50)|virtual|laptop/.test(arg)) ? [] : ['**/{46,50}-*.test.ts'],
-    setupFiles: ['test/e2e/keep-evidence.ts'],
+    exclude: process.argv.some((arg) => /virtual|laptop/.test(arg)) ? [] : ['**/{virtual-machine,laptop}.test.ts'],
+    setupFiles: ['test/e2e/support/keep-evidence.ts'],
     // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
     env: { PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}` },
     tags: [{ name: 'speed', description: 'measures the table in docs/figures.md' }],

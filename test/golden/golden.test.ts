@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { renderCluster } from '../../src/render/render.ts';
-import { contextFor, fakePki } from '../render/fixtures.ts';
+import { contextFor, fakePki } from '../support/render-fixtures.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
 
 /**

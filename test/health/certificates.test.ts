@@ -10,10 +10,10 @@ import { type Certificate, readCertificate } from '../../src/pki/certificate.ts'
 import { factsOf } from '../../src/pki/facts.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import type { ListedCertificate } from '../../src/pki/list.ts';
-import { testCluster } from '../pki/clusters.ts';
-import { DAY, ensure, temporaryDirectory } from '../pki/tools.ts';
 import { expectExposition } from '../support/exposition.ts';
-import { NOW as AT, certificate, nodeOf, reached, wellCluster } from './status-fixtures.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import { DAY, ensure, temporaryDirectory } from '../support/pki-tools.ts';
+import { NOW as AT, certificate, nodeOf, reached, wellCluster } from '../support/status-fixtures.ts';
 
 const NOW = new Date();
 const CRT = '/etc/kubernetes/pki/apiserver.crt';

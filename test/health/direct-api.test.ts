@@ -4,10 +4,10 @@ import { type RetryOptions, retryFor } from '../../src/clients/api-retry.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { apiAddresses, findApi, rejectUnknownEndpoint, type SeenApi } from '../../src/health/find-api.ts';
 import type { Pki } from '../../src/pki/pki.ts';
-import { clusterOf, fakePki, specOf } from '../render/fixtures.ts';
-import { failureOf } from './failure-of.ts';
-import { type TestAuthority, testAuthority } from './probe-pki.ts';
-import { httpsServer } from './probe-servers.ts';
+import { failureOf } from '../support/failure-of.ts';
+import { type TestAuthority, testAuthority } from '../support/probe-pki.ts';
+import { httpsServer } from '../support/probe-servers.ts';
+import { clusterOf, fakePki, specOf } from '../support/render-fixtures.ts';
 
 /** Control-plane nodes of which each listens on a loopback port only, behind an endpoint on another. */
 function clusterAt(endpoint: number, ...controlPlane: readonly number[]): Cluster {

@@ -3,8 +3,8 @@ import { openNodeClient } from '../../src/health/node-client.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { readCertificate } from '../../src/pki/certificate.ts';
 import type { Pki } from '../../src/pki/pki.ts';
-import { testAuthority } from './probe-pki.ts';
-import { httpsServer } from './probe-servers.ts';
+import { testAuthority } from '../support/probe-pki.ts';
+import { httpsServer } from '../support/probe-servers.ts';
 
 const ETCD = `spec:
   containers:

@@ -13,8 +13,8 @@ import { dnsQuery, readDnsResponse } from '../../src/kubernetes/dns-message.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
 import { type ProbeResult, type ProbeTarget, probeFrom } from '../../src/machines/probe.ts';
 import type { JsonMap } from '../../src/util/json.ts';
-import { clusterOf, specOf } from '../render/fixtures.ts';
-import { BUNDLES, NOW, wellCluster } from './status-fixtures.ts';
+import { clusterOf, specOf } from '../support/render-fixtures.ts';
+import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
 
 const NODES = ['cp1', 'cp2', 'cp3'];
 const FLANNEL = { networking: { plugin: 'flannel' } };
@@ -402,7 +402,9 @@ test('a node itself connects, with bash, and sends each request in one packet', 
   ];
   closed.close();
   await once(closed, 'close');
-  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).controlPlaneNodes;
+  const [node] = clusterOf(
+    specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] }),
+  ).controlPlaneNodes;
   const transport = openTransport(node as ClusterNode, '/nowhere');
   const packageDir = new URL('../..', import.meta.url).pathname;
   const [resolved, ...others] = (await probeFrom(transport, targets, { packageDir, signal })) ?? [];

@@ -11,8 +11,8 @@ import { scriptError, scriptRun } from '../../src/machines/node-script.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { checkTimeoutFactor, withSlowHint } from '../../src/util/timeouts.ts';
-import { clusterOf, specOf } from '../render/fixtures.ts';
-import { BUNDLES, NOW, wellCluster } from './status-fixtures.ts';
+import { clusterOf, specOf } from '../support/render-fixtures.ts';
+import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
 
 afterEach(() => vi.unstubAllEnvs());
 
@@ -41,7 +41,9 @@ test('the factor lengthens the timeout of requests', async () => {
 
 test('the factor lengthens the timeout of scripts on nodes, and they can read it', async () => {
   vi.stubEnv('BOOTSTRAP_NODE_ROOT', '/nowhere');
-  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).controlPlaneNodes;
+  const [node] = clusterOf(
+    specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] }),
+  ).controlPlaneNodes;
   if (!node) throw new Error('no node');
   const transport = openTransport(node, '/nowhere');
   onTestFinished(() => transport.close());

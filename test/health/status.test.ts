@@ -22,7 +22,7 @@ import {
   wellCluster,
   withMember,
   withNode,
-} from './status-fixtures.ts';
+} from '../support/status-fixtures.ts';
 
 const problemsOf = (observed: ClusterObservation, bundles = BUNDLES) => statusOf(observed, bundles, NOW).problems;
 const told = ({ severity, node, component, what }: Problem) =>

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { type ApiView, addressesIn, nodeThroughApi } from '../../src/health/through-api.ts';
-import { type NodeFiles, makeNodeFiles } from '../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFiles } from '../../src/node-files/node-files.ts';
 import { stampPod } from '../../src/render/stamp.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';

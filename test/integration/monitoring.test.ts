@@ -7,8 +7,8 @@ import { parse, stringify } from 'yaml';
 import { metricsText } from '../../src/cli/output/status-metrics.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { listAt, textAt } from '../../src/util/json.ts';
-import { BUNDLES, NOW, wellCluster } from '../health/status-fixtures.ts';
 import { emptyDir } from '../support/cli.ts';
+import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 
 const inDocs = (name: string) => fileURLToPath(new URL(`../../docs/monitoring/${name}`, import.meta.url));

@@ -8,7 +8,7 @@ import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts
 import type { Component } from '../../src/kubernetes/component.ts';
 import { readPodTrees } from '../../src/render/static-pods/read-pods.ts';
 import type { Json } from '../../src/util/json.ts';
-import { readFlags } from './kubeadm-defaults.ts';
+import { readFlags } from '../support/kubeadm-defaults.ts';
 import { errorsOf } from './rules/check.ts';
 
 /** The output of kubeadm 1.36.2. */

@@ -4,7 +4,7 @@ import { COMPONENTS, type Component } from '../../src/kubernetes/component.ts';
 import { ETCD_MINORS } from '../../src/kubernetes/etcd-releases.ts';
 import { checkType, isKnownType } from '../../src/kubernetes/flag-types.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
-import { etcdCheckFlags, KUBEADM_DEFAULTS } from './kubeadm-defaults.ts';
+import { etcdCheckFlags, KUBEADM_DEFAULTS } from '../support/kubeadm-defaults.ts';
 import { errorsOf } from './rules/check.ts';
 
 const catalogues = new Map<number, Catalogue>();

@@ -4,9 +4,9 @@ import { createServer } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
 import { machinePackages } from '../../src/machines/packages.ts';
 import type { BundledFile } from '../../src/offline/bundle.ts';
+import { makeAptBox } from '../support/apt-box.ts';
+import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
-import { makeAptBox } from './apt-box.ts';
-import { PACKAGE } from './node-script/node-box.ts';
 
 /** Keeps the names and labels of images in files; `import` records the unpacked archive. */
 const CTR = `#!/bin/sh

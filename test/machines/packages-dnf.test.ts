@@ -4,8 +4,8 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
 import { machinePackages } from '../../src/machines/packages.ts';
 import { replay } from '../recorded/recorded.ts';
-import { sha256Of } from './apt-box.ts';
-import { type Box, makeBox, PACKAGE, program } from './node-script/node-box.ts';
+import { sha256Of } from '../support/apt-box.ts';
+import { type Box, makeBox, PACKAGE, program } from '../support/node-box.ts';
 
 const dnf = (situation: string) => replay('dnf-4.23.0', situation);
 const named = (name: string): PackageOrigin => ({ kind: 'repository', name, url: '', key: '' });

@@ -6,9 +6,9 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { machinePackages } from '../../src/machines/packages.ts';
+import { makeAptBox, sha256Of } from '../support/apt-box.ts';
+import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
-import { makeAptBox, sha256Of } from './apt-box.ts';
-import { PACKAGE } from './node-script/node-box.ts';
 
 describe.runIf(needTool('apt-get') && needTool('gpg') && needTool('curl'))('a repository whose key has expired', () => {
   let home: string;

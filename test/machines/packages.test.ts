@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
 import { type MachinePackages, machinePackages } from '../../src/machines/packages.ts';
+import { makeAptBox, sha256Of } from '../support/apt-box.ts';
+import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
-import { makeAptBox, sha256Of } from './apt-box.ts';
-import { PACKAGE } from './node-script/node-box.ts';
 
 let box: ReturnType<typeof makeAptBox>;
 let packages: MachinePackages;

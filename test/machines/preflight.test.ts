@@ -9,11 +9,11 @@ import { questionsFor } from '../../src/health/preflight/probes.ts';
 import { inspectMachine, type MachineReport } from '../../src/machines/preflight.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { runPreflight } from '../../src/workflows/preflight.ts';
-import { temporaryDirectory } from '../pki/tools.ts';
 import { replay, SYSTEMCTL, showUnit } from '../recorded/recorded.ts';
-import { clusterOf, specOf } from '../render/fixtures.ts';
-import { fakeContainerd } from './containerd.ts';
-import { makeBox, PACKAGE } from './node-script/node-box.ts';
+import { fakeContainerd } from '../support/containerd.ts';
+import { makeBox, PACKAGE } from '../support/node-box.ts';
+import { temporaryDirectory } from '../support/pki-tools.ts';
+import { clusterOf, specOf } from '../support/render-fixtures.ts';
 
 type Spec = NonNullable<Parameters<typeof specOf>[1]>;
 
@@ -432,5 +432,9 @@ test('connects each machine to the peers that it will need', () => {
   expect(name).toBe('lb.example.com');
   const local = clusterOf(specOf(3, { loadBalancer: { type: 'local' } }));
   // only users connect there
-  expect(local.controlPlaneNodes.map((node) => questionsFor(local, node).name)).toEqual([undefined, undefined, undefined]);
+  expect(local.controlPlaneNodes.map((node) => questionsFor(local, node).name)).toEqual([
+    undefined,
+    undefined,
+    undefined,
+  ]);
 });

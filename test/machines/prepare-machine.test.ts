@@ -1,8 +1,8 @@
 import { existsSync, rmSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { machinePackages } from '../../src/machines/packages.ts';
-import { fakeContainerd } from './containerd.ts';
-import { makeBox, PACKAGE } from './node-script/node-box.ts';
+import { fakeContainerd } from '../support/containerd.ts';
+import { makeBox, PACKAGE } from '../support/node-box.ts';
 
 let box: ReturnType<typeof makeBox>;
 beforeEach(() => {

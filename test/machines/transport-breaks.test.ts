@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../support/tools.ts';
-import { processesWith, ran, runDirFor, sshdFor, told, transportTo, until } from './transport-fixtures.ts';
+import { processesWith, ran, runDirFor, sshdFor, told, transportTo, until } from '../support/transport-fixtures.ts';
 
 describe.runIf(needTool('sshd'))('a broken connection', () => {
   test('is reported if it happens during a command', async () => {

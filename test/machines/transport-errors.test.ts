@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
-import { programs, ran, sshdFor, told, transportTo } from './transport-fixtures.ts';
+import { programs, ran, sshdFor, told, transportTo } from '../support/transport-fixtures.ts';
 
 /** Runs a command on a terminal and answers yes. */
 function runSayingYes(command: string): void {

@@ -8,7 +8,7 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import type { Reach } from '../../src/machines/transport.ts';
 import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
-import { ran, sshdFor, told, transportTo } from './transport-fixtures.ts';
+import { ran, sshdFor, told, transportTo } from '../support/transport-fixtures.ts';
 
 /** A TLS server that sends its name. Returns its port. */
 async function greeter(host: string): Promise<number> {

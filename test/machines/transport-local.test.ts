@@ -5,7 +5,7 @@ import type { Transport } from '../../src/machines/transport.ts';
 import { askGateProgram } from '../../src/rollout/take-steps.ts';
 import { emptyDir } from '../support/cli.ts';
 import { clusterOf, file } from '../support/spec.ts';
-import { processesWith, programs, ran, told, until } from './transport-fixtures.ts';
+import { processesWith, programs, ran, told, until } from '../support/transport-fixtures.ts';
 
 afterEach(() => vi.unstubAllEnvs());
 

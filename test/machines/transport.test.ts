@@ -6,7 +6,16 @@ import { describe, expect, test } from 'vitest';
 import { closeAllNow } from '../../src/machines/open-transport.ts';
 import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
-import { processesWith, programs, ran, runDirFor, sshdFor, told, transportTo, until } from './transport-fixtures.ts';
+import {
+  processesWith,
+  programs,
+  ran,
+  runDirFor,
+  sshdFor,
+  told,
+  transportTo,
+  until,
+} from '../support/transport-fixtures.ts';
 
 const SYSTEM_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { keepOutOfGit } from '../../src/operation/gitignore.ts';
-import { temporaryDirectory } from '../pki/tools.ts';
+import { temporaryDirectory } from '../support/pki-tools.ts';
 
 test('snapshots with a date in their name need only one line in .gitignore', async () => {
   const dir = temporaryDirectory();

@@ -7,10 +7,10 @@ import { type Inventory, pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { describeFault } from '../../src/util/errors.ts';
+import { authorityOf, makeAuthorities, put, sign } from '../support/external-ca.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import { contents, DAY, ensure, openssl, opensslVerify, refusal, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { testCluster } from './clusters.ts';
-import { authorityOf, makeAuthorities, put, sign } from './external-tools.ts';
-import { contents, DAY, ensure, openssl, opensslVerify, refusal, temporaryDirectory } from './tools.ts';
 
 const inventory = pkiInventory(testCluster());
 const APISERVER = 'nodes/master-0/apiserver';

@@ -1,8 +1,7 @@
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { needTool } from '../support/tools.ts';
-import { testCluster } from './clusters.ts';
+import { testCluster } from '../support/pki-clusters.ts';
 import {
   type CertificateFacts,
   certificateFacts,
@@ -11,7 +10,8 @@ import {
   openssl,
   opensslVerify,
   temporaryDirectory,
-} from './tools.ts';
+} from '../support/pki-tools.ts';
+import { needTool } from '../support/tools.ts';
 
 const [SERVER, CLIENT] = ['TLS Web Server Authentication', 'TLS Web Client Authentication'];
 const ETCD_NAMES = [

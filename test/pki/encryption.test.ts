@@ -16,7 +16,7 @@ import {
 } from '../../src/pki/encryption.ts';
 import { begun, enterPhase, type Journal, type Phase, phasesOf, rolledBack } from '../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../src/pki/store.ts';
-import { temporaryDirectory } from './tools.ts';
+import { temporaryDirectory } from '../support/pki-tools.ts';
 
 const NOW = new Date('2026-12-22T08:00:00Z');
 const SECRETBOX: EncryptionSettings = { provider: 'secretbox', resources: ['secrets'], kms: undefined };

@@ -13,8 +13,8 @@ import {
 } from '../../src/pki/endpoints.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
-import { failureOf } from '../health/failure-of.ts';
-import { testCluster } from './clusters.ts';
+import { failureOf } from '../support/failure-of.ts';
+import { testCluster } from '../support/pki-clusters.ts';
 
 const at = (host: string, port = 6443) => ({ host, port });
 const [MONDAY, TUESDAY] = [new Date('2026-12-14T08:00:00Z'), new Date('2026-12-15T08:00:00Z')];

@@ -9,7 +9,7 @@ import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { SecretText } from '../../src/util/secret.ts';
-import { testCluster, threeMasters } from './clusters.ts';
+import { testCluster, threeMasters } from '../support/pki-clusters.ts';
 
 /**
  * The program for `kill.test.ts`. Arguments: `DIR`, then names for the API server, or `renew`, `renew-keeping-keys`, `import FILE`,

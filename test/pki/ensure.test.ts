@@ -10,9 +10,9 @@ import { availablePki } from '../../src/pki/list.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { BootstrapError, describeFault } from '../../src/util/errors.ts';
 import { SecretPem } from '../../src/util/secret.ts';
+import { testCluster, threeMasters } from '../support/pki-clusters.ts';
+import { contents, DAY, ensure, modes, refusal, temporaryDirectory } from '../support/pki-tools.ts';
 import { withoutRootsRights } from '../support/rights.ts';
-import { testCluster, threeMasters } from './clusters.ts';
-import { contents, DAY, ensure, modes, refusal, temporaryDirectory } from './tools.ts';
 
 const inventory = pkiInventory(testCluster());
 const APISERVER = 'nodes/master-0/apiserver';

@@ -9,8 +9,8 @@ import { generateKey, privateKey } from '../../src/pki/keys.ts';
 import { PemError } from '../../src/pki/pem-blocks.ts';
 import { issueAuthority, issueLeaf, type Signer } from '../../src/pki/x509.ts';
 import { SecretPem } from '../../src/util/secret.ts';
+import { DAY, openssl, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { DAY, openssl, temporaryDirectory } from './tools.ts';
 
 const now = new Date('2026-06-01T00:00:00Z');
 const authority: AuthorityEntry = { name: 'etcd', path: 'etcd/ca', subject: { commonName: 'etcd-ca' } };

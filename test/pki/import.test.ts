@@ -6,10 +6,19 @@ import { readCertificate } from '../../src/pki/certificate.ts';
 import { type ImportedPki, importPki, pkiDirectory } from '../../src/pki/import.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import {
+  contents,
+  DAY,
+  ensure,
+  modes,
+  openssl,
+  opensslVerify,
+  refusal,
+  temporaryDirectory,
+} from '../support/pki-tools.ts';
 import { withoutRootsRights } from '../support/rights.ts';
 import { needTool } from '../support/tools.ts';
-import { testCluster } from './clusters.ts';
-import { contents, DAY, ensure, modes, openssl, opensslVerify, refusal, temporaryDirectory } from './tools.ts';
 
 const inventory = pkiInventory(testCluster({ algorithm: 'ECDSA-P256' }));
 const ALL = ['ca', 'etcd/ca', 'front-proxy-ca']

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { type LeafEntry, pkiInventory } from '../../src/pki/inventory.ts';
-import { type ClusterOptions, testCluster, threeMasters } from './clusters.ts';
+import { type ClusterOptions, testCluster, threeMasters } from '../support/pki-clusters.ts';
 
 const leaf = (options: ClusterOptions, path: string): LeafEntry => {
   const found = pkiInventory(testCluster(options)).leaves.find((entry) => entry.path === path);

@@ -12,8 +12,8 @@ import {
   signatureDigest,
 } from '../../src/pki/keys.ts';
 import { SecretPem } from '../../src/util/secret.ts';
+import { openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { openssl } from './tools.ts';
 
 describe.each([
   ['RSA-2048', 'RSA PRIVATE KEY'],

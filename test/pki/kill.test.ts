@@ -13,11 +13,11 @@ import { generateKey } from '../../src/pki/keys.ts';
 import { listPki } from '../../src/pki/list.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { SecretText } from '../../src/util/secret.ts';
+import { sign } from '../support/external-ca.ts';
+import { testCluster, threeMasters } from '../support/pki-clusters.ts';
+import { contents, ensure, modes, temporaryDirectory } from '../support/pki-tools.ts';
 import { seededRandom } from '../support/random.ts';
 import { needTool } from '../support/tools.ts';
-import { testCluster, threeMasters } from './clusters.ts';
-import { sign } from './external-tools.ts';
-import { contents, ensure, modes, temporaryDirectory } from './tools.ts';
 
 const random = seededRandom();
 

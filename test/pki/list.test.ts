@@ -6,8 +6,8 @@ import { daysLeft, leftInWords, lifeState, renewalWindow } from '../../src/pki/l
 import { type ListedCertificate, type ListOptions, listPki } from '../../src/pki/list.ts';
 import type { Phase } from '../../src/pki/rotation/journal.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
-import { type ClusterOptions, testCluster, threeMasters } from './clusters.ts';
-import { contents, DAY, ensure, temporaryDirectory } from './tools.ts';
+import { type ClusterOptions, testCluster, threeMasters } from '../support/pki-clusters.ts';
+import { contents, DAY, ensure, temporaryDirectory } from '../support/pki-tools.ts';
 
 const inventory = pkiInventory(testCluster());
 

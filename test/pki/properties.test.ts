@@ -11,9 +11,9 @@ import { PemError, pemBlocks } from '../../src/pki/pem-blocks.ts';
 import { issueAuthority, issueLeaf, type Signer } from '../../src/pki/x509.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import type { SecretPem } from '../../src/util/secret.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import { DAY, openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { testCluster } from './clusters.ts';
-import { DAY, openssl } from './tools.ts';
 
 let signer: Signer;
 let key: SecretPem;

@@ -5,10 +5,10 @@ import { makeRequests, type RequestOptions, type Requests } from '../../src/pki/
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
+import { makeAuthorities } from '../support/external-ca.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import { contents, DAY, ensure, modes, openssl, refusal, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { testCluster } from './clusters.ts';
-import { makeAuthorities } from './external-tools.ts';
-import { contents, DAY, ensure, modes, openssl, refusal, temporaryDirectory } from './tools.ts';
 
 const inventory = pkiInventory(testCluster());
 const ALL = new Set(inventory.leaves.map(({ path }) => path));

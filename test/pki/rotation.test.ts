@@ -9,9 +9,9 @@ import type { Authority, Pki } from '../../src/pki/pki.ts';
 import { following, type Journal, type Phase, phasesOf, type Subject } from '../../src/pki/rotation/journal.ts';
 import { finishRotation, prepareNew, writeJournal } from '../../src/pki/rotation/prepare.ts';
 import { openPkiStore, openPlainStore, type PkiStore } from '../../src/pki/store.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import { contents, ensure, openssl, refusal, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { testCluster } from './clusters.ts';
-import { contents, ensure, openssl, refusal, temporaryDirectory } from './tools.ts';
 
 const inventory = pkiInventory(
   testCluster({ nodes: { cp1: ['10.0.0.11'], cp2: ['10.0.0.12'] }, serviceAccountAlgorithm: 'ECDSA-P256' }),

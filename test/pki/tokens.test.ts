@@ -7,8 +7,8 @@ import { pkiInventory } from '../../src/pki/inventory.ts';
 import { availablePki } from '../../src/pki/list.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { describeFault } from '../../src/util/errors.ts';
-import { testCluster } from './clusters.ts';
-import { contents, ensure, modes, refusal, temporaryDirectory } from './tools.ts';
+import { testCluster } from '../support/pki-clusters.ts';
+import { contents, ensure, modes, refusal, temporaryDirectory } from '../support/pki-tools.ts';
 
 const inventory = pkiInventory(testCluster({ nodes: {}, workers: ['node01', 'node02'], serve: 'pods.example.com' }));
 const FILE = 'nodes/node01/static-pod-url.token';

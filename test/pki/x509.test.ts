@@ -7,8 +7,8 @@ import type { AuthorityEntry, LeafEntry } from '../../src/pki/inventory.ts';
 import { generateKey, privateKey } from '../../src/pki/keys.ts';
 import { type Issuing, issueAuthority, issueLeaf } from '../../src/pki/x509.ts';
 import { type Pem, SecretPem } from '../../src/util/secret.ts';
+import { DAY, openssl, opensslVerify, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
-import { DAY, openssl, opensslVerify, temporaryDirectory } from './tools.ts';
 
 const authority: AuthorityEntry = { name: 'kubernetes', path: 'ca', subject: { commonName: 'kubernetes' } };
 const leaf: LeafEntry = {

@@ -11,7 +11,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, it } from 'vitest';
-import { type NodeFiles, makeNodeFiles } from '../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFiles } from '../../src/node-files/node-files.ts';
 import { planDirectory, writeDirectory } from '../../src/publish/directory.ts';
 
 const KEY = '/etc/kubernetes/pki/ca.key';

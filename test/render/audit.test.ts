@@ -9,8 +9,8 @@ import { type Audited, auditNodeFiles, remedyFor, type Verdict } from '../../src
 import { withNames } from '../../src/render/etcd-user.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { describeFault } from '../../src/util/errors.ts';
+import { contextFor, fakePki } from '../support/render-fixtures.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
-import { contextFor, fakePki } from './fixtures.ts';
 
 /** CAs whose certificates can be read. */
 async function authority(commonName: string): Promise<Authority> {
@@ -177,7 +177,9 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
     const spoilt = bundle.files.map((each) =>
       each.path.endsWith('/scheduler.conf') ? { ...each, mode: 0o640, owner: 'kube:kube' } : each,
     );
-    const found = auditNodeFiles({ ...bundle, files: spoilt }, {}).filter(({ check }) => /^1\.1\.1[56]$/.test(check.id));
+    const found = auditNodeFiles({ ...bundle, files: spoilt }, {}).filter(({ check }) =>
+      /^1\.1\.1[56]$/.test(check.id),
+    );
     expect(found.map(({ verdict, found: what }) => [verdict, what])).toEqual([
       ['fail', 'mode 0640: /etc/kubernetes/scheduler.conf'],
       ['fail', 'owner kube:kube: /etc/kubernetes/scheduler.conf'],

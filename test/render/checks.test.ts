@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { faultsOf, specOf } from './fixtures.ts';
+import { faultsOf, specOf } from '../support/render-fixtures.ts';
 
 /** Faults of one control-plane node with `more`, without line and column. */
 async function faults(more: object, count = 1): Promise<readonly string[]> {

@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
-import { clusterOf, contextFor, fakePki, specOf } from './fixtures.ts';
+import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 
 /** What goes into the API, byte for byte, so that every change of it is seen in review. UPDATE_GOLDEN=1 writes it anew. */
 const CLUSTERS = {

@@ -8,8 +8,8 @@ import { withUserTemplates } from '../../src/render/template/user.ts';
 import { BootstrapError, describeFault } from '../../src/util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, withEntries } from '../../src/util/json.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
+import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
-import { clusterOf, contextFor, fakePki, specOf } from './fixtures.ts';
 import ofKubeadm from './kubeadm-objects.json' with { type: 'json' };
 
 async function objectsOf(

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { explainKubeletField } from '../../src/render/explain.ts';
-import { clusterOf, containerOf, contextFor, faultsOf, render, specOf, textOf } from './fixtures.ts';
+import { clusterOf, containerOf, contextFor, faultsOf, render, specOf, textOf } from '../support/render-fixtures.ts';
 
 /** Faults of control-plane nodes with `more`, without line and column. */
 async function faults(more: object, count = 1): Promise<readonly string[]> {

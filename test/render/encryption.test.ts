@@ -3,7 +3,7 @@ import { ensureEncryption } from '../../src/pki/encryption.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
-import { clusterOf, containerOf, contextFor, fakePki, flagValues, specOf, textOf } from './fixtures.ts';
+import { clusterOf, containerOf, contextFor, fakePki, flagValues, specOf, textOf } from '../support/render-fixtures.ts';
 
 const CONFIG = '/etc/kubernetes/pki/encryption/config.yaml';
 const KMS = { name: 'vault', endpoint: 'unix:///run/kms/vault.sock' };

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { clusterOf, render, specOf, textOf } from './fixtures.ts';
+import { clusterOf, render, specOf, textOf } from '../support/render-fixtures.ts';
 
 const SERVICE = '/etc/systemd/system/bootstrap-backup.service';
 const TIMER = '/etc/systemd/system/bootstrap-backup.timer';

@@ -12,8 +12,8 @@ import { draftNode } from '../../src/render/draft-node.ts';
 import { explainFlag } from '../../src/render/explain.ts';
 import type { Located } from '../../src/util/errors.ts';
 import { below, type Json } from '../../src/util/json.ts';
+import { contextFor } from '../support/render-fixtures.ts';
 import { file, THREE } from '../support/spec.ts';
-import { contextFor } from './fixtures.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 

@@ -4,7 +4,7 @@ import { explainFlag, type FlagExplanation } from '../../src/render/explain.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
 import { flagSources } from '../../src/render/view/control-plane.ts';
 import { describeOrigin } from '../../src/util/errors.ts';
-import { clusterOf, contextFor, specOf } from './fixtures.ts';
+import { clusterOf, contextFor, specOf } from '../support/render-fixtures.ts';
 
 async function explain(component: PodComponent | 'kubelet', flag: string, more: object = {}): Promise<FlagExplanation> {
   const cluster = clusterOf(specOf(1, more));

@@ -8,8 +8,8 @@ import type { RenderContext } from '../../src/render/context.ts';
 import { draftNode } from '../../src/render/draft-node.ts';
 import { nodeOutput } from '../../src/render/node-bundle.ts';
 import { readSystemdWord } from '../../src/render/systemd-word.ts';
+import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
-import { clusterOf, contextFor, fakePki, specOf } from './fixtures.ts';
 
 /** Strings that break out of a naive template, a YAML parser or a unit file. */
 const ATTACKS = [
@@ -97,7 +97,9 @@ function withStrings(next: () => string): Cluster {
 
 function bundlesOf(hostile: Cluster): readonly NodeFiles[] {
   const pki = fakePki(hostile);
-  return hostile.controlPlaneNodes.map((node) => nodeOutput(draftNode({ ...context, cluster: hostile, node }, true), pki).bundle);
+  return hostile.controlPlaneNodes.map(
+    (node) => nodeOutput(draftNode({ ...context, cluster: hostile, node }, true), pki).bundle,
+  );
 }
 
 const isYaml = (path: string) => path.endsWith('.yaml') || path.endsWith('.conf');

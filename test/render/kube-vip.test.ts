@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { inspectCluster } from '../../src/config/load.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
-import { clusterOf, contextFor, fakePki, faultsOf, render, specOf, textOf } from './fixtures.ts';
+import { clusterOf, contextFor, fakePki, faultsOf, render, specOf, textOf } from '../support/render-fixtures.ts';
 
 const held = (more: object = {}) =>
   specOf(3, { controlPlaneEndpoint: '10.0.0.10', loadBalancer: { type: 'kube-vip', interface: 'eth1' }, ...more });

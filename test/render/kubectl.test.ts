@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { clusterKubeconfigs } from '../../src/render/render.ts';
+import { clusterOf, fakePki, render, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
-import { clusterOf, fakePki, render, specOf } from './fixtures.ts';
 
 const hasKubectl = needTool('kubectl');
 

@@ -4,9 +4,9 @@ import { parse } from 'yaml';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { textAt } from '../../src/util/json.ts';
-import { ensure, openssl, temporaryDirectory } from '../pki/tools.ts';
+import { ensure, openssl, temporaryDirectory } from '../support/pki-tools.ts';
+import { clusterOf, contextFor, fakePki, fileOf, render, specOf, textOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
-import { clusterOf, contextFor, fakePki, fileOf, render, specOf, textOf } from './fixtures.ts';
 
 const PAIR = ['/etc/kubernetes/pki/kubelet/server.crt', '/etc/kubernetes/pki/kubelet/server.key'] as const;
 const CONFIG = '/var/lib/kubelet/config.yaml';

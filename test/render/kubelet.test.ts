@@ -20,8 +20,8 @@ import { readSystemdWord, systemdWord } from '../../src/render/systemd-word.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import type { Template } from '../../src/render/template/template.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';
+import { clusterOf, contextFor, fakePki, fileOf, render, specOf, textOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
-import { clusterOf, contextFor, fakePki, fileOf, render, specOf, textOf } from './fixtures.ts';
 
 const CONFIG = '/var/lib/kubelet/config.yaml';
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/20-bootstrap.conf';

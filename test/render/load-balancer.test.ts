@@ -5,8 +5,18 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
+import {
+  clusterOf,
+  faultsOf,
+  fileOf,
+  flagValues,
+  type Output,
+  podOf,
+  render,
+  specOf,
+  textOf,
+} from '../support/render-fixtures.ts';
 import { needTool, withSbin } from '../support/tools.ts';
-import { clusterOf, faultsOf, fileOf, flagValues, type Output, podOf, render, specOf, textOf } from './fixtures.ts';
 
 const WORKER = { name: 'w1', role: 'worker', addresses: ['10.0.0.21'] };
 const { nodes: NODES } = specOf(3) as { nodes: readonly object[] };

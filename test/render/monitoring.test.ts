@@ -7,8 +7,17 @@ import { usedImages } from '../../src/render/images.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';
 import { below, listAt, textAt } from '../../src/util/json.ts';
+import {
+  clusterOf,
+  containerOf,
+  contextFor,
+  fakePki,
+  faultsOf,
+  flagValues,
+  render,
+  specOf,
+} from '../support/render-fixtures.ts';
 import { faultsOf as configFaults, file } from '../support/spec.ts';
-import { clusterOf, containerOf, contextFor, fakePki, faultsOf, flagValues, render, specOf } from './fixtures.ts';
 
 const ON = { monitoring: { serviceAccounts: ['monitoring/prometheus'] } };
 const EXTERNAL = {

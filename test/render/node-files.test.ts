@@ -14,7 +14,7 @@ import {
   render,
   specOf,
   textOf,
-} from './fixtures.ts';
+} from '../support/render-fixtures.ts';
 
 const DIGEST = 'bootstrap/inputs-digest';
 

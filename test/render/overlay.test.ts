@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { containerOf, flagValues, podOf, render, specOf } from './fixtures.ts';
+import { containerOf, flagValues, podOf, render, specOf } from '../support/render-fixtures.ts';
 
 const api = (extraArgs: object) => specOf(1, { apiServer: { extraArgs } });
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { podFaults } from '../../src/render/pod-schema.ts';
-import { render, specOf } from './fixtures.ts';
+import { render, specOf } from '../support/render-fixtures.ts';
 
 const external = {
   external: { endpoints: ['https://10.9.9.9:2379'], caFile: '/a/ca.crt', certFile: '/b/c.crt', keyFile: '/c/c.key' },

@@ -6,8 +6,8 @@ import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';
 import { describeFault } from '../../src/util/errors.ts';
+import { contextFor, fakePki } from '../support/render-fixtures.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
-import { contextFor, fakePki } from './fixtures.ts';
 
 const POLICIES = '/etc/kubernetes/policy/';
 const hardened = (more = '') => clusterOf(file(`profiles: [ha, hardened]\n${THREE}\n${more}`));

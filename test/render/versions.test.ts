@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
-import { etcdCheckFlags } from '../kubernetes/kubeadm-defaults.ts';
-import { containerOf, flagValues, podOf, render, specOf } from './fixtures.ts';
+import { etcdCheckFlags } from '../support/kubeadm-defaults.ts';
+import { containerOf, flagValues, podOf, render, specOf } from '../support/render-fixtures.ts';
 
 const version = (minor: number, more: object = {}) =>
   render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));

@@ -2,8 +2,17 @@ import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { explainFlag, explainKubeletField } from '../../src/render/explain.ts';
 import { clusterKubeconfigs } from '../../src/render/render.ts';
-import { clusterOf, contextFor, fakePki, faultsOf, type Output, render, specOf, textOf } from './fixtures.ts';
-import { container, manifest } from './static-pods/fixtures.ts';
+import {
+  clusterOf,
+  contextFor,
+  fakePki,
+  faultsOf,
+  type Output,
+  render,
+  specOf,
+  textOf,
+} from '../support/render-fixtures.ts';
+import { container, manifest } from '../support/static-pod-fixtures.ts';
 
 const CONFIG = '/var/lib/kubelet/config.yaml';
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/20-bootstrap.conf';

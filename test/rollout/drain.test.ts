@@ -2,8 +2,8 @@ import { expect, onTestFinished, test } from 'vitest';
 import { type ApiClient, openApi } from '../../src/clients/api-client.ts';
 import { type DrainOptions, drainNode, removeNodeObject } from '../../src/rollout/drain.ts';
 import type { JsonMap } from '../../src/util/json.ts';
-import { testAuthority } from '../health/probe-pki.ts';
-import { httpsServer } from '../health/probe-servers.ts';
+import { testAuthority } from '../support/probe-pki.ts';
+import { httpsServer } from '../support/probe-servers.ts';
 
 const NODE = '/api/v1/nodes/w1';
 const LEASE = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/w1';

@@ -3,7 +3,7 @@ import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import type { MachinePackages } from '../../src/machines/packages.ts';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { findBlockers } from '../../src/rollout/survey.ts';
-import { bareNode } from './plan/plan-fixtures.ts';
+import { bareNode } from '../support/plan-fixtures.ts';
 
 const NOW = Date.parse('2026-11-23T12:00:00Z');
 const withoutNodeName = makeNodeFiles('cp1', [], []);

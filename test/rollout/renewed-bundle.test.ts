@@ -1,17 +1,8 @@
 import { expect, onTestFinished, test } from 'vitest';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
-import type { NodeFiles, NodeFile } from '../../src/node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../../src/node-files/node-files.ts';
 import { hasSameFiles, renewedFiles, withCertificates } from '../../src/rollout/renewed-files.ts';
-import {
-  apply,
-  type makeBox as Box,
-  bundle,
-  file,
-  makeBox,
-  manifest,
-  tree,
-  wholly,
-} from '../machines/node-script/node-box.ts';
+import { apply, type makeBox as Box, bundle, file, makeBox, manifest, tree, wholly } from '../support/node-box.ts';
 
 const CONFIG = '/var/lib/kubelet/config.yaml';
 const pod = (name: string, flag: string) =>

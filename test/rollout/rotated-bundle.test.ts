@@ -4,7 +4,7 @@ import type { Pki } from '../../src/pki/pki.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { hasSameFiles, isOfPki } from '../../src/rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../src/rollout/rotated-files.ts';
-import { clusterOf, contextFor, fakePki, specOf } from '../render/fixtures.ts';
+import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 
 const manifest = (pod: string) => `/etc/kubernetes/manifests/${pod}.yaml`;
 const textOf = ({ files }: NodeFiles, path: string) => files.find((file) => file.path === path)?.content.toString();

@@ -12,11 +12,11 @@ import {
 } from '../../src/rollout/token.ts';
 import { below } from '../../src/util/json.ts';
 import type { Pem } from '../../src/util/secret.ts';
-import { failureOf } from '../health/failure-of.ts';
-import { testAuthority } from '../health/probe-pki.ts';
-import { clusterOf, specOf } from '../render/fixtures.ts';
+import { failureOf } from '../support/failure-of.ts';
+import { objectsServer } from '../support/objects-server.ts';
+import { testAuthority } from '../support/probe-pki.ts';
+import { clusterOf, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
-import { objectsServer } from './objects/objects-server.ts';
 
 const SECRETS = '/api/v1/namespaces/kube-system/secrets';
 const NOW = new Date('2026-11-23T09:15:52.123Z');

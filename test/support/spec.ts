@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { inspectCluster, type LoadOptions, loadCluster } from '../../src/config/load.ts';
-import { BootstrapError, describeFault, type Diagnostic } from '../../src/util/errors.ts';
+import { BootstrapError, type Diagnostic, describeFault } from '../../src/util/errors.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 

@@ -3,8 +3,8 @@ import { ETCD_MANIFEST } from '../../src/health/managed-node.ts';
 import type { EtcdMemberView } from '../../src/health/quorum.ts';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { damageOf } from '../../src/workflows/recover.ts';
-import { member } from '../health/status-fixtures.ts';
-import { fakeCluster } from '../rollout/control-plane/control-plane-fixtures.ts';
+import { fakeCluster } from '../support/control-plane-fixtures.ts';
+import { member } from '../support/status-fixtures.ts';
 
 interface Seen {
   /** Nodes with etcd data. */
@@ -41,7 +41,7 @@ spec:
     const file = { path: ETCD_MANIFEST, content, mode: 0o600, owner: 'root:root', sensitive: false, effect };
     return { ...node, bundle: makeNodeFiles(node.name, [], [file]) };
   });
-  const cluster = { nodes: nodes.map(({ node }) => node) };
+  const cluster = { controlPlaneNodes: nodes.map(({ node }) => node) };
   return damageOf(cluster, { controlPlane: nodes, observer, unreachable: new Map() });
 }
 

@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto';
 import { existsSync, lstatSync, readdirSync, readFileSync, renameSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { nodeFilesDigest, makeNodeFiles } from '../../src/node-files/node-files.ts';
+import { makeNodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import { readCertificate } from '../../src/pki/certificate.ts';
 import { type LeafEntry, pkiInventory } from '../../src/pki/inventory.ts';
 import { privateKey } from '../../src/pki/keys.ts';

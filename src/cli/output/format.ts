@@ -2,9 +2,9 @@ import { isAbsolute, join, relative, resolve } from 'node:path';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import {
   BootstrapError,
+  type Diagnostic,
   describeFault,
   describeOrigin,
-  type Diagnostic,
   type Located,
   uniqueFaults,
 } from '../../util/errors.ts';

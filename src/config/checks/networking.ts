@@ -8,7 +8,7 @@ import {
   overlaps,
   unusableAddress,
 } from '../../kubernetes/addresses.ts';
-import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { asList, asStrings, asText, at, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, not overlapping each other or the nodes, with matching IP families. */

@@ -9,7 +9,7 @@ import {
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
 import { parseVersion } from '../../kubernetes/version.ts';
-import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
 import { asList, asNumber, asObject, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';

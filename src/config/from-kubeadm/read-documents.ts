@@ -1,4 +1,4 @@
-import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { asText, at, isNull, type MapTree, type Tree } from '../tree.ts';
 import { type Kind, KUBEADM_FIELDS, UNSUPPORTED_KINDS } from './fields.ts';

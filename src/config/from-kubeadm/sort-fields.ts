@@ -1,5 +1,5 @@
 import { parseDuration } from '../../kubernetes/duration.ts';
-import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import {
   asList,

@@ -59,11 +59,20 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
       const said = { ...machine, opening, say, error, warn };
-      for (const check of [checkPrograms, checkKernel, checkConflictsAndNetwork, checkFirewalls, checkHardware]) check(said);
+      for (const check of [checkPrograms, checkKernel, checkConflictsAndNetwork, checkFirewalls, checkHardware])
+        check(said);
       return own;
     }),
-    ...findDuplicates(looks, 'machine-id', 'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`'),
-    ...findDuplicates(looks, 'mac', 'give each machine its own: in the same network, packets would arrive at the wrong one'),
+    ...findDuplicates(
+      looks,
+      'machine-id',
+      'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`',
+    ),
+    ...findDuplicates(
+      looks,
+      'mac',
+      'give each machine its own: in the same network, packets would arrive at the wrong one',
+    ),
   ];
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
 }
@@ -395,7 +404,11 @@ function checkHardware({ cluster, node, value, skew, uncertainty, say, error, wa
 }
 
 /** Values that must be unique to each machine; cloned machines share them. */
-function findDuplicates(looks: readonly MachineReport[], word: 'machine-id' | 'mac', hint: string): readonly PreflightFinding[] {
+function findDuplicates(
+  looks: readonly MachineReport[],
+  word: 'machine-id' | 'mac',
+  hint: string,
+): readonly PreflightFinding[] {
   const found = looks.flatMap(({ node, lines }) => {
     const values = new Set((lines.get(word) ?? []).flatMap(([value]) => value || []));
     return [...values].map((value) => [value, node] as const);

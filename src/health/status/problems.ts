@@ -1,6 +1,6 @@
-import { BACKDATED_MS } from '../../pki/x509.ts';
 import { basename } from 'node:path/posix';
 import { begunRestore, startsAtBoot } from '../../machines/node-facts.ts';
+import { BACKDATED_MS } from '../../pki/x509.ts';
 import { POD_COMPONENTS } from '../../render/layout.ts';
 import { bytesInWords, count, grouped, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
@@ -262,7 +262,6 @@ function logs(node: string, component: NodeComponent): string {
 
 /** etcd warns above this limit: "the clock difference against peer … is too high" (rafthttp, probing_status.go). */
 const CLOCK_WARNING_MS = 1000;
-
 
 /**
  * The difference between the node's clock and this machine's. The node's clock was read at some time between sending and

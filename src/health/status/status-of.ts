@@ -122,7 +122,12 @@ function nothingApplied(nodes: readonly NodeState[]): Problem {
   return problem('error', 'nothing-applied', `nothing has been applied to ${listed(names, 5)} yet`, hint);
 }
 
-function nodeStatus(observed: NodeState, etcd: EtcdObservation, wanted: NodeFiles | undefined, now: number): NodeStatus {
+function nodeStatus(
+  observed: NodeState,
+  etcd: EtcdObservation,
+  wanted: NodeFiles | undefined,
+  now: number,
+): NodeStatus {
   const { node, isWorker, contact, drift, strays, kubeletVersion } = observed;
   const facts = contact.kind === 'reached' ? contact.facts : undefined;
   return {

@@ -1,4 +1,4 @@
-import { error, type Diagnostic, warning } from '../../util/errors.ts';
+import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
 import { obstacles } from '../assess.ts';
 import { type Certificate, noCertificate, readCertificate, subjectText } from '../certificate.ts';

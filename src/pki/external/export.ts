@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { makeDirectory, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, error, type Diagnostic } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, error } from '../../util/errors.ts';
 import type { SecretPem } from '../../util/secret.ts';
 import type { Certificate } from '../certificate.ts';
 import type { AuthorityEntry, Inventory } from '../inventory.ts';

@@ -5,7 +5,7 @@ import { AUTHORITY_PATHS } from '../inventory.ts';
 import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
 import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
 import type { PkiStore, StoredFile } from '../store.ts';
-import { current, JOURNAL, type Journal, type Phase, parseJournal, hasReached } from './journal.ts';
+import { current, hasReached, JOURNAL, type Journal, type Phase, parseJournal } from './journal.ts';
 
 /** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
 export const NEW = 'rotation/new';

@@ -6,7 +6,17 @@ import { publicPem } from '../keys.ts';
 import { pemBlocks } from '../pem-blocks.ts';
 import type { AuthorityName } from '../pki.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
-import { begun, enterPhase, type Journal, type Phase, phasesOf, markPlaced, markVerified, hasReached, rolledBack } from './journal.ts';
+import {
+  begun,
+  enterPhase,
+  hasReached,
+  type Journal,
+  markPlaced,
+  markVerified,
+  type Phase,
+  phasesOf,
+  rolledBack,
+} from './journal.ts';
 import { NEW, readJournal } from './overlay.ts';
 
 /** The state of a rotation on the control-plane nodes. */
@@ -56,7 +66,10 @@ export function restoredJournal(store: PkiStore, own: Trust, seen: TrustOnNodes,
   const known = readJournal(store);
   if (known && !files.length) return { journal: { ...enterPhase(known, phase, now), settings: '' }, files };
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
-  const journal = past.reduce((all, each) => markVerified(markPlaced(enterPhase(all, each, now), now), now), begun(subjects, now));
+  const journal = past.reduce(
+    (all, each) => markVerified(markPlaced(enterPhase(all, each, now), now), now),
+    begun(subjects, now),
+  );
   return { journal: { ...rolledBack(journal, now), settings: '' }, files };
 }
 

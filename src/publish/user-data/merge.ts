@@ -4,7 +4,7 @@ import { readYaml } from '../../config/read-yaml.ts';
 import { asList, asText, at, locate, type MapTree, type Tree } from '../../config/tree.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
-import { BootstrapError, errorAt, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';

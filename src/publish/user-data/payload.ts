@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { dirname } from 'node:path/posix';
-import type { NodeFiles, NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
+import type { NodeDirectory, NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../node-files/revision-index.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';

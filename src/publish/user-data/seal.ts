@@ -1,5 +1,5 @@
 import { createCipheriv, createHash, hkdfSync, pbkdf2Sync } from 'node:crypto';
-import { type NodeFiles, makeNodeFiles } from '../../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import type { PackageInstaller } from './additions.ts';

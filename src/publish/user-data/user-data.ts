@@ -1,5 +1,5 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
-import { type NodeFiles, type NodeFile, nodeFilesDigest, makeNodeFiles } from '../../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { FIRST, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';

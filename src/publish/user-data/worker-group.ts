@@ -1,6 +1,6 @@
 import { parse } from 'yaml';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
 import {
   KUBELET_CLIENT_CERTIFICATE,
   KUBELET_CLIENT_KEY,
@@ -31,7 +31,8 @@ export function groupEntry(cluster: Cluster, group: string): string {
     throw refuse('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
   if (nodes.some(({ name }) => name === group))
     throw refuse('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
-  if (!cluster.controlPlaneNodes.length) throw refuse('needs a cluster with an API server', 'use --node for each worker');
+  if (!cluster.controlPlaneNodes.length)
+    throw refuse('needs a cluster with an API server', 'use --node for each worker');
   const entry = {
     name: group,
     role: 'worker',

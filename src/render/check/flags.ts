@@ -6,7 +6,7 @@ import type { Component } from '../../kubernetes/component.ts';
 import { etcdMinorFor } from '../../kubernetes/facts.ts';
 import { parseGoBool } from '../../kubernetes/go-values.ts';
 import { emulatedMinor } from '../../kubernetes/version.ts';
-import { error, errorAt, type Diagnostic } from '../../util/errors.ts';
+import { type Diagnostic, error, errorAt } from '../../util/errors.ts';
 import type { NodeInput } from '../context.ts';
 import type { FlagUse } from '../flag-use.ts';
 import type { PodComponent } from '../layout.ts';

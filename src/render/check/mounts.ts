@@ -4,7 +4,7 @@ import { valuesByName } from '../../kubernetes/command-line.ts';
 import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/file-flags.ts';
 import { containerOf } from '../../kubernetes/manifest.ts';
 import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { below, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';

@@ -7,7 +7,7 @@ import { isQualifiedName } from '../../kubernetes/names.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
 import { isFilePath } from '../../node-files/revision-index.ts';
-import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { MANIFESTS, NODE_STATE, STOPPED_PODS } from '../layout.ts';
 import { accepts, type Listener, overlapping, podListeners } from '../listeners.ts';

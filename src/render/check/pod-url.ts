@@ -1,6 +1,6 @@
 import { at, locate } from '../../config/tree.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';

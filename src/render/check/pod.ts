@@ -2,7 +2,7 @@ import type { Patch } from '../../config/cluster.ts';
 import { at, locate } from '../../config/tree.ts';
 import { containerOf } from '../../kubernetes/manifest.ts';
 import { compareQuantities } from '../../kubernetes/quantity.ts';
-import { errorAt, type Diagnostic, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';

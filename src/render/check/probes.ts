@@ -2,7 +2,7 @@ import { locate } from '../../config/tree.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { containerOf } from '../../kubernetes/manifest.ts';
-import { errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { below, isMap, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF } from '../layout.ts';

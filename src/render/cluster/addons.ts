@@ -2,7 +2,7 @@ import { YAMLParseError } from 'yaml';
 import { textOf } from '../../config/read-file.ts';
 import { duplicateKeyWarning, ignoredTextWarning, syntaxFault } from '../../config/read-yaml.ts';
 import { type DataDocument, dataDocuments, linesOf } from '../../kubernetes/yaml/data.ts';
-import { BootstrapError, errorAt, type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterObject } from './object.ts';

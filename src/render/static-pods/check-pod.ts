@@ -1,7 +1,7 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
 import { isDnsLabel, isObjectName } from '../../kubernetes/names.ts';
 import { errorFrom, type Problem, warningFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Diagnostic, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, uniqueFaults, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { MANIFESTS } from '../layout.ts';
 import { isWithin, normalPath } from '../view/common.ts';

@@ -3,7 +3,7 @@ import { wordAsText } from '../../config/read-yaml.ts';
 import { childPath, isNull, itemsOf, type MapTree, mapValues, type ScalarTree, type Tree } from '../../config/tree.ts';
 import { fieldsOf, type PodField } from '../../kubernetes/pod-fields.ts';
 import { isQuantity } from '../../kubernetes/quantity.ts';
-import { errorAt, type Diagnostic } from '../../util/errors.ts';
+import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 
 /** Types whose fields are often set on the wrong level, and where they belong. */

@@ -1,7 +1,7 @@
 import type { NodeFile, StaticPodSource } from '../../config/cluster.ts';
 import { asText, setAt, type Tree, toJson } from '../../config/tree.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
-import { errorAt, type Diagnostic } from '../../util/errors.ts';
+import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import { inputsDigest, stampPod, withSortedKeys } from '../stamp.ts';

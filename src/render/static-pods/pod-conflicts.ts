@@ -1,7 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { isWildcard } from '../../kubernetes/addresses.ts';
-import { errorAt, type Diagnostic } from '../../util/errors.ts';
+import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { POD_COMPONENTS } from '../layout.ts';
 import type { Listener } from '../listeners.ts';
 import type { PlannedStaticPod, StaticPod } from './static-pod.ts';

@@ -1,7 +1,7 @@
 import { show } from '../../config/masked.ts';
 import { readKubernetesYaml } from '../../config/read-yaml.ts';
 import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
-import { errorAt, type Diagnostic, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { fieldFaults, withTexts } from './field-faults.ts';

@@ -101,7 +101,8 @@ export function liveObserver(
   const etcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
   let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
   const sharedEtcd = (): Promise<EtcdView> => {
-    if (!recent || performance.now() - recent.at > SHARED_VIEW_MS) recent = { at: performance.now(), view: etcd('answers') };
+    if (!recent || performance.now() - recent.at > SHARED_VIEW_MS)
+      recent = { at: performance.now(), view: etcd('answers') };
     return recent.view;
   };
   const memories = new Map<string, Memory>();

@@ -262,7 +262,11 @@ export function controlPlaneChecks(
  * @param steps in the order of the plan, in which unfinished ones come first
  * @throws BootstrapError `refused` before a step, `failed` after one, with the failed checks
  */
-export async function rollOut(context: ApplyContext, fleet: ControlPlane, steps: readonly ControlPlaneStep[]): Promise<void> {
+export async function rollOut(
+  context: ApplyContext,
+  fleet: ControlPlane,
+  steps: readonly ControlPlaneStep[],
+): Promise<void> {
   const { observer, signal } = context;
   const take = async (step: ControlPlaneStep, rest: readonly ControlPlaneStep[]) => {
     const { node, plan, hasBefore, leap, joining } = step;

@@ -1,6 +1,6 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
-import type { NodeFiles, NodeFile } from '../../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
 import { lifeState } from '../../pki/life.ts';
 import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE } from '../../render/layout.ts';

@@ -2,7 +2,7 @@ import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/command-line.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
-import type { NodeFiles, NodeFile, FileEffect } from '../../node-files/node-files.ts';
+import type { FileEffect, NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import type { IndexEntry } from '../../node-files/revision-index.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/stamp.ts';

@@ -5,7 +5,7 @@ import { fileTexts, shutdownDelay } from '../../health/process.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
-import { type NodeFiles, type NodeFile, nodeFilesDigest } from '../../node-files/node-files.ts';
+import { type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, MANIFESTS } from '../../render/layout.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers, manifestReasons, stateOf } from './file-changes.ts';

@@ -150,7 +150,8 @@ export function workerChecks(
       heard = undefined;
       const last = step.heartbeat ? await lastHeard?.(node.name) : undefined;
       // compared with the node's clock, which the kubelet used
-      mustSpeak = last !== undefined && (await agent.facts(factsRequest(node))).clock - Date.parse(last) < NO_HEARTBEAT_MS;
+      mustSpeak =
+        last !== undefined && (await agent.facts(factsRequest(node))).clock - Date.parse(last) < NO_HEARTBEAT_MS;
       if (before || !concernsPods(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };

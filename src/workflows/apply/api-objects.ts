@@ -24,7 +24,7 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { TaskInput, TaskContext, Task } from './plan.ts';
+import type { Task, TaskContext, TaskInput } from './plan.ts';
 import { requirePodNetworkCheck } from './pod-network.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
@@ -100,7 +100,11 @@ export function objectsOf(
   return { ...desired, objects: [...desired.objects, generationsObject(trust)] };
 }
 
-async function deliver({ run, objects }: TaskContext, { connections }: TaskInput, desired: ClusterObjects): Promise<void> {
+async function deliver(
+  { run, objects }: TaskContext,
+  { connections }: TaskInput,
+  desired: ClusterObjects,
+): Promise<void> {
   const { changed, unregistered } = await deliverObjects(run, await readyApi(connections), desired);
   if (unregistered.length) throw notRegistered(unregistered, REGISTER_SECONDS);
   objects.push(...changed);

@@ -39,15 +39,15 @@ import {
 import { oldRevisions } from './old-revisions.ts';
 import { missingPackages, packages } from './packages.ts';
 import {
-  type TaskInput,
   type PlannedTask,
   type PlanRequest,
   planApply,
   planDigest,
   type RolloutPlan,
-  type TaskContext,
   stage,
   type Task,
+  type TaskContext,
+  type TaskInput,
 } from './plan.ts';
 import { awaitPodNetwork, lacksSchedulableNode } from './pod-network.ts';
 import { publishedPods, serverCertificate } from './published-pods.ts';
@@ -168,7 +168,8 @@ export async function apply(run: Run, request: ApplyClusterRequest): Promise<App
   };
   const rendered = await run.step('rendering the cluster directory', () => render());
   const check =
-    kept && ((plan: Plan, { bundles }: RenderedDirectory) => rejectOutdatedPlan(kept, plan, planDigest(loaded, bundles)));
+    kept &&
+    ((plan: Plan, { bundles }: RenderedDirectory) => rejectOutdatedPlan(kept, plan, planDigest(loaded, bundles)));
   const machines = machinesFor(cluster, chosen);
   return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
     const input = { space, cluster, connections, rendered, chosen, drop, frozen };

@@ -194,7 +194,11 @@ export async function endpointsOf(
 }
 
 /** Rejects a partial update: the load balancer of the new endpoint may forward clients to any control-plane node. */
-function rejectPartialChange(controlPlane: ReadonlyMap<string, Reachable>, chosen: ReadonlySet<string>, { host }: HostPort) {
+function rejectPartialChange(
+  controlPlane: ReadonlyMap<string, Reachable>,
+  chosen: ReadonlySet<string>,
+  { host }: HostPort,
+) {
   const left = [...controlPlane].filter(
     ([name, { names }]) => !chosen.has(name) && names.length && !isFor(names, host),
   );

@@ -26,7 +26,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { jsonText, textAt } from '../../util/json.ts';
 import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
 import { retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
-import type { TaskInput, PlannedTask, TaskContext, Task } from './plan.ts';
+import type { PlannedTask, Task, TaskContext, TaskInput } from './plan.ts';
 import { drain } from './removed-nodes.ts';
 
 /** Installs and upgrades kubelets and container runtimes (spec.packages). */

@@ -14,7 +14,7 @@ import {
 } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { NodeClient } from '../../health/node-client.ts';
-import { type PreflightFinding, findingLines, isUnprovisioned } from '../../health/preflight/checks.ts';
+import { findingLines, isUnprovisioned, type PreflightFinding } from '../../health/preflight/checks.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';

@@ -7,7 +7,7 @@ import { readRecipients } from '../../pki/store.ts';
 import { planServed, publishServed, type WantedServed } from '../../publish/serve/published.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count, textsByName } from '../../util/text.ts';
-import type { TaskInput, PlannedTask, Task } from './plan.ts';
+import type { PlannedTask, Task, TaskInput } from './plan.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
 export const publishedPods: Task = (found) => publish(found, found.chosen);

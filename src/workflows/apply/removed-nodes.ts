@@ -17,7 +17,7 @@ import type { PlanPart } from '../../rollout/plan/types.ts';
 import { type JsonMap, textsAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
-import type { TaskInput, TaskContext, Task } from './plan.ts';
+import type { Task, TaskContext, TaskInput } from './plan.ts';
 
 /** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */
 export const removedNodes: Task = (found) => planRemoval(found, true);
@@ -58,7 +58,12 @@ export async function listRemovedNodes(
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
-async function removeNodes(site: TaskContext, found: TaskInput, nodes: readonly string[], willStay: boolean): Promise<void> {
+async function removeNodes(
+  site: TaskContext,
+  found: TaskInput,
+  nodes: readonly string[],
+  willStay: boolean,
+): Promise<void> {
   const { run, times } = site;
   const { connections, controlPlane, force = false, loaded } = found;
   const { signal } = run;

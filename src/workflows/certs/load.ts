@@ -16,7 +16,7 @@ import { checkCluster } from '../../render/render.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { checkUserTemplates } from '../../render/template/omissions.ts';
 import type { Template } from '../../render/template/template.ts';
-import { describeFault, type Diagnostic, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, describeFault, uniqueFaults, warningAt } from '../../util/errors.ts';
 
 /** A cluster whose certificates can be checked and renewed. With `context.onlyCertificates`, its other files must not be used. */
 export interface CertifiableCluster extends CheckedCluster {
@@ -37,7 +37,9 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const signs = openPkiStore(space.dir).read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, signs);
   const found = uniqueFaults([...unchecked.faults, ...check(unchecked.context)]);
-  const failing = errorsIn(found).length ? failingTemplates(unchecked.context, check) : new Map<Template, Diagnostic[]>();
+  const failing = errorsIn(found).length
+    ? failingTemplates(unchecked.context, check)
+    : new Map<Template, Diagnostic[]>();
   const ofCommon = [...failing].flatMap(([{ file }, faults]) => (isOwnTemplate(space, file) ? [] : faults));
   const errors = [
     ...errorsIn(found).filter((fault) => !includes(ofCommon, fault)),

@@ -4,7 +4,7 @@ import {
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { type Connections, withDesiredFiles, withConnections } from '../../operation/connections.ts';
+import { type Connections, withConnections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import { machinesFor } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';

@@ -95,7 +95,10 @@ async function replaceData(run: Run, connections: Connections): Promise<Readonly
  * Finds an unfinished restore. All nodes are prepared in one run before anything stops, and a finished node no longer has a
  * record of it. So a restore is resumed if it is active on any node, or prepared on all nodes.
  */
-export function findUnfinishedRestore(begun: readonly (RestoreFacts | undefined)[], sha256: string): RestoreFacts | undefined {
+export function findUnfinishedRestore(
+  begun: readonly (RestoreFacts | undefined)[],
+  sha256: string,
+): RestoreFacts | undefined {
   const known = begun.flatMap((each) => each ?? []);
   const first = known.find(({ state }) => state === 'placed') ?? begun[0];
   const isSame = known.every(
@@ -321,7 +324,12 @@ async function problemOf(client: NodeClient, component: PodComponent): Promise<s
 }
 
 /** @param look returns what is still pending */
-async function awaitRestoreStep(run: Run, look: () => Promise<readonly string[]>, seconds: number, hint: string): Promise<void> {
+async function awaitRestoreStep(
+  run: Run,
+  look: () => Promise<readonly string[]>,
+  seconds: number,
+  hint: string,
+): Promise<void> {
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waits for ${first}`);
   const options = { seconds, pauseMs: 500, signal: run.signal, onPending };
   const pending = await waitFor(async () => checkResult(await look()), options);

@@ -7,7 +7,7 @@ import { readOpened } from '../../pki/age/keys.ts';
 import { encrypting, isAgeFile } from '../../pki/age/stream.ts';
 import { SEALED } from '../../pki/store.ts';
 import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, errorAt, type Diagnostic } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 import { unforeseen } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { PIECE_SECONDS, SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';

@@ -62,7 +62,9 @@ export function readControlPlane(
           return agent ? [readNode(agent, draft, parseManifest(kubelet), managed !== undefined)] : [];
         }),
       );
-      const found = new Map(cluster.controlPlaneNodes.map(({ name }, i) => [name, nodes[i]?.files ?? new Map()] as const));
+      const found = new Map(
+        cluster.controlPlaneNodes.map(({ name }, i) => [name, nodes[i]?.files ?? new Map()] as const),
+      );
       if (!managed) rejectOthers(found);
       return {
         /** Settings of the nodes that differ from the cluster's configuration. */

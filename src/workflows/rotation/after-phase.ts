@@ -13,7 +13,13 @@ import { connectivity, type OldAuthority, type OldClientCheck, oldRefused } from
 import { verifyEncryptionPhase } from './encryption.ts';
 import type { RotationContext } from './rotate.ts';
 import { mintToken, resigned, tokenAccepted } from './tokens.ts';
-import { forgetOldAuthentication, polled, awaitPhaseChecks, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
+import {
+  awaitPhaseChecks,
+  forgetOldAuthentication,
+  polled,
+  waitForAuthentication,
+  waitForRootCas,
+} from './wait-for-trust.ts';
 
 const REPEAT = { hint: 'run the same command again: it repeats this check' };
 

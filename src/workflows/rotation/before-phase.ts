@@ -22,9 +22,9 @@ import { POD_UPDATE_MS } from './pod-findings.ts';
 import { restartWorkloads } from './restart-workloads.ts';
 import type { RotationContext } from './rotate.ts';
 import {
-  type RotationFinding,
   kubeletFinding,
   nodeObject,
+  type RotationFinding,
   type SurveyInput,
   surveyBeforeDistrust,
   surveyBeforeIssue,
@@ -64,7 +64,11 @@ export async function checkBeforePhase(
 }
 
 /** Objects that the control plane updates automatically after a CA change. */
-const PASSING = new Set<RotationFinding['kind']>(['kube-root-ca.crt', 'extension-apiserver-authentication', 'token-secret']);
+const PASSING = new Set<RotationFinding['kind']>([
+  'kube-root-ca.crt',
+  'extension-apiserver-authentication',
+  'token-secret',
+]);
 /** Timeout in seconds for these updates: kube-apiservers check every minute. */
 const PASSING_SECONDS = 90;
 
@@ -186,7 +190,12 @@ async function beforeKeyDrops(context: RotationContext): Promise<string | undefi
  * @param since pods that start after this time are up to date (milliseconds since 1970): restarting them earlier does not help
  * @returns blocking findings that the user has accepted
  */
-async function pass(context: RotationContext, next: Phase, look: () => Promise<readonly RotationFinding[]>, since: number) {
+async function pass(
+  context: RotationContext,
+  next: Phase,
+  look: () => Promise<readonly RotationFinding[]>,
+  since: number,
+) {
   const { run, connections, signal } = context;
   const { settings } = run;
   let findings = await look();

@@ -33,7 +33,7 @@ import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
 import { encryptsItself, keepReading, providersOn, rejectUnread, storedIn, unreadBy } from '../encryption-status.ts';
 import type { RotationContext, RotationRun } from './rotate.ts';
-import { polled, awaitPhaseChecks } from './wait-for-trust.ts';
+import { awaitPhaseChecks, polled } from './wait-for-trust.ts';
 
 /**
  * The encryption before and after a rotation: from the current state of the control-plane nodes to the cluster file, with a new
@@ -168,7 +168,9 @@ export async function verifyEncryptionPhase(context: RotationContext): Promise<v
   const [plugin] = isWritten ? [...lists.values()].flatMap(([writer = IDENTITY]) => pluginOf(writer) ?? []) : [];
   const unasked = plugin === undefined ? () => undefined : untilAsked(plugin);
   // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
-  await awaitPhaseChecks(context, (options) => polled({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)));
+  await awaitPhaseChecks(context, (options) =>
+    polled({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)),
+  );
   run.note('all API servers use the new encryption keys');
   if (!isWritten) return;
   for (const resource of lists.keys()) await writeAgain(context, resource);

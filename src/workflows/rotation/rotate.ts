@@ -29,12 +29,12 @@ import {
   following,
   isNotDeployed,
   type Journal,
+  markPlaced,
+  markResumed,
+  markVerified,
   markWorkersDone,
   nextAction,
   type Phase,
-  markPlaced,
-  markVerified,
-  markResumed,
   rolledBack,
   type Subject,
 } from '../../pki/rotation/journal.ts';
@@ -44,7 +44,7 @@ import { finishRotation, type GivenAuthority, prepareNew, writeJournal } from '.
 import { restoredJournal } from '../../pki/rotation/restore.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
-import { BootstrapError, describeFault, type ErrorCode, type Diagnostic, uniqueFaults } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, describeFault, type ErrorCode, uniqueFaults } from '../../util/errors.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import { type ApplyRequest, applyRendered, ROTATE } from '../apply/apply.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
@@ -112,7 +112,10 @@ async function prepareJournal(run: RotationRun): Promise<Journal> {
   const encryption = subjects.includes('encryption') ? await otherEncryption(run) : undefined;
   for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
     run.note(`created ${store.shown(path)}`);
-  return saveJournal(run, { ...begun(subjects, new Date(), encryption), settings: settingsDigest(loaded.cluster, subjects) });
+  return saveJournal(run, {
+    ...begun(subjects, new Date(), encryption),
+    settings: settingsDigest(loaded.cluster, subjects),
+  });
 }
 
 /** @throws BootstrapError if no rotation can be rolled back */

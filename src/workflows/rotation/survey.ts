@@ -6,7 +6,7 @@ import { commonNameOf } from '../../pki/certificate.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { isoSeconds } from '../../util/text.ts';
-import { podFindings, POD_UPDATE_MS } from './pod-findings.ts';
+import { POD_UPDATE_MS, podFindings } from './pod-findings.ts';
 import { type CaPair, certificatesOf, comesFrom, isActiveNamespace, ROOT_CA, trustFindings } from './trust-findings.ts';
 
 export interface SurveyInput {
@@ -246,7 +246,10 @@ function requestFindings(issued: Issued): readonly RotationFinding[] {
 }
 
 /** @param identities node → the client certificates of its kubelet as PEM; '' if it has none yet */
-function controlPlaneKubeletFindings(identities: ReadonlyMap<string, string>, pair: CaPair): readonly RotationFinding[] {
+function controlPlaneKubeletFindings(
+  identities: ReadonlyMap<string, string>,
+  pair: CaPair,
+): readonly RotationFinding[] {
   return [...identities].flatMap(([node, pem]) => {
     const [leaf] = certificatesOf(pem);
     if (!leaf || !comesFrom(leaf, pair.old)) return [];
@@ -314,7 +317,10 @@ function kubeletCertificateFindings(
   return looks.flatMap(({ node, certificateEnds: ends, startedAt }) => {
     // unreachable kubelets are reported separately
     if (renewed.has(node) || startedAt === undefined) return [];
-    const isOfNew = ends && ends >= since + duration - BACKDATED_MS - CLOCK_TOLERANCE_MS && ends <= now + duration + CLOCK_TOLERANCE_MS;
+    const isOfNew =
+      ends &&
+      ends >= since + duration - BACKDATED_MS - CLOCK_TOLERANCE_MS &&
+      ends <= now + duration + CLOCK_TOLERANCE_MS;
     if (isOfNew) return [];
     const what =
       ends === undefined

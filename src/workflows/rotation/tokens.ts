@@ -8,7 +8,7 @@ import { below, type JsonMap, listAt, parseJson, textAt } from '../../util/json.
 import { type Pem, Secret } from '../../util/secret.ts';
 import { count, isoSeconds, listed } from '../../util/text.ts';
 import { byOwner, restartCommand } from './pod-findings.ts';
-import { type RotationFinding, list, type SurveyInput, sorted } from './survey.ts';
+import { list, type RotationFinding, type SurveyInput, sorted } from './survey.ts';
 
 /**
  * Finds tokens of the old key that are still in use: in Secrets, and in pods that may not have received a new one yet. Tokens

@@ -4,7 +4,7 @@ import { pemBlocks, unlessDamaged } from '../../pki/pem-blocks.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
-import type { RotationFinding, Found } from './survey.ts';
+import type { Found, RotationFinding } from './survey.ts';
 
 export const ROOT_CA = 'kube-root-ca.crt';
 

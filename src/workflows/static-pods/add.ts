@@ -9,7 +9,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import { readPods } from '../../render/static-pods/read-pods.ts';
 import { podNameOf, type StaticPod } from '../../render/static-pods/static-pod.ts';
-import { BootstrapError, errorAt, type Diagnostic, type Located } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { Change, ChangeInput, CurrentFile } from '../change-cluster-file.ts';

@@ -5,12 +5,12 @@ import { beforeAll, describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { changeClass, fieldChange } from '../../../src/config/field-changes.ts';
 import { parsePath } from '../../../src/config/set-option.ts';
-import { SAMPLES } from '../../rollout/changes/samples.ts';
-import { changed } from '../../rollout/changes/state.ts';
+import { changed } from '../../support/field-changes.ts';
+import { SAMPLES } from '../../support/field-samples.ts';
 import { SEED } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
+import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, isMap, type Json, type JsonMap, textAt } from '../../world/json.ts';
-import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
 import { type Keepsakes, keepsakes } from './keepsakes.ts';
 
 // @module-tag slow: 30 s
@@ -23,7 +23,7 @@ type Change = readonly [path: string, value: Json];
 
 /**
  * Each would cost the cluster its data, its quorum or its trust: the fields that are named, and the changes. Further ones:
- * test/rollout/changes/samples.ts.
+ * test/support/field-samples.ts.
  */
 const DANGERS: readonly (readonly [
   what: string,

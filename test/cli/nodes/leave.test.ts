@@ -4,8 +4,8 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { onTerminal } from '../../support/terminal.ts';
 import { needTool } from '../../support/tools.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { eventually } from '../../world/world.ts';
-import { run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
 
 // @module-tag slow: 30 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('script'))(

@@ -4,9 +4,9 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { begin, type Running, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
-import { begin, type Running, run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
 
 const isCordoned = async (world: World, node: string): Promise<boolean> =>
   at((await world.api('cp1').request(`/api/v1/nodes/${node}`)).body, 'spec', 'unschedulable') === true;

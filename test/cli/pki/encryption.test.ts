@@ -17,9 +17,9 @@ import {
   type Ran,
   snapshot,
 } from '../../support/cli.ts';
+import { secretsIn } from '../../support/secrets.ts';
 import { file } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
-import { secretsIn } from '../rollout/secrets.ts';
 
 const ann = await newIdentity();
 const bob = await newIdentity();

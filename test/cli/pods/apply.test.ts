@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { BOOTSTRAP, snapshot } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
+import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
-import { alive, run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
 
 // @module-tag slow: 30 s
 /** Gives a program a terminal (util-linux). */

@@ -14,7 +14,7 @@ import {
   runtimePod,
   shown,
   truth,
-} from '../../health/pods/pods-fixtures.ts';
+} from '../../support/pods-fixtures.ts';
 
 const text = (given: Given) =>
   listText(truth(given), NOW, { columns: 80, color: createColors(false), clusterFlags: ' --dir prod' });

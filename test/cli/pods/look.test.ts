@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { needTool } from '../../support/tools.ts';
+import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, type JsonMap, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../rollout/site.ts';
 
 // @module-tag slow: 35 s
 const MANIFESTS = '/etc/kubernetes/manifests';

@@ -3,8 +3,6 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { seededRandom } from '../../support/random.ts';
-import { eventually, type World } from '../../world/world.ts';
-import { running } from './running.ts';
 import {
   apply,
   done,
@@ -16,7 +14,9 @@ import {
   startsSince,
   TIMEOUT_MS,
   watchMasters,
-} from './support.ts';
+} from '../../support/rollout-faults.ts';
+import { running } from '../../support/running.ts';
+import { eventually, type World } from '../../world/world.ts';
 
 // @module-tag slow: 190 s
 const shared = sharedWorld(3);

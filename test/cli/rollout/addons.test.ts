@@ -2,7 +2,7 @@ import { cpSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
-import { run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 // @module-tag slow: 15 s
 /** Nobody establishes a kind in the test world. */

@@ -2,9 +2,9 @@ import { renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 35 s
 const MANIFESTS = '/etc/kubernetes/manifests';

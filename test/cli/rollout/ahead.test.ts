@@ -2,7 +2,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
-import { alive, marks, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 // @module-tag slow: 15 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { SEED, seededRandom } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
-import { run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 const { STEPS = '1' } = process.env;
 const SIZES = [1, 3, 5];

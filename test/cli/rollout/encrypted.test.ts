@@ -4,9 +4,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { newIdentity, open } from '../../../src/pki/age/age.ts';
 import { filesOf, inGit } from '../../support/cli.ts';
+import { filesWith, lineOf, secretsIn, secretsInProcesses } from '../../support/secrets.ts';
 import { needTool } from '../../support/tools.ts';
-import { filesWith, lineOf, secretsIn, secretsInProcesses } from './secrets.ts';
-import { begin, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 // @module-tag slow: 90 s
 const me = await newIdentity();

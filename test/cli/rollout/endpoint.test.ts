@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { run, servedNames, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { run, servedNames, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 85 s
 const CLUSTER_INFO = '/api/v1/namespaces/kube-public/configmaps/cluster-info';

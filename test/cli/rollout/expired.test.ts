@@ -2,9 +2,9 @@ import { existsSync, mkdirSync, readlinkSync, symlinkSync, writeFileSync } from 
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { alive, begin, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, listAt, mapAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
-import { alive, begin, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 90 s
 const NODES = ['cp1', 'cp2', 'cp3'];

@@ -1,7 +1,7 @@
 // @module-tag slow: 40 s
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
-import { alive, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 const KEY = '/etc/kubernetes/pki/etcd/ca.key';
 

@@ -4,10 +4,10 @@ import { isDeepStrictEqual } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import { sshConfigIn } from '../../support/sshd.ts';
 import { needTool } from '../../support/tools.ts';
+import { alive, marks, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { type JsonMap, listAt, mapAt, mergePatch, textAt } from '../../world/json.ts';
 import { leaveToKubeadm } from '../../world/kubeadm.ts';
 import { eventually } from '../../world/world.ts';
-import { alive, marks, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 65 s
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';

@@ -18,7 +18,7 @@ import { parse } from 'yaml';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { BOOTSTRAP, emptyDir, snapshot } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
-import { alive, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 const JOB = fileURLToPath(new URL('../../../docs/deploy/jobs/base/job.yaml', import.meta.url));
 

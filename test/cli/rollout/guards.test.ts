@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
-import { run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 // @module-tag slow: 60 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -57,7 +57,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     ])('`%s` rejects an outdated cluster directory', (command) => {
       const copy = emptyDir();
       cpSync(outdated, copy, { recursive: true });
-      expect(run(copy, words(command), { status: 76 }).stderr).toMatch(/directory is out of date|a different copy of this/);
+      expect(run(copy, words(command), { status: 76 }).stderr).toMatch(
+        /directory is out of date|a different copy of this/,
+      );
     });
 
     test('`token delete` is in the history without the secret of the token', () => {

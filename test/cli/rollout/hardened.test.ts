@@ -2,8 +2,8 @@ import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync 
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
-import { parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 60 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -32,7 +32,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const plan = run(given().dir, ['plan'], { status: 2 }).stdout;
       expect(plan).toMatch(/restarts: .*etcd/);
       apply();
-      // the nodes of a world may not give etcd's data away; test/e2e/31-hardened.test.ts has real ones
+      // the nodes of a world may not give etcd's data away; test/e2e/security/hardened.test.ts has real ones
       expect([failing('--live'), failing()]).toEqual([['1.1.12'], []]);
       expect(apply().stdout).toMatch(/^nothing to do/);
 

@@ -2,12 +2,12 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import { openssl } from '../../pki/tools.ts';
+import { openssl } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 import type { ApiClient } from '../../world/api-client.ts';
+import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { begin, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 80 s
 const MANIFEST = '/etc/kubernetes/manifests/kube-apiserver.yaml';

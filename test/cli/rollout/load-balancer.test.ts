@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
-import { run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 60 s
 const PROXY = '/api/v1/namespaces/kube-system/configmaps/kube-proxy';

@@ -5,9 +5,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { seededRandom } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
+import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 const random = seededRandom();
 

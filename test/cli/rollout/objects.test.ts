@@ -4,9 +4,9 @@ import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { needTool } from '../../support/tools.ts';
+import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 15 s
 const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';

@@ -2,8 +2,8 @@ import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync }
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { alive, marks, parsed, run, servedNames, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, type JsonMap, listAt, textAt } from '../../world/json.ts';
-import { alive, marks, parsed, run, servedNames, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 80 s
 const POLICY = '/etc/example/policy.txt';

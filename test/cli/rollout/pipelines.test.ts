@@ -11,7 +11,7 @@ import { parse } from 'yaml';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { BOOTSTRAP, emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
-import { run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 const example = (name: string) => parse(readFileSync(new URL(`../../../docs/deploy/${name}`, import.meta.url), 'utf8'));
 const github = (job: string): string[] => example('github.yml').jobs[job].steps.flatMap(({ run = [] }) => run);

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, type JsonMap, listAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
-import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 40 s
 const CRASHING: JsonMap = {

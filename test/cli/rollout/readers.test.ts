@@ -5,8 +5,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
-import { parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 80 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(

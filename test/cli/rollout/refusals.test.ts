@@ -17,8 +17,8 @@ import { BOOTSTRAP } from '../../support/cli.ts';
 import { type Sshd, sshConfigIn, startSshd } from '../../support/sshd.ts';
 import { leftOut, NO_MOUNT, needTool } from '../../support/tools.ts';
 import { clusterFile, nodePorts, PORTS_PER_NODE } from '../../world/cluster-file.ts';
+import { parsed, run, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
-import { parsed, run, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 15 s
 /** Gives a program a terminal (util-linux). */

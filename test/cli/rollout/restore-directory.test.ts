@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { sshConfigIn } from '../../support/sshd.ts';
 import { needTool } from '../../support/tools.ts';
+import { alive, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
-import { alive, parsed, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 80 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(

@@ -5,11 +5,11 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { BOOTSTRAP, emptyDir, filesOf, snapshot } from '../../support/cli.ts';
+import { keyLines, openSecrets, secretsIn, secretsInProcesses } from '../../support/secrets.ts';
 import { needTool } from '../../support/tools.ts';
+import { alive, begin, marks, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, listAt, mapAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
-import { keyLines, openSecrets, secretsIn, secretsInProcesses } from './secrets.ts';
-import { alive, begin, marks, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from './site.ts';
 
 // @module-tag slow: 100 s
 const NODES = ['cp1', 'cp2', 'cp3'];

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
-import { begin, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 // @module-tag slow: 90 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
-import { alive, marks, run, sharedWorld, TIMEOUT_MS } from './site.ts';
+import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
 // @module-tag slow: 25 s
 const set = (kubernetes: string, etcd?: string): readonly string[] => [

@@ -3,9 +3,9 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
+import { alive, run, sharedWorld } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
 import type { World } from '../../world/world.ts';
-import { alive, run, sharedWorld } from './site.ts';
 
 // @module-tag slow: 40 s
 const TIMEOUT_MS = 600_000;

@@ -5,12 +5,12 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
 import { seededRandom } from '../../support/random.ts';
+import { apply, done, HAS_TOOLS, sharedWorld, starts, startsSince } from '../../support/rollout-faults.ts';
+import { now } from '../../support/rotation.ts';
+import { running } from '../../support/running.ts';
+import { parsed, run } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
-import { parsed, run } from '../rollout/site.ts';
-import { running } from '../rollout-faults/running.ts';
-import { apply, done, HAS_TOOLS, sharedWorld, starts, startsSince } from '../rollout-faults/support.ts';
-import { now } from './support.ts';
 
 const random = seededRandom();
 

@@ -3,12 +3,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
+import { apply, done, HAS_TOOLS, sharedWorld } from '../../support/rollout-faults.ts';
+import { filesWith, now, rotate } from '../../support/rotation.ts';
+import { running } from '../../support/running.ts';
+import { alive, run } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
-import { alive, run } from '../rollout/site.ts';
-import { running } from '../rollout-faults/running.ts';
-import { apply, done, HAS_TOOLS, sharedWorld } from '../rollout-faults/support.ts';
-import { filesWith, now, rotate } from './support.ts';
 
 // @module-tag slow: 165 s
 const TIMEOUT_MS = 900_000;

@@ -3,8 +3,8 @@ import { realpathSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { publishServed } from '../../../src/publish/serve/published.ts';
-import { loopbackPair, wantedFor } from '../../publish/serve/fixtures.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
+import { loopbackPair, wantedFor } from '../../support/serve-fixtures.ts';
 import { needTool } from '../../support/tools.ts';
 
 const tls = await loopbackPair();

@@ -2,8 +2,8 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { parsed, run } from '../../world/commands.ts';
 import { at, type JsonMap, listAt } from '../../world/json.ts';
-import { parsed, run } from '../rollout/site.ts';
 import { sharedHost } from './host.ts';
 
 // @module-tag slow: 50 s

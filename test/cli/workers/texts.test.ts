@@ -12,10 +12,10 @@ import { emptyPlan } from '../../../src/rollout/plan/make-plan.ts';
 import { planData } from '../../../src/rollout/plan/plan-data.ts';
 import { changesSincePlan, planDocument, readPlanDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
-import { NOW, nodeOf, reached, bundleOf as statusBundle, wellCluster } from '../../health/status-fixtures.ts';
-import { edited, MANIFESTS, nodeWith, planned, planOf } from '../../rollout/plan/plan-fixtures.ts';
-import { bundleOf, webFile } from '../../rollout/workers/worker-fixtures.ts';
+import { edited, MANIFESTS, nodeWith, planned, planOf } from '../../support/plan-fixtures.ts';
 import { clusterOf, file, THREE } from '../../support/spec.ts';
+import { NOW, nodeOf, reached, bundleOf as statusBundle, wellCluster } from '../../support/status-fixtures.ts';
+import { bundleOf, webFile } from '../../support/worker-fixtures.ts';
 
 const color = createColors(false);
 const textOf = (plan: Plan) => planText(plan, { color, columns: 80, verbose: false, quiet: false });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { findApiClients } from '../../../src/health/endpoints/clients.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
-import { listsServer, object } from '../../workflows/rotation/api-lists.ts';
+import { listsServer, object } from '../../support/api-lists.ts';
 
 const NOW = Date.parse('2026-12-15T08:00:00Z');
 const PROXY = '/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy';

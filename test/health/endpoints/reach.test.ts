@@ -2,9 +2,9 @@ import { connect } from 'node:net';
 import { describe, expect, test } from 'vitest';
 import { type ApiIdentity, type Forward, probeEndpoint } from '../../../src/health/endpoints/reach.ts';
 import { lookProblems } from '../../../src/health/status/problems.ts';
-import { testAuthority } from '../probe-pki.ts';
-import { httpsServer, tcpServer } from '../probe-servers.ts';
-import { nodeOf, REFUSED } from '../status-fixtures.ts';
+import { testAuthority } from '../../support/probe-pki.ts';
+import { httpsServer, tcpServer } from '../../support/probe-servers.ts';
+import { nodeOf, REFUSED } from '../../support/status-fixtures.ts';
 
 const direct: Forward = async (host, port) => ({ host, port });
 const nowhere: Forward = async () => tcpServer((socket) => socket.destroy());

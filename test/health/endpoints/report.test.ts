@@ -11,7 +11,7 @@ import {
   type Reachable,
 } from '../../../src/health/endpoints/report.ts';
 import { type Endpoints, keptEndpoints, movedTo } from '../../../src/pki/endpoints.ts';
-import { failureOf } from '../failure-of.ts';
+import { failureOf } from '../../support/failure-of.ts';
 
 const at = (host: string, port = 6443) => ({ host, port });
 const [MONDAY, TUESDAY] = [new Date('2026-12-14T08:00:00Z'), new Date('2026-12-15T08:00:00Z')];

@@ -16,7 +16,7 @@ import {
   shown,
   told,
   truth,
-} from './pods-fixtures.ts';
+} from '../../support/pods-fixtures.ts';
 
 const CALLED = 'default/static-web-cp1';
 

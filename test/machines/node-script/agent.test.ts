@@ -8,7 +8,7 @@ import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, Transport } from '../../../src/machines/transport.ts';
 import { inPlacingOrder, revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { packFiles, unpackFiles } from '../../../src/util/tar.ts';
-import { bundle, facts, file, MANIFESTS, manifest, PACKAGE, thrown } from './node-box.ts';
+import { bundle, facts, file, MANIFESTS, manifest, PACKAGE, thrown } from '../../support/node-box.ts';
 
 /** A node with the same response to every call. */
 function answering(outcome: Partial<Omit<CommandResult, 'stdout'>> & { stdout?: string }) {

@@ -3,7 +3,7 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
-import { apply, bundle, MANIFESTS, makeBox, manifest, program, put } from './node-box.ts';
+import { apply, bundle, MANIFESTS, makeBox, manifest, program, put } from '../../support/node-box.ts';
 
 const PODS = ['etcd', 'kube-apiserver', 'kube-scheduler', 'kube-vip'];
 const ALL = PODS.map((pod) => `${pod}.yaml`);

@@ -2,7 +2,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { replay } from '../../recorded/recorded.ts';
-import { apply, bundle, facts, file, makeBox, program } from './node-box.ts';
+import { apply, bundle, facts, file, makeBox, program } from '../../support/node-box.ts';
 
 const TIMER = '/etc/systemd/system/bootstrap-backup.timer';
 const FOLDER = '/var/backups/etcd';

@@ -4,7 +4,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
-import { leftOut, NO_MOUNT } from '../../support/tools.ts';
 import {
   apply,
   type Box,
@@ -18,7 +17,8 @@ import {
   thrown,
   tree,
   wholly,
-} from './node-box.ts';
+} from '../../support/node-box.ts';
+import { leftOut, NO_MOUNT } from '../../support/tools.ts';
 
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
 import { replay } from '../../recorded/recorded.ts';
-import { MANIFESTS, makeBox } from './node-box.ts';
+import { MANIFESTS, makeBox } from '../../support/node-box.ts';
 
 const FOLDER = '/var/backups/etcd';
 const DEFAULT_IMAGE = `example.com:5000/etcd:${newestEtcdTag('3.6')}`;

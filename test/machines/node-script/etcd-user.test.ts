@@ -9,8 +9,8 @@ import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { RunOptions } from '../../../src/machines/transport.ts';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { showUnit } from '../../recorded/recorded.ts';
+import { apply, bundle, file, makeBox, manifest, NODE_SCRIPT, program, put, thrown } from '../../support/node-box.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
-import { apply, bundle, file, makeBox, manifest, NODE_SCRIPT, program, put, thrown } from './node-box.ts';
 
 const DATA = '/var/lib/etcd';
 const KEY = '/etc/kubernetes/etcd/server.key';

@@ -18,7 +18,7 @@ import {
   put,
   tree,
   wholly,
-} from './node-box.ts';
+} from '../../support/node-box.ts';
 import { shim } from './shims.ts';
 import { stateOf } from './state-of.ts';
 

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { type Holder, LEASE_SECONDS, thisHolder } from '../../../src/machines/open-agent.ts';
-import { type Box, facts, makeBox, put, sample, thrown } from './node-box.ts';
+import { type Box, facts, makeBox, put, sample, thrown } from '../../support/node-box.ts';
 
 const ANN = 'bootstrap apply by ann@desk (process 1)';
 const BOB = 'bootstrap apply by bob@elsewhere (process 2)';

@@ -36,7 +36,7 @@ import {
   thrown,
   tree,
   wholly,
-} from './node-box.ts';
+} from '../../support/node-box.ts';
 import { spy } from './shims.ts';
 
 const IDENTITY = '/var/lib/kubelet/pki/kubelet-client-current.pem';

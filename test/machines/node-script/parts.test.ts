@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { NODE_SCRIPT } from './node-box.ts';
+import { NODE_SCRIPT } from '../../support/node-box.ts';
 
 const complete = NODE_SCRIPT.complete.toString();
 

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { apply, bundle, MANIFESTS, makeBox, manifest, program } from './node-box.ts';
+import { apply, bundle, MANIFESTS, makeBox, manifest, program } from '../../support/node-box.ts';
 
 const UID = '0123456789abcdef';
 

@@ -2,7 +2,19 @@ import { randomInt } from 'node:crypto';
 import { existsSync, rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import type { Holder } from '../../../src/machines/open-agent.ts';
-import { apply, type Box, bundle, copyBox, file, MANIFESTS, makeBox, manifest, put, sample, tree } from './node-box.ts';
+import {
+  apply,
+  type Box,
+  bundle,
+  copyBox,
+  file,
+  MANIFESTS,
+  makeBox,
+  manifest,
+  put,
+  sample,
+  tree,
+} from '../../support/node-box.ts';
 import { shim } from './shims.ts';
 
 const WHO = 'bootstrap reset by ann@desk (process 1)';

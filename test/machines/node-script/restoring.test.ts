@@ -1,6 +1,6 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
-import { facts, MANIFESTS, makeBox } from './node-box.ts';
+import { facts, MANIFESTS, makeBox } from '../../support/node-box.ts';
 
 const RECORD = '/var/lib/bootstrap/restore';
 const HIDDEN = `${MANIFESTS}/.etcd.yaml.bootstrap-new`;

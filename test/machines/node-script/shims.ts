@@ -1,6 +1,6 @@
 import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type Box, type Environment, program } from './node-box.ts';
+import { type Box, type Environment, program } from '../../support/node-box.ts';
 
 /** All programs that the script uses. */
 const PROGRAMS = [

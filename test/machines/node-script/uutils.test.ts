@@ -1,7 +1,7 @@
 import { readlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { apply, makeBox, program, sample } from './node-box.ts';
+import { apply, makeBox, program, sample } from '../../support/node-box.ts';
 
 const CERTIFICATE = '/var/lib/kubelet/pki/kubelet-client-current.pem';
 

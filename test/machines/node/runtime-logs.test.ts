@@ -1,7 +1,7 @@
 import { utimesSync } from 'node:fs';
 import { afterEach, describe, expect, test } from 'vitest';
 import { parseContainerLogs } from '../../../src/machines/open-agent.ts';
-import { type Box, makeBox } from '../node-script/node-box.ts';
+import { type Box, makeBox } from '../../support/node-box.ts';
 
 const boxes: Box[] = [];
 afterEach(() => {

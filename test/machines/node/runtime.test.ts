@@ -2,7 +2,7 @@ import { mkdirSync, readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { afterEach, describe, expect, test } from 'vitest';
 import { parseRuntimePods } from '../../../src/machines/runtime-pods.ts';
-import { type Box, makeBox } from '../node-script/node-box.ts';
+import { type Box, makeBox } from '../../support/node-box.ts';
 
 /** Output of crictl 1.36 on a machine with containerd 2 and six static pods. */
 const measured = (name: string) => readFileSync(fileURLToPath(new URL(name, import.meta.url)), 'utf8');

@@ -4,7 +4,7 @@ import { expect, test, vi } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import type { Sealing } from '../../../src/pki/age/keys.ts';
 import { SecretText } from '../../../src/util/secret.ts';
-import { temporaryDirectory } from '../tools.ts';
+import { temporaryDirectory } from '../../support/pki-tools.ts';
 
 const KEY = 'a key\n';
 const by = (identity?: string): Sealing => ({

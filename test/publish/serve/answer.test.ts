@@ -5,7 +5,7 @@ import { beforeAll, describe, expect, test } from 'vitest';
 import { publishServed } from '../../../src/publish/serve/published.ts';
 import { answer, type ServeState } from '../../../src/publish/serve/server.ts';
 import { loadSnapshot } from '../../../src/publish/serve/snapshot.ts';
-import { loopbackPair, podsPath, tokenOf, wantedFor } from './fixtures.ts';
+import { loopbackPair, podsPath, tokenOf, wantedFor } from '../../support/serve-fixtures.ts';
 
 let state: ServeState;
 

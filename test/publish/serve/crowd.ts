@@ -1,5 +1,5 @@
 import { Agent, type RequestOptions, request } from 'node:https';
-import { podsPath, tokenOf } from './fixtures.ts';
+import { podsPath, tokenOf } from '../../support/serve-fixtures.ts';
 
 /** The responses that many kubelets have received. */
 interface CheckResult {

@@ -6,7 +6,7 @@ import { planServed, publishServed, sealServedKey } from '../../../src/publish/s
 import { loadSnapshot } from '../../../src/publish/serve/snapshot.ts';
 import { SecretText } from '../../../src/util/secret.ts';
 import { emptyDir, filesOf } from '../../support/cli.ts';
-import { loopbackPair, podOf, tokenOf, wantedFor } from './fixtures.ts';
+import { loopbackPair, podOf, tokenOf, wantedFor } from '../../support/serve-fixtures.ts';
 
 const tls = await loopbackPair();
 const at = () => join(emptyDir(), 'serve');

@@ -9,8 +9,8 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { publishServed } from '../../../src/publish/serve/published.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { expectExposition } from '../../support/exposition.ts';
+import { loopbackPair, podsPath, tokenOf, wantedFor } from '../../support/serve-fixtures.ts';
 import { ask, crowd } from './crowd.ts';
-import { loopbackPair, podsPath, tokenOf, wantedFor } from './fixtures.ts';
 import { type Serving, startServing } from './serving.ts';
 
 const tls = await loopbackPair();

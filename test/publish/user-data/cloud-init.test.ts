@@ -13,8 +13,8 @@ import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
+import { filesOf, realCluster, SCRIPTS, SINGLE } from '../../support/user-data-machine.ts';
 import { type CloudMachine, canBoot, cloudMachine } from './cloud-machine.ts';
-import { filesOf, realCluster, SCRIPTS, SINGLE } from './scratch.ts';
 
 // @module-tag slow: 65 s
 const START = ['stop kubelet.service', 'daemon-reload', 'enable kubelet.service', 'restart --no-block kubelet.service'];

@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path';
 import { metaData } from '../../../src/publish/user-data/cloud-config.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
-import { treeOf } from './scratch.ts';
+import { treeOf } from '../../support/user-data-machine.ts';
 import { CALLS, type Event, eventsOf } from './trace.ts';
 
 /** Directories with an overlay, so that changes by cloud-init are discarded. */

@@ -9,9 +9,9 @@ import { firstBootFiles } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { urlFor } from '../../../src/publish/user-data/seal.ts';
 import { needTool } from '../../support/tools.ts';
+import { machineOf, PACKAGE, SCRIPTS } from '../../support/user-data-machine.ts';
 import { FEW, sealedOf } from './fetch-box.ts';
 import { type FetchServer, fetchServer } from './fetch-server.ts';
-import { machineOf, PACKAGE, SCRIPTS } from './scratch.ts';
 
 const tools = test.runIf(needTool('curl'));
 const dir = mkdtempSync(join(tmpdir(), 'bootstrap-address-'));

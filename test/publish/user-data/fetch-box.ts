@@ -1,11 +1,11 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { type NodeFiles, type NodeFile, type FileEffect, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { type Sealed, seal } from '../../../src/publish/user-data/seal.ts';
-import { bootFiles, type Ended, machineOf, scratchBoot } from './scratch.ts';
+import { bootFiles, type Ended, machineOf, scratchBoot } from '../../support/user-data-machine.ts';
 
 /** The programs that install.sh and fetch.sh call. */
 const PROGRAMS =

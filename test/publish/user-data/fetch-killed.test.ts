@@ -1,8 +1,8 @@
 import { afterEach, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
+import { filesOf } from '../../support/user-data-machine.ts';
 import { FEW, type FetchBox, fetchBox, sealedOf, type Tried } from './fetch-box.ts';
 import { type FetchServer, fetchServer, refused, whole } from './fetch-server.ts';
-import { filesOf } from './scratch.ts';
 
 const tools = test.runIf(needTool('curl') && needTool('openssl'));
 const sealed = sealedOf(FEW);

@@ -10,6 +10,7 @@ import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { seal, sealedName, urlFor } from '../../../src/publish/user-data/seal.ts';
 import { needTool } from '../../support/tools.ts';
+import { filesOf, realBundles, SINGLE } from '../../support/user-data-machine.ts';
 import { FEW, type FetchBox, fetchBox, makeCertificates, sealedOf, type Tried } from './fetch-box.ts';
 import {
   type Answer,
@@ -23,7 +24,6 @@ import {
   refused,
   whole,
 } from './fetch-server.ts';
-import { filesOf, realBundles, SINGLE } from './scratch.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'bootstrap-fetch-'));
 const hasTools = needTool('curl') && needTool('openssl');

@@ -10,9 +10,9 @@ import { packPayload, revisionFiles } from '../../../src/publish/user-data/paylo
 import { type Machine, type Secrets, withoutSecrets } from '../../../src/publish/user-data/seal.ts';
 import { Secret } from '../../../src/util/secret.ts';
 import { emptyDir } from '../../support/cli.ts';
+import { machineOf, realBundles, SCRIPTS, scratchBoot, treeOf } from '../../support/user-data-machine.ts';
 import { bootIgnition, contentOf, effectiveConfig } from './ignition-machine.ts';
 import { cp1, leftByInstall, secretsIn, without } from './left-by-install.ts';
-import { machineOf, realBundles, SCRIPTS, scratchBoot, treeOf } from './scratch.ts';
 
 const SPECS = {
   single: 'profiles: [single]\nnodes: [{name: cp1, addresses: [10.0.0.11]}]',

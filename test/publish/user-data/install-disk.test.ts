@@ -4,9 +4,16 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
-import { bundle, file, MANIFESTS, manifest } from '../../machines/node-script/node-box.ts';
+import { bundle, file, MANIFESTS, manifest } from '../../support/node-box.ts';
 import { leftOut, NO_MOUNT } from '../../support/tools.ts';
-import { bootFiles, type Ended, filesOf, machineOf, type ScratchBoot, scratchBoot } from './scratch.ts';
+import {
+  bootFiles,
+  type Ended,
+  filesOf,
+  machineOf,
+  type ScratchBoot,
+  scratchBoot,
+} from '../../support/user-data-machine.ts';
 
 const SMALL = bundle([
   file('/etc/kubernetes/pki/ca.crt', 'certificate\n'),

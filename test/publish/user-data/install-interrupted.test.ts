@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
-import { bundle, file, MANIFESTS, manifest, program } from '../../machines/node-script/node-box.ts';
+import { bundle, file, MANIFESTS, manifest, program } from '../../support/node-box.ts';
 import { seededRandom } from '../../support/random.ts';
-import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from './scratch.ts';
+import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from '../../support/user-data-machine.ts';
 
 const random = seededRandom();
 

@@ -7,19 +7,9 @@ import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
 import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
 import { planNode } from '../../../src/rollout/plan/make-plan.ts';
-import { fakeContainerd } from '../../machines/containerd.ts';
-import {
-  apply,
-  bundle,
-  facts,
-  file,
-  MANIFESTS,
-  makeBox,
-  manifest,
-  put,
-  sample,
-} from '../../machines/node-script/node-box.ts';
 import { showUnit } from '../../recorded/recorded.ts';
+import { fakeContainerd } from '../../support/containerd.ts';
+import { apply, bundle, facts, file, MANIFESTS, makeBox, manifest, put, sample } from '../../support/node-box.ts';
 import {
   bootFiles,
   filesOf,
@@ -29,7 +19,7 @@ import {
   type ScratchOptions,
   SINGLE,
   scratchBoot,
-} from './scratch.ts';
+} from '../../support/user-data-machine.ts';
 import { canTrace, traced } from './trace.ts';
 
 const WHO = 'bootstrap apply by ann@desk (process 1)';

@@ -1,7 +1,7 @@
 import { expect } from 'vitest';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import type { Machine, Secrets } from '../../../src/publish/user-data/seal.ts';
-import { bootFiles, machineOf, scratchBoot } from './scratch.ts';
+import { bootFiles, machineOf, scratchBoot } from '../../support/user-data-machine.ts';
 
 type Tree = Readonly<Record<string, string>>;
 

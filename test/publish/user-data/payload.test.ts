@@ -2,9 +2,9 @@ import { createHash } from 'node:crypto';
 import { gunzipSync } from 'node:zlib';
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
-import { bootFiles, filesOf, machineOf, realBundles, SINGLE, scratchBoot } from './scratch.ts';
+import { bootFiles, filesOf, machineOf, realBundles, SINGLE, scratchBoot } from '../../support/user-data-machine.ts';
 
 const fileAt = (path: string, content: Buffer): NodeFile => ({
   path,

@@ -2,10 +2,10 @@ import { afterEach, beforeAll, expect, test } from 'vitest';
 import { ignitionConfig } from '../../../src/publish/user-data/ignition.ts';
 import { packPayload, revisionDirectories, revisionFiles } from '../../../src/publish/user-data/payload.ts';
 import type { Machine } from '../../../src/publish/user-data/seal.ts';
-import { apply, type Box, facts, makeBox } from '../../machines/node-script/node-box.ts';
+import { apply, type Box, facts, makeBox } from '../../support/node-box.ts';
+import { filesOf, realBundles, realCluster, SCRIPTS, SINGLE, treeOf } from '../../support/user-data-machine.ts';
 import { bootIgnition } from './ignition-machine.ts';
 import { cp1, leftByInstall } from './left-by-install.ts';
-import { filesOf, realBundles, realCluster, SCRIPTS, SINGLE, treeOf } from './scratch.ts';
 
 let machine: Machine;
 let other: Machine;

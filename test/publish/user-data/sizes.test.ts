@@ -4,7 +4,7 @@ import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';
-import { realBundles, SCRIPTS } from './scratch.ts';
+import { realBundles, SCRIPTS } from '../../support/user-data-machine.ts';
 
 const KEYS = {
   rsa: ['RSA-2048', 'RSA-2048'],

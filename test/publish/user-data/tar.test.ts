@@ -7,8 +7,8 @@ import type { Machine } from '../../../src/publish/user-data/seal.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { Secret } from '../../../src/util/secret.ts';
 import { emptyDir } from '../../support/cli.ts';
+import { realBundles, SINGLE, treeOf } from '../../support/user-data-machine.ts';
 import { cp1, leftByInstall, secretsIn, without } from './left-by-install.ts';
-import { realBundles, SINGLE, treeOf } from './scratch.ts';
 
 let machine: Machine;
 beforeAll(async () => {

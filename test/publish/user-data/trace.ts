@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { leftOut, needTool } from '../../support/tools.ts';
-import type { Ended, ScratchBoot } from './scratch.ts';
+import type { Ended, ScratchBoot } from '../../support/user-data-machine.ts';
 
 export const CALLS = [
   ...['execve', 'umask', 'chdir', 'open', 'openat', 'creat', 'mkdir', 'mkdirat', 'chmod', 'fchmod', 'fchmodat'],

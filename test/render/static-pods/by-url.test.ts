@@ -18,8 +18,8 @@ import {
   render,
   specOf,
   textOf,
-} from '../fixtures.ts';
-import { container, manifest } from './fixtures.ts';
+} from '../../support/render-fixtures.ts';
+import { container, manifest } from '../../support/static-pod-fixtures.ts';
 
 const CONFIG = '/var/lib/kubelet/config.yaml';
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/20-bootstrap.conf';

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { container, manifest, podOf, told } from './fixtures.ts';
+import { container, manifest, podOf, told } from '../../support/static-pod-fixtures.ts';
 
 type Case = readonly [title: string, object: object, wanted: string | readonly string[]];
 

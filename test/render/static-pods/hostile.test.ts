@@ -4,7 +4,7 @@ import { parse } from 'yaml';
 import { checkPorts } from '../../../src/render/check/node.ts';
 import { checkPod } from '../../../src/render/static-pods/check-pod.ts';
 import { checkPodNames, staticPodListeners } from '../../../src/render/static-pods/pod-conflicts.ts';
-import { container, emitPod, manifest, read } from './fixtures.ts';
+import { container, emitPod, manifest, read } from '../../support/static-pod-fixtures.ts';
 
 const KINDS = ['Pod', 'PodList', 'List', 'Deployment', 'StatefulSet', 'Job', 'Service', 'pod', ''];
 const FIELDS = [

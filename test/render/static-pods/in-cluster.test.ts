@@ -6,8 +6,8 @@ import { parse } from 'yaml';
 import { loadCluster } from '../../../src/config/load.ts';
 import { checkCluster } from '../../../src/render/render.ts';
 import { describeFault } from '../../../src/util/errors.ts';
-import { clusterOf, contextFor, faultsOf, type Output, render, specOf } from '../fixtures.ts';
-import { container, manifest } from './fixtures.ts';
+import { clusterOf, contextFor, faultsOf, type Output, render, specOf } from '../../support/render-fixtures.ts';
+import { container, manifest } from '../../support/static-pod-fixtures.ts';
 
 const FILE = '/etc/kubernetes/manifests/default_static-web.yaml';
 const dir = mkdtempSync(join(tmpdir(), 'static-pods-'));

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { checkPod } from '../../../src/render/static-pods/check-pod.ts';
-import { read, WHERE } from './fixtures.ts';
+import { read, WHERE } from '../../support/static-pod-fixtures.ts';
 
 /**
  * Results of the kubelet of 1.36.2 (tryDecodeSinglePod of pkg/kubelet/config, compiled from its source) for one pod with one

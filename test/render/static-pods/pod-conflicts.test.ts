@@ -3,7 +3,7 @@ import { checkPorts } from '../../../src/render/check/node.ts';
 import type { Listener } from '../../../src/render/listeners.ts';
 import { checkPodNames, staticPodListeners } from '../../../src/render/static-pods/pod-conflicts.ts';
 import type { PlannedStaticPod } from '../../../src/render/static-pods/static-pod.ts';
-import { container, manifest, podOf, short } from './fixtures.ts';
+import { container, manifest, podOf, short } from '../../support/static-pod-fixtures.ts';
 
 interface Placed extends PlannedStaticPod {
   readonly node: string;

@@ -1,7 +1,17 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { checkPod } from '../../../src/render/static-pods/check-pod.ts';
-import { container, emitPod, lines, manifest, podOf, read, short, told, WHERE } from './fixtures.ts';
+import {
+  container,
+  emitPod,
+  lines,
+  manifest,
+  podOf,
+  read,
+  short,
+  told,
+  WHERE,
+} from '../../support/static-pod-fixtures.ts';
 
 /** https://kubernetes.io/docs/tasks/configure-pod-container/static-pod/ */
 const STATIC_WEB = `apiVersion: v1

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { stringify } from 'yaml';
-import { container, read, short, told } from './fixtures.ts';
+import { container, read, short, told } from '../../support/static-pod-fixtures.ts';
 
 const template = {
   metadata: { labels: { app: 'x' }, annotations: { note: 'y' } },

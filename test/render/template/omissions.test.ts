@@ -5,7 +5,7 @@ import { checkUserTemplates } from '../../../src/render/template/omissions.ts';
 import { TEMPLATE_NAMES } from '../../../src/render/template/template.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
 import { describeFault } from '../../../src/util/errors.ts';
-import { clusterOf, contextFor, specOf } from '../fixtures.ts';
+import { clusterOf, contextFor, specOf } from '../../support/render-fixtures.ts';
 
 const API_SERVER = 'manifests/kube-apiserver.yaml';
 const DROP_IN = 'kubelet/20-bootstrap.conf';

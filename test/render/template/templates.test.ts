@@ -4,7 +4,7 @@ import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import type { Template, TemplateName } from '../../../src/render/template/template.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
 import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
-import { clusterOf, contextFor, fakePki, specOf } from '../fixtures.ts';
+import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
 async function userTemplate(text: string, name: TemplateName = 'manifests/kube-scheduler.yaml'): Promise<Template> {
   const templates = await withUserTemplates(builtinTemplates(), [{ name, file: `templates/${name}.hbs`, text }]);

@@ -4,7 +4,7 @@ import type { EtcdMemberView } from '../../../src/health/quorum.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
-import type { State } from './state.ts';
+import type { State } from '../../support/field-changes.ts';
 
 /** The input of the rules for a change of a healthy cluster. */
 export function changeBetween(before: State, after: State): ClusterChange {

@@ -3,9 +3,9 @@ import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../
 import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../../src/config/schema.ts';
 import { parsePath } from '../../../src/config/set-option.ts';
 import { refusalsOf } from '../../../src/rollout/changes/reject-changes.ts';
+import { changed, restartsBetween, type States, startStates } from '../../support/field-changes.ts';
+import { ALONE, DANGERS, SAMPLES, SITES, type Site } from '../../support/field-samples.ts';
 import { changeBetween } from './change.ts';
-import { ALONE, DANGERS, SAMPLES, SITES, type Site } from './samples.ts';
-import { changed, restartsBetween, type States, startStates } from './state.ts';
 
 /** `spec.nodes[].taints[].key` for every field without fields below it. */
 function leaves(node: SchemaNode, path = ''): readonly string[] {

@@ -1,12 +1,12 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { parsePath } from '../../../src/config/set-option.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import { refusalsOf, rejectAll } from '../../../src/rollout/changes/reject-changes.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Json } from '../../../src/util/json.ts';
-import { objectsServer } from '../objects/objects-server.ts';
+import { changed, type State, type States, startStates } from '../../support/field-changes.ts';
+import { SITES } from '../../support/field-samples.ts';
+import { objectsServer } from '../../support/objects-server.ts';
 import { apiOf, changeBetween } from './change.ts';
-import { SITES } from './samples.ts';
-import { changed, type State, type States, startStates } from './state.ts';
 
 const ISSUER = 'spec.apiServer.extraArgs.service-account-issuer';
 const ISSUERS = ['https://kubernetes.default.svc.cluster.local', 'https://tokens.example.com'];

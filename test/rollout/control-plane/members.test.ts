@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { etcdSetting } from '../../../src/health/process.ts';
 import type { EtcdMemberView } from '../../../src/health/quorum.ts';
-import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import {
   memberChanges,
@@ -12,7 +12,7 @@ import {
   withFirstFlags,
 } from '../../../src/rollout/control-plane/members.ts';
 import type { Survey } from '../../../src/rollout/survey.ts';
-import { UNTOLD } from '../../health/status-fixtures.ts';
+import { UNTOLD } from '../../support/status-fixtures.ts';
 
 const MACHINES = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5', 'cp6', 'cp7'];
 const urlOf = (name: string) => `https://10.0.0.1${name.slice(2)}:2380`;

@@ -5,7 +5,7 @@ import type { NodeClient } from '../../../src/health/node-client.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { checkReadiness } from '../../../src/rollout/control-plane/readiness.ts';
-import { fakeCluster } from './control-plane-fixtures.ts';
+import { fakeCluster } from '../../support/control-plane-fixtures.ts';
 
 /** A control-plane node whose only pod is `default/static-web`, which is not ready. */
 function controlPlaneNode(): {

@@ -9,7 +9,7 @@ import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/readiness.ts';
-import { fakeCluster, GOOD } from './control-plane-fixtures.ts';
+import { fakeCluster, GOOD } from '../../support/control-plane-fixtures.ts';
 
 const NAMES = ['kube-apiserver', 'kube-scheduler'];
 const pods = NAMES.map((component) => ({

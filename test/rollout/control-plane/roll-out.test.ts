@@ -1,13 +1,13 @@
 import { createHash } from 'node:crypto';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
 import type { ClusterView } from '../../../src/rollout/control-plane/observer.ts';
 import { planAll, type RolloutRequest } from '../../../src/rollout/control-plane/plan.ts';
 import { rollOutPlan } from '../../../src/rollout/control-plane/roll-out.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
-import { testAuthority } from '../../health/probe-pki.ts';
-import { nodeWith } from '../plan/plan-fixtures.ts';
-import { fakeCluster, GOOD } from './control-plane-fixtures.ts';
+import { fakeCluster, GOOD } from '../../support/control-plane-fixtures.ts';
+import { nodeWith } from '../../support/plan-fixtures.ts';
+import { testAuthority } from '../../support/probe-pki.ts';
 
 const NAMES = ['cp1', 'cp2', 'cp3'];
 

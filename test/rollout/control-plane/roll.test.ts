@@ -6,7 +6,7 @@ import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { rollOut, startAllAtOnce } from '../../../src/rollout/control-plane/roll-out.ts';
 import { pause } from '../../../src/util/concurrency.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { failing, fakeCluster, GOOD, lost } from './control-plane-fixtures.ts';
+import { failing, fakeCluster, GOOD, lost } from '../../support/control-plane-fixtures.ts';
 
 beforeEach(
   () =>

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { planAll, type RolloutRequest } from '../../../src/rollout/control-plane/plan.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
-import { fakeCluster } from './control-plane-fixtures.ts';
+import { fakeCluster } from '../../support/control-plane-fixtures.ts';
 
 const NAMES = ['cp1', 'cp2', 'cp3'];
 const API_SERVER = '/etc/kubernetes/manifests/kube-apiserver.yaml';

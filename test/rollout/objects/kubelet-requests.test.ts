@@ -2,8 +2,8 @@ import { describe, expect, test } from 'vitest';
 import { pkiInventory } from '../../../src/pki/inventory.ts';
 import { kubeletRequests } from '../../../src/rollout/objects/kubelet-requests.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
-import { openssl } from '../../pki/tools.ts';
-import { clusterOf, specOf } from '../../render/fixtures.ts';
+import { openssl } from '../../support/pki-tools.ts';
+import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 import { needTool } from '../../support/tools.ts';
 
 const INVENTORY = pkiInventory(

@@ -6,9 +6,9 @@ import { applyObjects, keptWarning } from '../../../src/rollout/objects/apply-ob
 import { diffObjects } from '../../../src/rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../../src/rollout/objects/mark-nodes.ts';
 import { below } from '../../../src/util/json.ts';
-import { failureOf } from '../../health/failure-of.ts';
-import { clusterOf, contextFor, fakePki, specOf } from '../../render/fixtures.ts';
-import { objectsServer } from './objects-server.ts';
+import { failureOf } from '../../support/failure-of.ts';
+import { objectsServer } from '../../support/objects-server.ts';
+import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
 const COREFILE = '/api/v1/namespaces/kube-system/configmaps/coredns';
 const INFO = '/api/v1/namespaces/kube-public/configmaps/cluster-info';

@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { type ExpiredInput, expiredOn } from '../../../src/rollout/plan/expired.ts';
 import { pathsToRead } from '../../../src/rollout/plan/make-plan.ts';
-import { type TestAuthority, testAuthority } from '../../health/probe-pki.ts';
+import { type TestAuthority, testAuthority } from '../../support/probe-pki.ts';
 
 const PKI = '/etc/kubernetes/pki';
 const PATHS = [`${PKI}/etcd/server.crt`, `${PKI}/kubelet/client.crt`, `${PKI}/scheduler/client.crt`];

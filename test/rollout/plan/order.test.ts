@@ -13,8 +13,8 @@ import {
 } from '../../../src/rollout/plan/order.ts';
 import type { NodePlan, PodChange } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { CHANGE, planNothing } from '../control-plane/control-plane-fixtures.ts';
-import { membersSeen } from './plan-fixtures.ts';
+import { CHANGE, planNothing } from '../../support/control-plane-fixtures.ts';
+import { membersSeen } from '../../support/plan-fixtures.ts';
 
 interface NodeOptions {
   readonly data?: boolean;

@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest';
 import { changesSincePlan, planDocument, readPlanDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { render, specOf } from '../../render/fixtures.ts';
-import { edited, type FakeNode, MANIFESTS, nodeWith, planOf } from './plan-fixtures.ts';
+import { edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../support/plan-fixtures.ts';
+import { render, specOf } from '../../support/render-fixtures.ts';
 
 const ORIGIN = { clusterDigest: 'c1', at: '2026-07-28T12:00:00.000Z', by: 'ann@desk' };
 const before = (await render(specOf(3))).bundles;

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
-import { type NodeFiles, type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
-import { type Output, render, specOf } from '../../render/fixtures.ts';
-import { bareNode, edited, MANIFESTS, nodeWith, planned } from './plan-fixtures.ts';
+import { bareNode, edited, MANIFESTS, nodeWith, planned } from '../../support/plan-fixtures.ts';
+import { type Output, render, specOf } from '../../support/render-fixtures.ts';
 
 const APISERVER = `${MANIFESTS}/kube-apiserver.yaml`;
 const CONFIG = '/var/lib/kubelet/config.yaml';

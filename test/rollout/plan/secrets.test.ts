@@ -3,12 +3,12 @@ import fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../../src/cli/output/plan-text.ts';
-import { type NodeFiles, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { mayHoldSecret } from '../../../src/rollout/plan/file-changes.ts';
 import { planDocument } from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
-import { render, specOf } from '../../render/fixtures.ts';
-import { bareNode, edited, type FakeNode, MANIFESTS, nodeWith, planOf } from './plan-fixtures.ts';
+import { bareNode, edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../support/plan-fixtures.ts';
+import { render, specOf } from '../../support/render-fixtures.ts';
 
 /** All forms in which a plan is shown. */
 const shown = (plan: Plan): string =>

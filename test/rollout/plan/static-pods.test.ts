@@ -3,9 +3,9 @@ import { describe, expect, test } from 'vitest';
 import { planText } from '../../../src/cli/output/plan-text.ts';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
-import { render, specOf } from '../../render/fixtures.ts';
-import { manifest } from '../../render/static-pods/fixtures.ts';
-import { bareNode, edited, nodeWith, planned, planOf } from './plan-fixtures.ts';
+import { bareNode, edited, nodeWith, planned, planOf } from '../../support/plan-fixtures.ts';
+import { render, specOf } from '../../support/render-fixtures.ts';
+import { manifest } from '../../support/static-pod-fixtures.ts';
 
 const FILE = '/etc/kubernetes/manifests/default_static-web.yaml';
 const pod = (spec: object = {}) => ({ manifest: manifest(spec, { name: 'static-web' }), nodes: ['cp2'] });

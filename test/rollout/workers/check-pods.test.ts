@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
 import { checkWorkerPods, type WorkerPodsSeen } from '../../../src/rollout/workers/check-pods.ts';
-import { bundleOf, hex, running, webFile } from './worker-fixtures.ts';
+import { bundleOf, hex, running, webFile } from '../../support/worker-fixtures.ts';
 
 const [WEB] = desiredPods(bundleOf('Node01', webFile('web:2')));
 if (!WEB) throw new Error('no pod');

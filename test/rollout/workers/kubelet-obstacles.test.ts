@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { type NodeFile, makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
 import { planWorkers } from '../../../src/rollout/workers/plan.ts';
-import { fakeHost, kubeletFile } from './worker-fixtures.ts';
+import { fakeHost, kubeletFile } from '../../support/worker-fixtures.ts';
 
 interface Kubelet {
   readonly node?: string;

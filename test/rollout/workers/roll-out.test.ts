@@ -3,7 +3,15 @@ import { factsRequest } from '../../../src/health/managed-node.ts';
 import { atOnce, planWorkers } from '../../../src/rollout/workers/plan.ts';
 import { rollOutWorkers } from '../../../src/rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { bundleOf, fakeHost, fakeRun, kubeconfigFile, kubeletFile, running, webFile } from './worker-fixtures.ts';
+import {
+  bundleOf,
+  fakeHost,
+  fakeRun,
+  kubeconfigFile,
+  kubeletFile,
+  running,
+  webFile,
+} from '../../support/worker-fixtures.ts';
 
 beforeEach(
   () =>

@@ -41,7 +41,11 @@ async function compared(
       expect(all).toContain(old);
       return all.replace(old, next);
     }, manifest);
-    return manifestDifferences(pod, treeOf(found, `cp1:${pod.component}.yaml`), cluster.controlPlaneNodes[0] ?? never());
+    return manifestDifferences(
+      pod,
+      treeOf(found, `cp1:${pod.component}.yaml`),
+      cluster.controlPlaneNodes[0] ?? never(),
+    );
   });
 }
 

@@ -6,7 +6,7 @@ import { type Connections, readyApi } from '../../../src/operation/connections.t
 import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
 import { apiObjects } from '../../../src/workflows/apply/api-objects.ts';
-import type { TaskInput, TaskContext } from '../../../src/workflows/apply/plan.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
 
 const { signal } = new AbortController();
 
@@ -52,7 +52,10 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
     },
     loaded: { cluster: {} },
   } as unknown as TaskInput;
-  const site = { run: startRun('bootstrap apply', { signal, onEvent: () => {} }), objects: [] } as unknown as TaskContext;
+  const site = {
+    run: startRun('bootstrap apply', { signal, onEvent: () => {} }),
+    objects: [],
+  } as unknown as TaskContext;
   await (await apiObjects(found, []))?.run?.(site);
   return mark !== '';
 }

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { retryFor } from '../../../src/clients/api-retry.ts';
 import { formerRights, removeFormerRights } from '../../../src/workflows/apply/api-objects.ts';
-import { objectsServer } from '../../rollout/objects/objects-server.ts';
+import { objectsServer } from '../../support/objects-server.ts';
 
 const PATH = '/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings/kube-vip';
 const bindingOf = (name: string) => ({ metadata: { name: 'kube-vip' }, subjects: [{ kind: 'User', name }] });

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import { pullImages } from '../../../src/workflows/apply/images.ts';
-import { render, specOf } from '../../render/fixtures.ts';
+import { render, specOf } from '../../support/render-fixtures.ts';
 
 /** The error if the image of kube-vip cannot be pulled on a control-plane node with this address. */
 async function errorFor(
@@ -20,7 +20,12 @@ async function errorFor(
   const pull = async (images: readonly string[]) => ({
     missing: new Map(images.filter((image) => image.includes('kube-vip')).map((image) => [image, 'no route to host'])),
   });
-  const node = { name: 'cp1', node: cluster.controlPlaneNodes[0], bundle: bundles[0], agent: { pull } } as unknown as ManagedNode;
+  const node = {
+    name: 'cp1',
+    node: cluster.controlPlaneNodes[0],
+    bundle: bundles[0],
+    agent: { pull },
+  } as unknown as ManagedNode;
   const plan = { pods: [{ pod: 'kube-vip', kind: 'start' }] } as unknown as NodePlan;
   return pullImages([{ node, plan }], () => undefined).then(
     () => ({ message: '' }),

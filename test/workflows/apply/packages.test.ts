@@ -4,8 +4,8 @@ import type { Cluster } from '../../../src/config/cluster.ts';
 import type { Connections } from '../../../src/operation/connections.ts';
 import type { Run } from '../../../src/operation/run.ts';
 import { packages } from '../../../src/workflows/apply/packages.ts';
-import type { TaskInput, TaskContext } from '../../../src/workflows/apply/plan.ts';
-import { bundleOf, fakeHost } from '../../rollout/workers/worker-fixtures.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
+import { bundleOf, fakeHost } from '../../support/worker-fixtures.ts';
 
 test('a kubelet is upgraded to another minor version only after its node was drained, even if an earlier run was interrupted', async () => {
   const interrupted = new AbortController();

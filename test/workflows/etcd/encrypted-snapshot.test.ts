@@ -13,7 +13,7 @@ import { begun } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { unreadable } from '../../../src/workflows/encryption-status.ts';
 import { readSnapshotFile } from '../../../src/workflows/etcd/restore.ts';
-import { temporaryDirectory } from '../../pki/tools.ts';
+import { temporaryDirectory } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 
 const [OLD, NEW] = ['k8s:enc:secretbox:v1:3f2a91bc:', 'k8s:enc:kms:v2:vault:'];

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
-import { rejectOthers, rejectOtherCluster, findUnfinishedRestore } from '../../../src/workflows/etcd/restore.ts';
+import { findUnfinishedRestore, rejectOtherCluster, rejectOthers } from '../../../src/workflows/etcd/restore.ts';
 import { sourceOf } from '../../../src/workflows/etcd/snapshot.ts';
 
 const member = (node: string, id: number, index: number, serves: boolean, leader = 1): MemberReport => ({

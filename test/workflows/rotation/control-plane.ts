@@ -7,7 +7,7 @@ import { readCertificates } from '../../../src/pki/certificate.ts';
 import type { KeyPair, NodeLeaf, Pki } from '../../../src/pki/pki.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { ControlPlaneNodeClient } from '../../../src/workflows/rotation/servers.ts';
-import { listening } from '../../health/probe-servers.ts';
+import { listening } from '../../support/probe-servers.ts';
 import { type MadeAuthority, madeAuthority } from './authorities.ts';
 
 /** The three CAs of a cluster. */

@@ -22,9 +22,9 @@ import {
   untilAsked,
 } from '../../../src/workflows/rotation/encryption.ts';
 import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotation/rotate.ts';
-import { testAuthority } from '../../health/probe-pki.ts';
-import { httpsServer } from '../../health/probe-servers.ts';
-import { temporaryDirectory } from '../../pki/tools.ts';
+import { temporaryDirectory } from '../../support/pki-tools.ts';
+import { testAuthority } from '../../support/probe-pki.ts';
+import { httpsServer } from '../../support/probe-servers.ts';
 
 const NOW = new Date('2026-12-22T08:00:00Z');
 const SECRETBOX: EncryptionSettings = { provider: 'secretbox', resources: ['secrets'], kms: undefined };

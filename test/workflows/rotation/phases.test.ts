@@ -6,7 +6,7 @@ import { begun, type Journal, type Subject } from '../../../src/pki/rotation/jou
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { type RotationRun, rollBackRotation, rotate } from '../../../src/workflows/rotation/rotate.ts';
-import { temporaryDirectory } from '../../pki/tools.ts';
+import { temporaryDirectory } from '../../support/pki-tools.ts';
 
 /** The recorded actions and unreachable nodes; this test uses no machines. */
 const seen = vi.hoisted(() => {

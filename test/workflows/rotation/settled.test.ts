@@ -6,7 +6,7 @@ import {
   waitForAuthentication,
   waitForRootCas,
 } from '../../../src/workflows/rotation/wait-for-trust.ts';
-import { listsServer, object } from './api-lists.ts';
+import { listsServer, object } from '../../support/api-lists.ts';
 import { madeAuthority } from './authorities.ts';
 
 const [old, fresh, proxy] = await Promise.all([madeAuthority(), madeAuthority(), madeAuthority('front-proxy')]);

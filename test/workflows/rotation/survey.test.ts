@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { surveyBeforeDistrust, surveyBeforeIssue } from '../../../src/workflows/rotation/survey.ts';
-import { type ListsServer, listsServer, object } from './api-lists.ts';
+import { type ListsServer, listsServer, object } from '../../support/api-lists.ts';
 import { base64, type MadeAuthority, madeAuthority } from './authorities.ts';
 
 const NOW = Date.parse('2026-11-23T12:00:00Z');

@@ -13,7 +13,7 @@ import {
   surveyTokens,
   tokenAccepted,
 } from '../../../src/workflows/rotation/tokens.ts';
-import { listsServer, object } from './api-lists.ts';
+import { listsServer, object } from '../../support/api-lists.ts';
 import { base64 } from './authorities.ts';
 
 const [oldKey, newKey] = await Promise.all([generateKey('RSA-2048'), generateKey('ECDSA-P256')]);

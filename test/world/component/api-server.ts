@@ -19,7 +19,7 @@ const ETCD_WAIT_MS = 20_000;
 const NAMESPACES = ['default', 'kube-node-lease', 'kube-public', 'kube-system'];
 
 /**
- * A fake kube-apiserver. Like the real one, it uses the files in its flags and reloads them at the same times (reference/rotation.md),
+ * A fake kube-apiserver. Like the real one, it uses the files in its flags and reloads them at the same times (test/world/README.md, "Certificates"),
  * stores objects in a real etcd, authenticates clients, and has /readyz, /livez and /healthz. Objects have no logic.
  */
 export async function apiServer(flags: Flags): Promise<void> {
@@ -73,7 +73,7 @@ function listen(flags: Flags, answer: (request: IncomingMessage, response: Serve
   const files = [flag(flags, 'tls-cert-file'), flag(flags, 'tls-private-key-file')] as const;
   const pair = () => ({ cert: readFileSync(files[0]), key: readFileSync(files[1]) });
   const server = createServer({ ...pair(), requestCert: true, rejectUnauthorized: false }, answer);
-  // a certificate that does not match its key (yet) changes nothing (reference/rotation.md: apiserver serving)
+  // a certificate that does not match its key (yet) changes nothing (dynamiccertificates/dynamic_serving_content.go)
   onChange(files, () => {
     try {
       createSecureContext(pair());

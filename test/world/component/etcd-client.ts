@@ -37,7 +37,7 @@ const plain = (text = '') => Buffer.from(text, 'base64').toString('utf8');
 /**
  * The store of the API server: a real etcd through its JSON gateway (etcd.io: "Why gRPC gateway"), with the endpoint and files of the
  * manifest. Reads are linearizable, so reads and writes need a quorum. The client certificate is read for each new connection, the CA only
- * at startup (reference/rotation.md).
+ * at startup (test/world/README.md, "Certificates").
  */
 export function etcdClient(flags: Flags) {
   const url = new URL(flag(flags, 'etcd-servers').split(',')[0] ?? '');

@@ -13,7 +13,7 @@ const unchecked = { rejectUnauthorized: false };
 /**
  * `/api/v1/nodes/NAME/proxy/…`: forwards to the kubelet of the node over a separate connection with the current
  * --kubelet-client-certificate. With --kubelet-certificate-authority, the kubelet's certificate is verified and must be valid for the
- * address of the Node; that file is reloaded from Kubernetes 1.36 on (reference/rotation.md). All nodes have the address 127.0.0.1.
+ * address of the Node; that file is reloaded from Kubernetes 1.36 on (test/world/README.md, "Certificates"). All nodes have the address 127.0.0.1.
  */
 export function kubeletProxy(flags: Flags, etcd: EtcdClient) {
   const authority = flag(flags, 'kubelet-certificate-authority');

@@ -20,7 +20,7 @@ const ALGORITHMS: Readonly<Record<string, readonly [name: string, digest: string
 /**
  * Issues and verifies service account tokens like kube-apiserver (pkg/serviceaccount/{jwt,claims}.go): JWTs signed with
  * --service-account-signing-key-file, accepted if their key is in any --service-account-key-file, which can contain several. All files
- * are read only at startup (reference/rotation.md).
+ * are read only at startup (test/world/README.md, "Certificates").
  */
 export function serviceAccounts(flags: Flags, etcd: EtcdClient) {
   const signingFile = flag(flags, 'service-account-signing-key-file');

@@ -1,9 +1,9 @@
 import { cpSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
-import { running } from '../../cli/rollout-faults/running.ts';
-import { done } from '../../cli/rollout-faults/support.ts';
-import { filesWith } from '../../cli/rotation/support.ts';
+import { done } from '../../support/rollout-faults.ts';
+import { filesWith } from '../../support/rotation.ts';
+import { running } from '../../support/running.ts';
 import { startWorld } from '../world.ts';
 import { membersOf, PREPARE, type TestCluster } from './commands.ts';
 import { ledger, watchMembers } from './observers.ts';

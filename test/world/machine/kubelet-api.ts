@@ -18,7 +18,7 @@ export interface KubeletApi {
 
 /**
  * The API client for a kubeconfig of the node; the kubelet exits if its files are unreadable. Its CA is read only at startup
- * (reference/rotation.md).
+ * (test/world/README.md, "Certificates").
  */
 export function apiOf(settings: MachineSettings, kubeconfig: string | undefined): KubeletApi | undefined {
   if (kubeconfig === undefined) return undefined;

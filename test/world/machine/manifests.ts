@@ -16,7 +16,7 @@ export interface StaticPod {
 }
 
 /**
- * The kubelet's file source (pkg/kubelet/config/{file,file_linux,common}.go; reference/kubelet-static-pods.md section 7):
+ * The kubelet's file source (pkg/kubelet/config/{file,file_linux,common}.go):
  * - every file whose name does not start with a dot is a pod, with any extension; subdirectories are ignored;
  * - a changed file is read immediately (by inotify); if it is invalid, nothing changes until the next full listing removes its pod;
  * - if two files contain the same pod, the newest one is used, and after a full listing the last one in sort order;

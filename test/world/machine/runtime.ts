@@ -58,7 +58,7 @@ const CALM = {
 
 /**
  * A fake containerd: runs the container of each static pod as a process. It is separate from the kubelet, so pods keep running while the
- * kubelet is stopped, and a new kubelet finds them (reference/kubelet-static-pods.md: restarting the kubelet does not restart static
+ * kubelet is stopped, and a new kubelet finds them (restarting the kubelet does not restart static
  * pods).
  */
 export function createRuntime(settings: MachineSettings) {

@@ -25,7 +25,8 @@ function checkText(found: Overview, findings: readonly CertificateFinding[], { c
   const now = found.now.getTime();
   const label = ({ node, name }: CertificateFinding) => [node, name].filter(Boolean).join(' ');
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
-  const todoOf = ({ command, advice }: CertificateFinding) => [command && `\`${command}\``, advice].filter(Boolean).join('; ');
+  const todoOf = ({ command, advice }: CertificateFinding) =>
+    [command && `\`${command}\``, advice].filter(Boolean).join('; ');
   return [...grouped(findings.map((finding) => [todoOf(finding), finding]))]
     .flatMap(([todo, some]) => [
       ...some.flatMap((finding) => {
@@ -113,7 +114,10 @@ function ofRow(row: CertificateRow, found: Overview): readonly CertificateFindin
   return [{ node, name: label, row, state, facts, ...fixFor(row, found) }];
 }
 
-function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin = '30d' }: Overview): Partial<CertificateFinding> {
+function fixFor(
+  row: CertificateRow,
+  { rows, clusterFlags: more, expiresWithin = '30d' }: Overview,
+): Partial<CertificateFinding> {
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }

@@ -91,7 +91,11 @@ function rejectNothing({ certificates, serviceAccount }: ListedPki, { show, dir 
 }
 
 /** Reports a copy of a certificate that is out of date: in a kubeconfig, or in the directory of the static pod server. */
-function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster, { dir }: Workspace): ListedCertificate {
+function withCopy(
+  row: ListedCertificate,
+  { controlPlaneNodes: nodes }: Cluster,
+  { dir }: Workspace,
+): ListedCertificate {
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
   const isServer = row.name === 'serve';
   const file = isServer ? `serve/${CERTIFICATE}` : `${row.name}.conf`;

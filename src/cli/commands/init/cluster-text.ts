@@ -20,7 +20,7 @@ import type { CheckedCluster, Workspace } from '../../../operation/load-cluster.
 import type { Endpoints } from '../../../pki/endpoints.ts';
 import type { PkiSource } from '../../../pki/import.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
-import { BootstrapError, describeOrigin, type Diagnostic, type Origin, uniqueFaults } from '../../../util/errors.ts';
+import { BootstrapError, type Diagnostic, describeOrigin, type Origin, uniqueFaults } from '../../../util/errors.ts';
 import { type Json, sameJson } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { readKubeadmCluster, readManagedCluster } from '../../../workflows/kubeadm/read-kubeadm-cluster.ts';

@@ -1,7 +1,7 @@
 import type { Taint } from '../../../config/cluster.ts';
 import { FORMATS } from '../../../config/formats.ts';
 import { isAddress } from '../../../kubernetes/addresses.ts';
-import { errorAt, type Diagnostic } from '../../../util/errors.ts';
+import { type Diagnostic, errorAt } from '../../../util/errors.ts';
 
 export const SSH_FIELDS = ['host', 'user', 'port', 'identityFile', 'jumpHost'] as const;
 

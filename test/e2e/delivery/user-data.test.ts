@@ -1,0 +1,144 @@
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { edit, must, NAMES, newHosts, toggleLogLevel, waitUntilHealthy } from '../support/cluster.ts';
+import { figure } from '../support/figures.ts';
+import { allReady, bootWith, OUT } from '../support/first-boot.ts';
+import { etcdMembers, filesOn } from '../support/kube.ts';
+import { HOME, ROOT } from '../support/places.ts';
+import { ended, inHost, rig, startRig } from '../support/rig.ts';
+import { until } from '../support/until.ts';
+
+const SCENARIO = 'user-data';
+/** The administrator's address in the network of the rig. */
+const SERVER = '10.99.0.1:8099';
+
+describe('new machines become control-plane nodes automatically', { timeout: 15 * 60_000 }, () => {
+  test('three machines with only their user-data become a cluster before the first login', async () => {
+    await newHosts();
+    must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT));
+    const began = await bootWith(NAMES);
+    // grants admin.conf its permissions, also without SSH
+    must(await bootstrap('apply', '--objects', '--yes'));
+    figure(SCENARIO, 'from power-on until the API has its objects', (Date.now() - began) / 1000, 's');
+    await allReady();
+    figure(SCENARIO, 'from power-on until 12 of 12 pods are Ready', (Date.now() - began) / 1000, 's');
+    expect(await etcdMembers()).toMatchObject({ healthy: 3 });
+    for (const name of NAMES) {
+      expect(await inHost(name, 'cloud-init status'), name).toContain('status: done');
+      expect(await logins(name), name).toBe('');
+    }
+  });
+
+  test('`plan` finds no changes, and `status` no problems', async () => {
+    const plan = await bootstrap('plan');
+    expect([plan.status, plan.stdout]).toEqual([0, expect.stringContaining('nothing to do')]);
+    // CoreDNS may still be starting
+    await waitUntilHealthy();
+  });
+
+  test('other users cannot read keys, and no temporary file of the first boot remains', async () => {
+    for (const name of NAMES) {
+      expect(await inHost(name, 'ls -d /etc/bootstrap /var/lib/cloud/scripts/per-boot/* 2>/dev/null || true')).toBe('');
+      const open = 'grep -rlE -- "-----BEGIN [A-Z ]*PRIVATE KEY" /etc/kubernetes /var/lib/bootstrap /var/lib/cloud';
+      const readable = await inHost(name, `${open} | xargs -r stat -c "%a %n" | grep -v "^600 " || true`);
+      expect(readable, name).toBe('');
+    }
+  });
+
+  test('after a power failure nothing runs twice: the files and the revision are the same', async () => {
+    const before = await filesOn('cp2');
+    await rig('kill', 'cp2');
+    await rig('start', 'cp2');
+    // before that, the API reports the pods as they were before the power failure
+    const runs = async () => (await inHost('cp2', 'systemctl is-active kubelet || true')) === 'active\n' || undefined;
+    await until('the kubelet of cp2 is running', runs);
+    await allReady();
+    expect(await filesOn('cp2')).toEqual(before);
+    expect(await inHost('cp2', 'cat /var/lib/bootstrap/current')).toBe('1\n');
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+  });
+
+  test('`apply` installs the next revision, and `rollback` returns to the first', async () => {
+    toggleLogLevel('scheduler');
+    must(await bootstrap('apply', '--yes'));
+    must(await bootstrap('rollback', '--yes', '--to', '1'));
+    expect(await inHost('cp1', 'cat /var/lib/bootstrap/current')).toBe('1\n');
+    must(await bootstrap('apply', '--yes'));
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+  });
+});
+
+describe('the example of docs/user-data.md', { timeout: 15 * 60_000 }, () => {
+  test('and spec.packages turn Debian images with containerd and no kubelet into a control plane', async () => {
+    await newHosts();
+    edit({ 'spec.packages': { repository: 'https://pkgs.k8s.io/core:/stable:' } });
+    const [example] = /^#cloud-config\n.*?(?=^```)/ms.exec(readFileSync(join(ROOT, 'docs/user-data.md'), 'utf8')) ?? [];
+    const file = join(HOME, 'example.yaml');
+    writeFileSync(file, example ?? '');
+    must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, '--merge', file));
+    const began = await bootWith(NAMES, ['cloud-image', 'stock-containerd']);
+    must(await bootstrap('apply', '--objects', '--yes'));
+    await allReady();
+    figure(
+      SCENARIO,
+      'from power-on of Debian images without a kubelet until 12 of 12 pods are Ready',
+      (Date.now() - began) / 1000,
+      's',
+    );
+    for (const name of NAMES)
+      expect(await inHost(name, 'apt-mark showhold; ls -d /srv/volumes'), name).toBe('kubelet\n/srv/volumes\n');
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+    await waitUntilHealthy();
+  });
+});
+
+describe('secrets that are not in the user-data', { timeout: 15 * 60_000 }, () => {
+  test('with --secrets none the kubelets wait until `apply` installs them', async () => {
+    await newHosts();
+    must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, '--secrets', 'none'));
+    await bootWith(NAMES);
+    for (const name of NAMES) {
+      await until(`cloud-init is done on ${name}`, () => isDone(name));
+      expect(await inHost(name, 'systemctl is-active kubelet || true'), name).toBe('inactive\n');
+      const keys = 'find /etc/kubernetes /var/lib/kubelet -name "*.key" -o -name admin.conf';
+      expect(await inHost(name, keys), name).toBe('');
+    }
+    must(await bootstrap('apply', '--yes'));
+    await allReady();
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+  });
+
+  test('with --secrets fetch the machines wait until they can download the bundle, and then become a cluster', async () => {
+    await newHosts();
+    const fetched = ['--secrets', 'fetch', '--url', `http://${SERVER}/`];
+    must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, ...fetched));
+    await bootWith(NAMES);
+    for (const name of NAMES) {
+      const told = async () =>
+        /cannot download the payload from .*; retrying/.test(
+          await inHost(name, 'cat /var/log/cloud-init-output.log'),
+        ) || undefined;
+      await until(`${name} says what it waits for`, told);
+      expect(await inHost(name, 'ls -A /etc/kubernetes/manifests 2>/dev/null || true'), name).toBe('');
+    }
+    const server = startRig(['admin', 'python3', '-m', 'http.server', '8099', '--directory', OUT]);
+    try {
+      must(await bootstrap('apply', '--objects', '--yes'));
+      await allReady();
+    } finally {
+      server.kill();
+      await ended(server);
+    }
+    for (const name of NAMES) expect(await logins(name), name).toBe('');
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+  });
+});
+
+const isDone = async (name: string) =>
+  (await inHost(name, 'cloud-init status || true')).includes('status: done') || undefined;
+
+/** Returns the SSH logins from the journal of a host. */
+const logins = (name: string): Promise<string> =>
+  inHost(name, 'journalctl -q --no-pager -o cat | grep -E "^Accepted " || true');

@@ -1,0 +1,59 @@
+import { beforeAll, describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { edit, must, NAMES, newHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { figure, speedFigure } from '../support/figures.ts';
+import { kubectl } from '../support/kube.ts';
+import { needNetworkImages } from '../support/network-images.ts';
+import { rig } from '../support/rig.ts';
+import { until } from '../support/until.ts';
+import { ADDRESS, apiResponds, longestOutage, nodesWithAddress, outageAfter } from '../support/virtual-ip.ts';
+
+const SCENARIO = 'virtual IP address with HAProxy';
+const PORT = 8443;
+
+describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 }, () => {
+  beforeAll(async () => {
+    needNetworkImages(['haproxy', 'keepalived']);
+    await newHosts('--endpoint', ADDRESS, '--load-balancer', 'haproxy-keepalived');
+  });
+
+  test('become a cluster with one command', { tags: ['speed'] }, async () => {
+    const ran = must(await bootstrap('apply', '--yes'));
+    figure(SCENARIO, 'first `apply`', ran.seconds, 's');
+    await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
+    expect(await nodesWithAddress()).toHaveLength(1);
+    expect((await bootstrap('plan')).stdout).toContain('nothing to do');
+  });
+
+  test('move the address to another machine within seconds when the one with it fails, and it stays there', {
+    tags: ['speed'],
+  }, async () => {
+    const [holder = 'cp1'] = await nodesWithAddress();
+    const away = await outageAfter(PORT, () => rig('kill', holder));
+    speedFigure('API address moves when its machine fails: HAProxy and keepalived', away.address);
+    speedFigure('API is ready again at that address: HAProxy and keepalived', away.api);
+    const [next] = await nodesWithAddress();
+    expect(next).not.toBe(holder);
+    await rig('start', holder);
+    await waitUntilHealthy();
+    expect(await nodesWithAddress()).toEqual([next]);
+  });
+
+  test('stay reachable while every etcd member and API server restarts', async () => {
+    edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
+    const away = await longestOutage(PORT, async () => must(await bootstrap('apply', '--yes')));
+    figure(SCENARIO, 'longest outage of the API while a flag of etcd changes', away.api, 's');
+    expect(away.api).toBeLessThan(5);
+  });
+
+  test('assign their address again after a power failure of all machines', async () => {
+    for (const node of NAMES) await rig('kill', node);
+    for (const node of NAMES) await rig('start', node);
+    const on = performance.now();
+    await until('the API responds at its address again', () => apiResponds(PORT), 300);
+    figure(SCENARIO, 'from power-on until the address works again', (performance.now() - on) / 1000, 's');
+    await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
+    await waitUntilHealthy();
+    expect(await nodesWithAddress()).toHaveLength(1);
+  });
+});

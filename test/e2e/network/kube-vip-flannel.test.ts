@@ -1,0 +1,81 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { edit, must, NAMES, newHosts } from '../support/cluster.ts';
+import { figure, speedFigure } from '../support/figures.ts';
+import { kubectl, kubeJson } from '../support/kube.ts';
+import { needNetworkImages } from '../support/network-images.ts';
+import { CLUSTER } from '../support/places.ts';
+import { inHost, rig } from '../support/rig.ts';
+import { until } from '../support/until.ts';
+import { ADDRESS, apiResponds, longestOutage, nodesWithAddress, outageAfter } from '../support/virtual-ip.ts';
+import { WEB } from '../support/web.ts';
+
+const SCENARIO = 'three machines without a network';
+const PORT = 6443;
+
+describe('three machines without a pod network and without a load balancer', { timeout: 30 * 60_000 }, () => {
+  beforeAll(async () => {
+    process.env['RIG_NO_CNI'] = '1';
+    needNetworkImages();
+    await newHosts('--endpoint', ADDRESS, '--load-balancer', 'kube-vip');
+    edit({
+      // the hosts of the rig cannot set the conntrack limits that kube-proxy sets by default
+      'spec.proxy.config': { conntrack: { maxPerCore: 0 } },
+      'spec.networking': { plugin: 'flannel', podSubnet: '10.245.0.0/16', serviceSubnet: '10.32.0.0/16' },
+    });
+  });
+  afterAll(() => {
+    delete process.env['RIG_NO_CNI'];
+  });
+
+  const webAnswers = async () => {
+    const { spec } = await kubeJson('get', 'service', 'web');
+    for (const node of NAMES)
+      for (let i = 0; i < 5; i++) expect(await inHost(node, `curl -sf -m5 http://${spec.clusterIP}/health`)).toBe('OK');
+  };
+
+  test('become a cluster that serves a Deployment, with one command', { tags: ['speed'] }, async () => {
+    mkdirSync(join(CLUSTER, 'addons'));
+    writeFileSync(join(CLUSTER, 'addons/web.yaml'), WEB);
+    const ran = must(await bootstrap('apply', '--yes'));
+    figure(SCENARIO, '`apply` until a Deployment is available', ran.seconds, 's');
+    await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
+    expect(await nodesWithAddress()).toHaveLength(1);
+    await webAnswers();
+    expect((await bootstrap('status')).stdout).toContain('No problems found.');
+    expect((await bootstrap('plan')).stdout).toContain('nothing to do');
+  });
+
+  test('move their address to another machine when the one with it fails', { tags: ['speed'] }, async () => {
+    const [holder = 'cp1'] = await nodesWithAddress();
+    const away = await outageAfter(PORT, () => rig('kill', holder));
+    speedFigure('API address moves when its machine fails: kube-vip', away.address);
+    speedFigure('API is ready again at that address: kube-vip', away.api);
+    await rig('start', holder);
+    await until(`${holder} is healthy again`, async () =>
+      (await bootstrap('status', '-q')).status === 0 ? true : undefined,
+    );
+    expect(await nodesWithAddress()).toHaveLength(1);
+  });
+
+  test('move their address before etcd and the API server of its node restart', async () => {
+    edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
+    const away = await longestOutage(PORT, async () => must(await bootstrap('apply', '--yes')));
+    figure(SCENARIO, 'longest outage of the API while a flag of etcd changes', away.api, 's');
+    // the Lease of kube-vip would expire after 5 s
+    expect(away.api).toBeLessThan(5);
+    expect(await nodesWithAddress()).toHaveLength(1);
+  });
+
+  test('assign their address again after a power failure of all machines', async () => {
+    for (const node of NAMES) await rig('kill', node);
+    for (const node of NAMES) await rig('start', node);
+    const on = performance.now();
+    await until('the API responds at its address again', () => apiResponds(PORT), 300);
+    figure(SCENARIO, 'from power-on until the address works again', (performance.now() - on) / 1000, 's');
+    await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
+    await until('the Service responds again', async () => webAnswers().then(() => true as const));
+  });
+});

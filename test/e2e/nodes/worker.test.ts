@@ -1,0 +1,81 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { ensureCluster, must } from '../support/cluster.ts';
+import { figure } from '../support/figures.ts';
+import { OUT } from '../support/first-boot.ts';
+import { kubectl, kubeJson } from '../support/kube.ts';
+import { admin, rig } from '../support/rig.ts';
+import { until } from '../support/until.ts';
+import { joinWorker, newWorkerHost, removeWorker, WORKER, waitForWorker } from '../support/worker.ts';
+
+describe('`kubeadm join` adds a worker', { timeout: 10 * 60_000 }, () => {
+  beforeAll(async () => {
+    await ensureCluster();
+    await newWorkerHost();
+  });
+  afterAll(removeWorker);
+
+  test('with the command that `token create` prints', async () => {
+    const began = performance.now();
+    const joined = await joinWorker();
+    expect(joined.command).toMatch(
+      /^kubeadm join 10\.99\.0\.10:6443 --token \S+ --discovery-token-ca-cert-hash sha256:[0-9a-f]{64}$/,
+    );
+    expect(joined.stdout + joined.stderr).toContain('This node has joined the cluster');
+    figure('worker', '`token create` and `kubeadm join`', (performance.now() - began) / 1000, 's');
+    await waitForWorker();
+    figure('worker', 'from `token create` to a Ready node', (performance.now() - began) / 1000, 's');
+  });
+
+  test('its kubelet gets a client certificate without manual approval', async () => {
+    const { items } = await kubeJson('get', 'csr');
+    const csr = items.find((it: { spec: { username: string } }) => it.spec.username.startsWith('system:bootstrap:'));
+    expect(csr.status.conditions).toContainEqual(expect.objectContaining({ type: 'Approved', status: 'True' }));
+    expect(csr.status.certificate).toBeTruthy();
+  });
+
+  test('a pod runs there, and `kubectl logs` and `kubectl exec` work', async () => {
+    await until('the default service account', async () => kubectl('get', 'serviceaccount', 'default'));
+    await kubectl('run', 'web', '--image=nginx', '--image-pull-policy=IfNotPresent', '--restart=Never');
+    await kubectl('wait', '--for=condition=Ready', 'pod/web', '--timeout=120s');
+    expect((await kubeJson('get', 'pod', 'web')).spec.nodeName).toBe('w1');
+    const { status } = await kubeJson('get', 'pod', 'web');
+    // creates a line in its log
+    const page = await admin('curl', '-sS', '--max-time', '10', `http://${status.podIP}/e2e`);
+    expect(page).toBeDefined();
+    expect(await kubectl('logs', 'web')).toContain('GET /e2e');
+    // the image contains no other program; a second nginx in the same pod reports that its port is in use
+    await expect(kubectl('exec', 'web', '--', '/usr/local/bin/nginx')).rejects.toThrow(
+      /:80: bind: address already in use/,
+    );
+    await kubectl('delete', 'pod', 'web', '--now');
+  });
+
+  test('also for pods on control-plane nodes', async () => {
+    expect(await kubectl('-n', 'kube-system', 'exec', 'etcd-cp1', '--', 'etcdctl', 'version')).toMatch(
+      /etcdctl version: 3\./,
+    );
+    expect(await kubectl('-n', 'kube-system', 'logs', 'etcd-cp1', '--tail=1')).not.toBe('');
+  });
+});
+
+describe('`user-data --workers` adds any number of workers', { timeout: 10 * 60_000 }, () => {
+  beforeAll(ensureCluster);
+  afterAll(removeWorker);
+
+  test('a machine joins at its first boot with its own host name, and is not reported as a change', async () => {
+    must(await bootstrap('user-data', '--workers', 'pool1', '--out', OUT));
+    const metaData = join(OUT, 'pool1-meta-data');
+    writeFileSync(metaData, `instance-id: ${WORKER}\nlocal-hostname: ${WORKER}\n`);
+    await rig('fresh', WORKER);
+    await rig('seed', WORKER, join(OUT, 'pool1.yaml'), metaData);
+    const began = performance.now();
+    await rig('start', WORKER);
+    await waitForWorker();
+    figure('worker', 'from power-on with user-data to a Ready node', (performance.now() - began) / 1000, 's');
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+    expect(await bootstrap('status', '-q')).toMatchObject({ status: 0 });
+  });
+});

@@ -1,0 +1,31 @@
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { ensureClusterWith, must, NO_SHUTDOWN_DELAY } from '../support/cluster.ts';
+import { speedFigure } from '../support/figures.ts';
+import { rig } from '../support/rig.ts';
+import { expectNoClientErrors } from '../support/rotation.ts';
+import { withTestClients } from '../support/test-clients.ts';
+import { addWorker, newHost } from '../support/worker.ts';
+
+const SCENARIO = 'rotate-ca, undisturbed';
+
+describe('all CAs are rotated with one command', { timeout: 60 * 60_000 }, () => {
+  beforeAll(async () => {
+    await ensureClusterWith(NO_SHUTDOWN_DELAY);
+    await newHost('w2');
+    await addWorker();
+  });
+  afterAll(async () => {
+    must(await bootstrap('nodes', 'remove', 'w2', '--yes'));
+    await rig('kill', 'w2');
+  });
+
+  test('with a worker, while a client writes', { tags: ['speed'] }, async () => {
+    const seen = await withTestClients(async () => {
+      const ran = must(await bootstrap('certs', 'rotate-ca', 'all', '--apply', '--yes', '--restart-workloads'));
+      speedFigure('`rotate-ca all` with a worker', ran.seconds);
+    });
+    expectNoClientErrors(SCENARIO, seen);
+    expect((await bootstrap('status')).stdout).toContain('No problems found');
+  });
+});

@@ -1,0 +1,72 @@
+import { renameSync } from 'node:fs';
+import { join } from 'node:path';
+import { beforeAll, describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { must, NAMES, sshToRig } from '../support/cluster.ts';
+import { figure, speedFigure } from '../support/figures.ts';
+import { kubectl, staticPods } from '../support/kube.ts';
+import { createWithKubeadm, newKubeadmHosts } from '../support/kubeadm.ts';
+import { CLUSTER, HOME } from '../support/places.ts';
+import { inHost } from '../support/rig.ts';
+import { until } from '../support/until.ts';
+
+const SCENARIO = 'kubeadm';
+const MANIFESTS = '/etc/kubernetes/manifests';
+
+/** Returns the SHA-256 of each configuration file of the control plane, by host. */
+const sums = (): Promise<readonly string[]> =>
+  Promise.all(
+    NAMES.map((name) =>
+      inHost(name, 'find /etc/kubernetes /var/lib/kubelet/config.yaml -type f | sort | xargs sha256sum'),
+    ),
+  );
+
+describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
+  beforeAll(newKubeadmHosts);
+
+  test('is created one node at a time', { tags: ['speed'] }, async () => {
+    const began = Date.now();
+    await createWithKubeadm();
+    figure(SCENARIO, '`kubeadm init` and two `join`, total', (Date.now() - began) / 1000, 's');
+    const pods = await until('12 of 12 static pods are Ready', async () => {
+      const found = await staticPods();
+      return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
+    });
+    const lastReady = Math.max(...pods.map(({ ready = '' }) => Date.parse(ready)));
+    speedFigure('first boot with kubeadm, until 12 of 12 pods are Ready', (lastReady - began) / 1000);
+  });
+
+  test('is converted with its manual changes, without a change on the nodes', async () => {
+    await kubectl('create', 'configmap', 'before', '--from-literal=a=b');
+    await inHost('cp2', `sed -i 's/^    - --leader-elect=true/&\\n    - --v=3/' ${MANIFESTS}/kube-scheduler.yaml`);
+    const before = await sums();
+    // `bootstrap` generates a different admin.conf in the cluster directory
+    const kubeconfig = join(HOME, 'kubeadm.conf');
+    renameSync(join(CLUSTER, 'admin.conf'), kubeconfig);
+    const set = `spec.ssh=${JSON.stringify(sshToRig())}`;
+    const read = must(await bootstrap('init', '--from-cluster', kubeconfig, '--set', set));
+    figure(SCENARIO, '`init --from-cluster`', read.seconds, 's');
+    expect(await sums()).toEqual(before);
+  });
+
+  test('is adopted one node at a time, without loss of data', async () => {
+    const { stderr, seconds } = must(await bootstrap('apply', '--yes'));
+    figure(SCENARIO, '`apply`, which adopts the cluster', seconds, 's');
+    expect(stderr).toContain('One at a time: ');
+    expect(await kubectl('get', 'configmap', 'before', '-o', 'jsonpath={.data.a}')).toBe('b');
+    expect(await inHost('cp2', `grep -c -- --v=3 ${MANIFESTS}/kube-scheduler.yaml`)).toBe('1\n');
+    expect(await bootstrap('plan')).toMatchObject({ status: 0 });
+    expect((await bootstrap('status')).stdout).toContain('No problems found');
+  });
+
+  test('is restored from a snapshot, although its etcd image has no etcdutl', async () => {
+    expect(await inHost('cp1', 'ls /proc/$(pgrep -xo etcd)/root/usr/local/bin')).toBe('etcd\netcdctl\n');
+    const snapshot = join(HOME, 'kubeadm.db');
+    expect(must(await bootstrap('etcd', 'snapshot', '--out', snapshot)).stdout).toContain(
+      'verified: it can be restored',
+    );
+    await kubectl('delete', 'configmap', 'before');
+    must(await bootstrap('etcd', 'restore', snapshot, '--yes'));
+    expect(await kubectl('get', 'configmap', 'before', '-o', 'jsonpath={.data.a}')).toBe('b');
+  });
+});

@@ -1,0 +1,53 @@
+import { stringify } from 'yaml';
+import { checkPod, type Where } from '../../src/render/static-pods/check-pod.ts';
+import { readPods } from '../../src/render/static-pods/read-pods.ts';
+import type { StaticPod } from '../../src/render/static-pods/static-pod.ts';
+import { type Diagnostic, describeFault } from '../../src/util/errors.ts';
+import { emitYaml } from '../../src/util/yaml-emit.ts';
+
+export const WHERE: Where = { via: 'file', node: 'node01', minor: 36 };
+
+/** `error pod.yaml:1:2: path: message; hint`, without the place where `short`. */
+export function lines(faults: readonly Diagnostic[]): readonly string[] {
+  return faults.map((fault) => `${fault.severity} ${describeFault(fault)}`);
+}
+
+export function short(faults: readonly Diagnostic[]): readonly string[] {
+  return lines(faults).map((line) => line.replace(/pod\.yaml:\d+:\d+: /, ''));
+}
+
+export function read(text: string) {
+  return readPods({ file: 'pod.yaml', text });
+}
+
+/** The manifest as it lies on a node, but for its digests. */
+export function emitPod(pod: StaticPod): string {
+  return emitYaml(pod.manifest);
+}
+
+/** A pod `web` with `spec` laid over one container. */
+export function manifest(spec: object = {}, metadata: object = {}): object {
+  return {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name: 'web', ...metadata },
+    spec: { containers: [container()], ...spec },
+  };
+}
+
+export function container(more: object = {}): object {
+  return { name: 'c', image: 'nginx:1.29', ...more };
+}
+
+export function podOf(object: object): StaticPod {
+  const { pods, faults } = read(stringify(object));
+  const [pod] = pods;
+  if (!pod || pods.length > 1) throw new Error(`${pods.length} pods: ${lines(faults).join('\n')}`);
+  return pod;
+}
+
+/** All that is said of an object on its way to one node, in short. */
+export function told(object: object, where: Partial<Where> = {}): readonly string[] {
+  const { pods, faults } = read(stringify(object));
+  return short([...faults, ...pods.flatMap((pod) => checkPod(pod, { ...WHERE, ...where }))]);
+}
