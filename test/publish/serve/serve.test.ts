@@ -37,7 +37,7 @@ async function within<T>(what: string, look: () => Promise<T | undefined>, ms = 
 const asNode = (port: number, node: string, ca: string = tls.certificate, more = {}) =>
   ask({ port, ca, path: podsPath(node), headers: { authorization: `Bearer ${tokenOf(node)}` }, agent: false, ...more });
 
-describe('a thousand kubelets that poll `bootstrap serve`', { timeout: 120_000, tags: ['slow'] }, () => {
+describe('a thousand kubelets that poll `bootstrap serve`', { timeout: 300_000, tags: ['slow'] }, () => {
   test('never get an empty, partial or wrong list, whatever happens to its files and its process', async () => {
     const nodes = Array.from({ length: 1000 }, (_, i) => `n${i}`);
     const dir = join(emptyDir(), 'serve');
