@@ -22,7 +22,7 @@ test.runIf(HAS_TOOLS).each(SEEDS)(
 );
 
 test('a failing sequence is shortened to the steps and faults that it needs', async () => {
-  const steps = sequenceOf(1, 5);
+  const steps = sequenceOf(1, 5).map((step, call) => ({ ...step, call }));
   const [, needed, , , last] = steps;
   const shortest = await shorten(steps, async (fewer) => fewer.some(({ call }) => call === needed?.call));
   expect(shortest).toEqual([{ ...needed, fault: undefined }, last]);
