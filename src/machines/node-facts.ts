@@ -125,7 +125,7 @@ const readRevision = ([number, digest = '', at = '', by = '', word]: Fields) => 
   at,
   /** `user@host` that installed it. */
   by,
-  /** It failed its health checks and was rolled back, so it is not a default rollback target. */
+  /** It was rolled back, by a user or after failed health checks, so it is not a default rollback target. */
   ...(word === 'taken-back' && { takenBack: true }),
 });
 

@@ -120,7 +120,7 @@ function rejectExpired(node: string, { wanted: [path] }: Expired): void {
 
 /**
  * The default target of a rollback. If a revision is in progress and not confirmed, that is the current revision. Otherwise it is
- * the newest older revision with different files, except revisions that were rolled back because their health checks failed.
+ * the newest older revision with different files, except revisions that were rolled back.
  */
 function before({ revisions, current, transaction }: NodeFacts): number | undefined {
   if (transaction && transaction.state !== 'preparing') return current;

@@ -105,6 +105,11 @@ finish_commit() {
   stop_rollback_timer
   # earlier releases leave `unproven` in revisions that they commit
   try rm -f -- "$state/reverted" "$state/held-back" "$state/revisions/$tx_from/unproven" "$state/revisions/$tx_to/unproven" || return 1
+  # after the next change, `rollback` must not return to a revision that this rollback has left
+  for revision in "$state"/revisions/[0-9]*; do
+    is_number "${revision##*/}" && [ "${revision##*/}" -gt "$tx_to" ] && [ "${revision##*/}" -le "$tx_from" ] || continue
+    { : >"$revision/taken-back"; } 2>/dev/null || : # ignored on a full disk
+  done
   prune "$tx_to"
   trash "$tx" || return 1
   try sync -- "$state"

@@ -21,6 +21,19 @@ test.runIf(HAS_TOOLS).each(SEEDS)(
   },
 );
 
+test.runIf(HAS_TOOLS)(
+  'a second rollback, killed half way, returns all nodes to the files from before the last change',
+  { timeout: 15 * 60_000 },
+  async () => {
+    const rollback = { command: 'rollback', variant: 2, call: 220, node: 0 } as const;
+    const failure = await play([
+      { ...rollback, fault: undefined },
+      { ...rollback, fault: 'killed' },
+    ]);
+    expect(failure?.error).toBeUndefined();
+  },
+);
+
 test('a failing sequence is shortened to the steps and faults that it needs', async () => {
   const steps = sequenceOf(1, 5).map((step, call) => ({ ...step, call }));
   const [, needed, , , last] = steps;

@@ -1,7 +1,7 @@
 import { seededRandom } from '../../support/random.ts';
 
 /** The commands, and about how many remote calls each makes on three nodes. */
-const CALLS = { apply: 250, rollback: 200, upgrade: 400, rotation: 1200, members: 400, restore: 150 } as const;
+const CALLS = { apply: 500, rollback: 330, upgrade: 950, rotation: 1200, members: 1200, restore: 200 } as const;
 export type Command = keyof typeof CALLS;
 
 const FAULTS = ['killed', 'killed', 'power failure', 'lost connection', 'outdated directory'] as const;
