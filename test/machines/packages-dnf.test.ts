@@ -28,11 +28,12 @@ describe('with dnf', () => {
     return { box, packages: packagesOf(box), calls: () => readFileSync(log, 'utf8') };
   };
 
-  test('version 5, as in Fedora 41, a kubelet is fetched', async () => {
-    const { packages } = recording(
+  test('version 5, as in Fedora 41, downloads the kubelet', async () => {
+    const { packages, calls } = recording(
       `*--disableexcludes*) echo 'Unknown argument "--disableexcludes=kubernetes"'; exit 2 ;;`,
     );
     await packages.prepare('kubelet', '1.36.6', named('kubelet'));
+    expect(calls()).toContain('install --downloadonly kubelet-1.36.6\n');
   });
 
   test('crictl is installed with the kubelet', async () => {
@@ -70,10 +71,11 @@ describe('with dnf', () => {
   });
 
   test('the key of a repository is fetched again if a signature check fails', async () => {
-    const { box, packages } = recording(`*) [ -e "$0.renewed" ] || ${dnf('expired key')} ;;`);
+    const { box, packages, calls } = recording(`*) [ -e "$0.renewed" ] || ${dnf('expired key')} ;;`);
     box.write('/etc/yum.repos.d/kubernetes.repo', '[kubernetes]\ngpgkey=https://example.com/key\n');
     program(join(box.dir, 'bin/rpm'), `[ "$*" != "--import https://example.com/key" ] || : >"\${0%/*}/dnf.renewed"`);
     await packages.prepare('kubelet', '1.36.6', named('kubelet'));
+    expect(calls().match(/--downloadonly kubelet/g)).toHaveLength(2);
   });
 
   test('an expired key is replaced by that of the newest minor version, or the error says what to set', async () => {

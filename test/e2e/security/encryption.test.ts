@@ -10,6 +10,7 @@ import { inHost } from '../support/rig.ts';
 import { expectNoClientErrors, journal, killInPhase } from '../support/rotation.ts';
 import { storedInEtcd } from '../support/stored.ts';
 import { withTestClients } from '../support/test-clients.ts';
+import { until } from '../support/until.ts';
 
 const SCENARIO = 'encryption';
 const COMMAND = ['encryption', 'rotate', '--apply', '--yes'];
@@ -99,6 +100,7 @@ describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 },
     expect(prefixes(await storedInEtcd('/registry/')).size).toBe(0);
     expect(await password()).toBe(WORD);
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
-    expect(await bootstrap('status', '-q')).toMatchObject({ status: 0 });
+    // the kubelet reports the last API server as ready some seconds after the rollout
+    await until('`status` reports no problems', async () => (await bootstrap('status')).status === 0 || undefined, 30);
   });
 });

@@ -110,7 +110,8 @@ describe('the lock of a node', () => {
     await agent.lock(ANN);
     const staged = put(agent, sample('one'));
     for (let i = 0; i < 5; i++) await agent.keepLock();
-    await staged;
+    expect(await staged).toBe(1);
+    expect((await facts(agent)).lock).toMatchObject({ who: ANN });
   });
 });
 
