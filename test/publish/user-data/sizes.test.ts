@@ -83,8 +83,8 @@ describe('user-data that is too large', () => {
 
   test('is small enough after following the advice', async () => {
     for (const provider of ['aws', 'oracle'] as const) {
-      await made('ecdsa', { provider });
-      await made('rsa', { provider, secrets: fetch });
+      expect((await made('ecdsa', { provider })).leftOut).toEqual([]);
+      expect((await made('rsa', { provider, secrets: fetch })).leftOut).toEqual([]);
     }
   });
 
