@@ -106,7 +106,8 @@ async function untilAlerts(...expected: readonly string[]): Promise<void> {
       expect(found).toEqual(expected.map((alert) => `firing ${alert}`));
       return true;
     },
-    240,
+    // after a long outage of its member, an API server can need more than four minutes to connect again
+    480,
   );
 }
 
