@@ -301,7 +301,7 @@ async function runPhase(
 }
 
 /** @returns nodes that became unreachable, with the reason */
-export async function place(
+async function place(
   run: RotationRun,
   rendered: RenderedDirectory,
   connections: Connections,
@@ -356,7 +356,7 @@ function warnOnce(onEvent: Run['onEvent']) {
 }
 
 /** Writes the progress to disk before the next action. */
-export async function saveJournal(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
+async function saveJournal(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
   await writeJournal(run.store, journal);
   return journal;
 }
@@ -425,7 +425,7 @@ export async function restoreRotation(
  * Applies the current phase to workers, several in parallel, and checks each. Unreachable ones are reported, and must be updated
  * before the next phase that would disconnect them.
  */
-export async function updateWorkers(
+async function updateWorkers(
   run: RotationRun,
   rendered: RenderedDirectory,
   connections: Connections,
