@@ -55,7 +55,9 @@ test('a folder is reached through the modules that other folders use; only its o
   const inner = sourcesIn('test').flatMap(({ file, imports }) =>
     imports
       .filter((path) => !open.has(path) && folderOf(path) !== folderOf(file))
-      // nobody is above the command line: its texts are there for all
+      // shared helpers build the fixtures of several folders
+      .filter(() => folderOf(file) !== 'support')
+      // no folder imports the command line, so all tests may use its texts
       .filter((path) => !['cli', 'build'].includes(folderOf(path)))
       .map((path) => `${file} reaches into ${path}`),
   );

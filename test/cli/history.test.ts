@@ -36,7 +36,12 @@ test('a change is in the history while it runs, and then with its result', async
 
 test('a change is listed as failed if its command fails afterwards', async () => {
   const { data, at } = site();
-  const input = { cluster: { nodes: [], workers: [], etcd: {} }, rendered: {}, space: {}, needed: new Set() };
+  const input = {
+    cluster: { controlPlaneNodes: [], workers: [], etcd: {} },
+    rendered: {},
+    space: {},
+    needed: new Set(),
+  };
   const run = startRun('bootstrap apply', { signal: new AbortController().signal, onEvent: () => {} });
   const command = withConnections(
     run,

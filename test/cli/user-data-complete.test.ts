@@ -96,6 +96,20 @@ describe('spec.packages in user-data', () => {
     expect(boot.systemctl()).toContain('enable --now containerd.service');
   });
 
+  test('changes SELinux and firewalld only if the cluster file asks for it', () => {
+    const modeAfterBoot = (isPermitted: boolean) => {
+      const containerd = '{dnfRepository: "https://127.0.0.1:1/docker.repo"}';
+      const boot = machineFor(cluster(`packages: {containerd: ${containerd}, permissiveSelinux: ${isPermitted}}`));
+      mkdirSync(boot.at('/etc/selinux'), { recursive: true });
+      writeFileSync(boot.at('/etc/selinux/config'), 'SELINUX=enforcing\n');
+      const hasFirewalld = boot.read('/etc/bootstrap/install.sh').includes('firewall-cmd');
+      expect(boot.run(withDnf(boot))).toMatchObject({ status: 0 });
+      return [boot.read('/etc/selinux/config'), hasFirewalld];
+    };
+    expect(modeAfterBoot(false)).toEqual(['SELINUX=enforcing\n', false]);
+    expect(modeAfterBoot(true)).toEqual(['SELINUX=permissive\n', true]);
+  });
+
   test('downloads and verifies a single file', () => {
     const from = (sha256: string) => {
       const boot = machineFor(

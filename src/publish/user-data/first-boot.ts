@@ -118,6 +118,8 @@ export interface InstallScripts {
   readonly install: string;
   /** Defines `prepare_machine`; part of `install`. */
   readonly machine: string;
+  /** The part of `machine` for firewalld and SELinux. */
+  readonly redHat: string;
   /** An additional part of `install` that downloads the payload. */
   readonly fetch: string;
   /** An additional part of `install` that installs an offline bundle. */
@@ -141,6 +143,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   // these have multi-line strings
   const whole = (name: string) => readScript(join(packageDir, 'templates/node', name)).replace(/^ *(?:#.*)?\n/gm, '');
   const parts = {
+    redHat: read('node/red-hat.sh'),
     fetch: read('user-data/fetch.sh'),
     bundle: read('user-data/bundle.sh'),
     packages: read('user-data/packages.sh'),
@@ -148,6 +151,12 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     backup: onlyFunctions(whole('node.sh'), ['do_backup', 'do_try_snapshot']),
   };
   return { install, machine, ...parts, small: { install: shorter(install), machine: shorter(machine), ...parts } };
+}
+
+/** The shorter scripts for a cluster that changes neither firewalld nor SELinux. */
+export function withoutRedHat(scripts: InstallScripts): InstallScripts {
+  const { install, machine, redHat } = scripts;
+  return { ...scripts, install: install.replace(redHat, ''), machine: machine.replace(redHat, '') };
 }
 
 /** Removing indentation is safe: the scripts contain no here-documents and no multi-line strings. */

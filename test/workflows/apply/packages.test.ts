@@ -51,7 +51,7 @@ test('a kubelet is upgraded to another minor version only after its node was dra
     unreachable: new Map(),
   } as unknown as Connections;
   const cluster = {
-    nodes: [],
+    controlPlaneNodes: [],
     version: { text: 'v1.36.6', minor: 36, patch: 6 },
     packages: { kubelet: { kind: 'repository', name: 'kubelet' }, drain: true, containerdVersion: '' },
   } as unknown as Cluster;

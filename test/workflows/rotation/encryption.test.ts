@@ -46,7 +46,7 @@ async function rotating(phase: 'trust' | 'encrypt') {
   await writeJournal(store, journal);
   const run = {
     store,
-    loaded: { cluster: { nodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
+    loaded: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
     settings: { subjects: ['encryption'] },
   } as unknown as RotationRun;
   const takeBack = async () => turnBack(run, await beginRotation(run, { rollback: true }));

@@ -29,7 +29,7 @@ vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
   findStaleDirectory: () => undefined,
 }));
 vi.mock(import('../../../src/operation/connections.ts'), () => ({
-  rejectStaleCopy: async () => undefined,
+  apisOf: () => [],
   withConnections: async (_run, { machines = new Set() }, work) => {
     const workers = [...machines].filter((name) => name.startsWith('w'));
     const unreachable = new Map(
@@ -76,7 +76,7 @@ function started(subjects: readonly Subject[]) {
       cluster: {
         version: {},
         etcd: { kind: 'external' },
-        nodes: [{ name: 'cp1' }],
+        controlPlaneNodes: [{ name: 'cp1' }],
         workers: [{ name: 'w1' }, { name: 'w2' }],
       },
     },
