@@ -1,17 +1,17 @@
 import { setMaxListeners } from 'node:events';
 import { join } from 'node:path';
 import { closeAllNow } from '../machines/open-transport.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import { type Run, startRun } from '../operation/run.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
 import { checkTimeoutFactor, withSlowHint } from '../util/timeouts.ts';
-import { renderClusterDirectory } from '../workflows/cluster-directory.ts';
-import type { Workspace } from '../workflows/load-cluster.ts';
-import { type Run, startRun } from '../workflows/run.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { Interrupted, reportFaults } from './format.ts';
 import { atMostEvery, type Io, onSignal, outlivingStreams } from './io.ts';
+import { Interrupted, reportFaults } from './output/format.ts';
 import { openCluster, packageVersion, VERSION_FILE } from './workspace.ts';
 
 /** Opens a cluster, and renders the files that its nodes should have without writing anything. */
@@ -70,7 +70,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
 }
 
 /** Milliseconds between two progress lines without a terminal. */
-const RARELY = 15_000;
+const PROGRESS_INTERVAL_MS = 15_000;
 
 /** Shortens a text to one line of the terminal. */
 function cutLine({ columns }: Pick<Io, 'columns'>, text: string): string {
@@ -79,7 +79,7 @@ function cutLine({ columns }: Pick<Io, 'columns'>, text: string): string {
 
 /** Shows what the command is waiting for: in one line that is overwritten, or at intervals without a terminal. */
 export function waitingLine(io: Io): (text: string) => void {
-  const isDue = atMostEvery(RARELY);
+  const isDue = atMostEvery(PROGRESS_INTERVAL_MS);
   return (text) => {
     if (!io.interactive && isDue('')) {
       io.progress('');
@@ -109,7 +109,7 @@ function showProgress(io: Io): Run['onEvent'] {
     show();
   };
   const briefly = (text: string) => (io.interactive ? io.progress(cutLine(io, text)) : say(text));
-  const isDue = atMostEvery(RARELY);
+  const isDue = atMostEvery(PROGRESS_INTERVAL_MS);
   const wait = (node: string, why: string, pending: readonly string[]) => {
     const text = `${why} ${pending[0] ?? ''}${pending.length > 1 ? ` (+${pending.length - 1})` : ''}`;
     if (!io.interactive && isDue(node)) line(node, text);

@@ -1,14 +1,21 @@
 import { dirname, resolve } from 'node:path/posix';
-import { type Bundle, type BundleDirectory, type BundleFile, type FileEffect, makeBundle } from '../bundle/bundle.ts';
 import { valuesByName } from '../kubernetes/command-line.ts';
 import type { Component } from '../kubernetes/component.ts';
 import { minorFacts } from '../kubernetes/facts.ts';
 import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/file-flags.ts';
+import {
+  type FileEffect,
+  makeNodeFiles,
+  type NodeDirectory,
+  type NodeFile,
+  type NodeFiles,
+} from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Mount, mountsOf, onHost } from './check/mounts.ts';
 import type { PlannedPod } from './context.ts';
+import { manifestPath, type NodeDraft } from './draft-node.ts';
 import { etcdOwner } from './etcd-user.ts';
 import type { FlagUse } from './flag-use.ts';
 import {
@@ -25,18 +32,17 @@ import {
 } from './layout.ts';
 import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './named-files.ts';
 import { ROOT } from './node-files.ts';
-import { manifestPath, type NodeDraft } from './plan-node.ts';
 import { inputsDigest, isStartFile, stampPod } from './stamp.ts';
 import { stampStaticPods } from './static-pods/plan-static-pods.ts';
 import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
 import { podUrl } from './view/kubelet.ts';
 
-type PlainFile = Omit<BundleFile, 'effect'>;
+type PlainFile = Omit<NodeFile, 'effect'>;
 
 /** The result of rendering a node's plan. */
 interface NodeOutput {
-  readonly bundle: Bundle;
+  readonly bundle: NodeFiles;
   /** Pods that its kubelet gets by URL. */
   readonly served: readonly JsonMap[];
 }
@@ -74,11 +80,11 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
     ...running.map(({ pod, podName, data }) => manifest(manifestFile(pod), emitYaml(data), podName)),
   ];
   const withEffects = [
-    ...files.map((file): BundleFile => ({ ...file, effect: effectOf(file.path, starts, kubelet) })),
+    ...files.map((file): NodeFile => ({ ...file, effect: effectOf(file.path, starts, kubelet) })),
     ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
   ];
   return {
-    bundle: makeBundle(node.name, directories(plan), [...withEffects, ...manifests]),
+    bundle: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
     served: own
       .filter(({ via, isStopped }) => via === 'http' && !isStopped)
       .sort((a, b) => (a.podName < b.podName ? -1 : 1))
@@ -87,7 +93,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
 }
 
 /** A manifest of a pod; without one, it is only stored. */
-const manifest = (path: string, text: string, pod?: string): BundleFile => ({
+const manifest = (path: string, text: string, pod?: string): NodeFile => ({
   path,
   content: Buffer.from(text),
   mode: 0o600,
@@ -108,8 +114,8 @@ function effectOf(
   return isForKubelet ? { kind: 'kubelet' } : { kind: 'none' };
 }
 
-function directories({ input: { cluster, node }, pods, staticPods, pkiFiles }: NodeDraft): readonly BundleDirectory[] {
-  const directory = (path: string, mode: number): BundleDirectory => ({ path, mode, owner: ROOT });
+function directories({ input: { cluster, node }, pods, staticPods, pkiFiles }: NodeDraft): readonly NodeDirectory[] {
+  const directory = (path: string, mode: number): NodeDirectory => ({ path, mode, owner: ROOT });
   const holds = (dir: string) => pkiFiles.some(({ path }) => isWithin(path, dir));
   const isStopped = staticPods.some((pod) => pod.isStopped && pod.via === 'file');
   const isEtcd = node.role === 'control-plane' && cluster.etcd.kind === 'local';

@@ -1,6 +1,6 @@
-import { type ApiClient, conditionOf, isMissing, isSuccess, messageOf, reasonOf } from '../health/api-client.ts';
-import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../health/api-retry.ts';
-import { podsOn, watchObjects } from '../health/api-watch.ts';
+import { type ApiClient, conditionOf, isMissing, isSuccess, messageOf, reasonOf } from '../clients/api-client.ts';
+import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
+import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
@@ -49,7 +49,7 @@ export async function drainNode(
   const podsToEvict = async (): Promise<readonly JsonMap[]> => {
     const pods = await evictablePods(api, node, signal);
     const losses = pods.filter((pod) => !isEnding(pod)).flatMap(lossOf);
-    if (!force) refuseLosses(node, losses);
+    if (!force) rejectLosses(node, losses);
     const news = losses.filter((loss) => !told.has(loss));
     for (const loss of news) told.add(loss);
     if (news.length) onOverride?.(news);
@@ -197,7 +197,7 @@ function lossOf(pod: JsonMap): readonly string[] {
   ];
 }
 
-function refuseLosses(node: string, losses: readonly string[]): void {
+function rejectLosses(node: string, losses: readonly string[]): void {
   if (!losses.length) return;
   const message = [`draining ${node} would lose pods or data:`, ...losses.map((loss) => `  ${loss}`)].join('\n');
   throw new BootstrapError('refused', message, { hint: 'move them first, or accept this with --force' });

@@ -1,9 +1,11 @@
+import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/formats.ts';
-import type { HttpClient } from '../health/https-client.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/stored-encryption.ts';
 import type { SnapshotFile } from '../machines/agent.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import type { Connections } from '../operation/connections.ts';
 import {
   IDENTITY,
   type Provider,
@@ -17,11 +19,9 @@ import type { PkiStore } from '../pki/store.ts';
 import { argValue } from '../render/flag-use.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { ownEncryption } from '../rollout/changes/etcd.ts';
-import type { ClusterChange } from '../rollout/changes/refusal.ts';
+import type { ClusterChange } from '../rollout/changes/rejection.ts';
 import { runningWith } from '../rollout/changes/running.ts';
 import { BootstrapError } from '../util/errors.ts';
-import type { RenderedDirectory } from './cluster-directory.ts';
-import type { Connections } from './connections.ts';
 
 export type Stored = Awaited<ReturnType<typeof storedIn>>[number];
 
@@ -158,7 +158,7 @@ export async function keepReading(
  * @param present the provider lists of the control-plane nodes
  * @throws BootstrapError `refused` if there is undecryptable data; `failed` if its key is missing in the cluster directory
  */
-export async function refuseUnread(
+export async function rejectUnread(
   store: PkiStore,
   where: string,
   unread: readonly ResourceEncryption[],

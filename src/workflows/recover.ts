@@ -3,7 +3,11 @@ import type { Cluster } from '../config/cluster.ts';
 import { ETCD_MANIFEST, factsRequest } from '../health/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../health/quorum.ts';
 import { begunRestore, hasRestored, type NodeFacts, type RestoreFacts } from '../machines/node-facts.ts';
-import { withNodeLocks } from '../machines/node-locks.ts';
+import { withChange } from '../operation/change.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { type Connections, refreshAll } from '../operation/connections.ts';
+import type { Workspace } from '../operation/load-cluster.ts';
+import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
 import { openPkiStore } from '../pki/store.ts';
 import { desiredMembers, isAt } from '../rollout/control-plane/members.ts';
@@ -13,13 +17,9 @@ import { isoSeconds, listed } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { type Applied, type ApplyClusterRequest, apply, recovery } from './apply/apply.ts';
-import { renderClusterDirectory } from './cluster-directory.ts';
-import { type Connections, refreshAll, withConnections } from './connections.ts';
 import { unreadable } from './encryption-status.ts';
-import { type RestorePoint, readSnapshotFile, restore, unfinished } from './etcd/restore.ts';
+import { findUnfinishedRestore, type RestorePoint, readSnapshotFile, restore } from './etcd/restore.ts';
 import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn } from './etcd/snapshot.ts';
-import type { Workspace } from './load-cluster.ts';
-import type { Run } from './run.ts';
 
 /** The state of the etcd data, read from the machines without the API. */
 export type EtcdDataState =
@@ -73,9 +73,9 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   if (cluster.etcd.kind === 'external') return apply(run, request);
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const input = { space, cluster, rendered, needed: new Set<string>() };
-  const { damage, file } = await withConnections(run, input, async (connections) => {
+  const { damage, file } = await withChange(run, input, async (connections) => {
     await refreshAll(connections);
-    await wake(run, connections);
+    await startLateMembers(run, connections);
     const found = await run.step('checking the etcd data', () => damageOf(cluster, connections));
     if (found.kind === 'away') throw mayLive(found.nodes);
     const snapshot = request.from ?? snapshotFor(space, found);
@@ -94,7 +94,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const isAwaited = damage.kind === 'unfinished' && damage.restore.state === 'awaited';
   if (damage.kind !== 'all' && !isAwaited) {
     const begun = damage.kind === 'unfinished' ? damage.begun : new Map<string, RestoreFacts>();
-    const isAnew = damage.kind === 'quorum' || damage.isShort || !unfinished([...begun.values()], sha256);
+    const isAnew = damage.kind === 'quorum' || damage.isShort || !findUnfinishedRestore([...begun.values()], sha256);
     // restoring only some of the members would create a second cluster
     const nodes = new Set([...begun.keys(), ...(isAnew ? damage.holders : [])]);
     await restore(run, { ...restored, nodes, isAnew });
@@ -104,7 +104,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const unread = await run.step('finding encrypted objects in the snapshot', () =>
     unreadable(cluster, rendered, snapshot, [lists]),
   );
-  const applied = await found(run, request, sha256, unread);
+  const applied = await createEmptyCluster(run, request, sha256, unread);
   if (unread.length)
     run.warn(
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
@@ -116,7 +116,12 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
 }
 
 /** Creates an empty cluster that can decrypt the content of the snapshot. */
-async function found(run: Run, request: RecoverRequest, sha256: string, unread: readonly ResourceEncryption[]) {
+async function createEmptyCluster(
+  run: Run,
+  request: RecoverRequest,
+  sha256: string,
+  unread: readonly ResourceEncryption[],
+) {
   const forget = await readAlso(openPkiStore(request.space.dir), unread);
   let isDecided = false;
   const onConfirmed = async () => {
@@ -139,7 +144,7 @@ const WAKE_SECONDS = scaled(30);
  * Starts members that did not start at boot because their disk was not mounted yet (templates/node/parts/boot.sh). If another
  * member's data is permanently lost, `apply` would wait for a quorum and never start them.
  */
-async function wake(run: Run, connections: Connections): Promise<void> {
+async function startLateMembers(run: Run, connections: Connections): Promise<void> {
   const { controlPlane, nodeClients } = connections;
   const looked = await Promise.all(
     controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
@@ -154,9 +159,7 @@ async function wake(run: Run, connections: Connections): Promise<void> {
   if (!late.length) return;
   const names = late.map(({ name }) => name);
   await run.step(`starting etcd on ${listed(names)}, whose disk was not mounted at boot`, async () => {
-    await withNodeLocks(late, run.who, () =>
-      Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST]))),
-    );
+    await Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST])));
     const look = async () => {
       await refreshAll(connections);
       const seen = await Promise.all(names.map((name) => nodeClients.get(name)?.etcd('answers')));
@@ -169,10 +172,10 @@ async function wake(run: Run, connections: Connections): Promise<void> {
 
 /** @throws BootstrapError `refused` if a restore would create a second cluster, or might lose the data of an unreachable member */
 export async function damageOf(
-  cluster: Pick<Cluster, 'nodes'>,
+  cluster: Pick<Cluster, 'controlPlaneNodes'>,
   { controlPlane, observer, unreachable }: Pick<Connections, 'controlPlane' | 'observer' | 'unreachable'>,
 ): Promise<EtcdDataState> {
-  const nodes = cluster.nodes.map(({ name }) => name);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const found = await survey({ controlPlane, nodes, hasOwnEtcd: true }, observer);
   const { members, leader, answering } = found.view.etcd;
   // a member that serves linearizable reads has a quorum, even if the other members are unreachable from here

@@ -2,8 +2,8 @@ import type { Format } from '../../src/publish/user-data/encode.ts';
 import { PROVIDERS, type ProviderName } from '../../src/publish/user-data/providers.ts';
 import { userDataOf } from '../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
-import { realBundles, SCRIPTS } from '../publish/user-data/scratch.ts';
 import { clusterOf, file } from '../support/spec.ts';
+import { realBundles, SCRIPTS } from '../support/user-data-machine.ts';
 
 /** Key types of a cluster with three control-plane nodes. All secrets are in the user-data. */
 const KEYS = [
@@ -32,7 +32,7 @@ type Sizes = (provider: ProviderName, format: Format) => Promise<{ readonly byte
 async function sizesOf(algorithm: string, serviceAccount: string): Promise<Sizes> {
   const spec = specOf(algorithm, serviceAccount);
   const cluster = clusterOf(file(spec));
-  const [node] = cluster.nodes;
+  const [node] = cluster.controlPlaneNodes;
   const [bundle] = await realBundles(spec);
   if (!node || !bundle) throw new Error('the spec has no nodes');
   return async (provider, format) => {

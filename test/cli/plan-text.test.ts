@@ -4,16 +4,15 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import type { Bundle } from '../../src/bundle/bundle.ts';
-import { planText } from '../../src/cli/plan-text.ts';
+import { planText } from '../../src/cli/output/plan-text.ts';
+import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { renderCluster } from '../../src/render/render.ts';
-import type { Plan } from '../../src/rollout/plan.ts';
-import { temporaryDirectory } from '../pki/tools.ts';
-import { clusterOf, contextFor, render, specOf } from '../render/fixtures.ts';
+import type { Plan } from '../../src/rollout/plan/types.ts';
+import { temporaryDirectory } from '../support/pki-tools.ts';
 import {
   bareNode,
   edited,
@@ -23,7 +22,8 @@ import {
   NOW,
   nodeWith,
   planOf,
-} from '../rollout/plan/plan-fixtures.ts';
+} from '../support/plan-fixtures.ts';
+import { clusterOf, contextFor, render, specOf } from '../support/render-fixtures.ts';
 
 const golden = fileURLToPath(new URL('../golden/plan', import.meta.url));
 const DAY = 864e5;
@@ -44,7 +44,7 @@ function onRecord(name: string, text: string): void {
     if (!line.startsWith('      ')) expect(line.length, line).toBeLessThanOrEqual(80);
 }
 
-const bundlesOf = async (more: object = {}, controlPlane = 3): Promise<readonly Bundle[]> =>
+const bundlesOf = async (more: object = {}, controlPlane = 3): Promise<readonly NodeFiles[]> =>
   (await render(specOf(controlPlane, more))).bundles;
 const bundles = await bundlesOf();
 const nodes = bundles.map((bundle) => nodeWith(bundle));

@@ -3,12 +3,12 @@ import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from '
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
-import { makeAptBox, sha256Of } from '../machines/apt-box.ts';
-import { type ScratchBoot, scratchBoot } from '../publish/user-data/scratch.ts';
 import { replay } from '../recorded/recorded.ts';
+import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
+import { type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;
@@ -94,6 +94,20 @@ describe('spec.packages in user-data', () => {
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
     expect(installed).toEqual(['kubelet-1.36.2', 'containerd', 'containerd.io', 'cri-tools']);
     expect(boot.systemctl()).toContain('enable --now containerd.service');
+  });
+
+  test('changes SELinux and firewalld only if the cluster file asks for it', () => {
+    const modeAfterBoot = (isPermitted: boolean) => {
+      const containerd = '{dnfRepository: "https://127.0.0.1:1/docker.repo"}';
+      const boot = machineFor(cluster(`packages: {containerd: ${containerd}, permissiveSelinux: ${isPermitted}}`));
+      mkdirSync(boot.at('/etc/selinux'), { recursive: true });
+      writeFileSync(boot.at('/etc/selinux/config'), 'SELINUX=enforcing\n');
+      const hasFirewalld = boot.read('/etc/bootstrap/install.sh').includes('firewall-cmd');
+      expect(boot.run(withDnf(boot))).toMatchObject({ status: 0 });
+      return [boot.read('/etc/selinux/config'), hasFirewalld];
+    };
+    expect(modeAfterBoot(false)).toEqual(['SELINUX=enforcing\n', false]);
+    expect(modeAfterBoot(true)).toEqual(['SELINUX=permissive\n', true]);
   });
 
   test('downloads and verifies a single file', () => {

@@ -2,17 +2,17 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
+import { openHttp } from '../../src/clients/https-client.ts';
 import { listens } from '../../src/health/component-health.ts';
 import { etcdReport } from '../../src/health/etcd-report.ts';
-import { openHttp } from '../../src/health/https-client.ts';
 import { etcdView } from '../../src/health/quorum.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { scriptError, scriptRun } from '../../src/machines/node-script.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { checkTimeoutFactor, withSlowHint } from '../../src/util/timeouts.ts';
-import { clusterOf, specOf } from '../render/fixtures.ts';
-import { BUNDLES, NOW, wellCluster } from './status-fixtures.ts';
+import { clusterOf, specOf } from '../support/render-fixtures.ts';
+import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
 
 afterEach(() => vi.unstubAllEnvs());
 
@@ -41,7 +41,9 @@ test('the factor lengthens the timeout of requests', async () => {
 
 test('the factor lengthens the timeout of scripts on nodes, and they can read it', async () => {
   vi.stubEnv('BOOTSTRAP_NODE_ROOT', '/nowhere');
-  const [node] = clusterOf(specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] })).nodes;
+  const [node] = clusterOf(
+    specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] }),
+  ).controlPlaneNodes;
   if (!node) throw new Error('no node');
   const transport = openTransport(node, '/nowhere');
   onTestFinished(() => transport.close());

@@ -2,19 +2,19 @@ import fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { expect, test } from 'vitest';
 import { statusData } from '../../src/cli/commands/status.ts';
-import { statusText } from '../../src/cli/status-text.ts';
+import { statusText } from '../../src/cli/output/status-text.ts';
 import type { Health } from '../../src/health/component-health.ts';
-import type { MirrorPod } from '../../src/health/mirror-pod.ts';
 import {
   type CertificateSeen,
   type NodeComponent,
   type NodeState,
   unreachableNode,
 } from '../../src/health/node-state.ts';
+import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import type { ClusterObservation, EtcdObservation } from '../../src/health/status/observe.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
-import { bundleOf, facts, NOW, served, UNTOLD } from './status-fixtures.ts';
+import { bundleOf, facts, NOW, served, UNTOLD } from '../support/status-fixtures.ts';
 
 const maybe = <T>(arbitrary: fc.Arbitrary<T>) => fc.option(arbitrary, { nil: undefined });
 const some = <T>(value: T, ...others: readonly T[]) => fc.constantFrom(value, ...others);

@@ -5,13 +5,13 @@ import type { Transport } from '../../src/machines/transport.ts';
 import { askGateProgram } from '../../src/rollout/take-steps.ts';
 import { emptyDir } from '../support/cli.ts';
 import { clusterOf, file } from '../support/spec.ts';
-import { processesWith, programs, ran, told, until } from './transport-fixtures.ts';
+import { processesWith, programs, ran, told, until } from '../support/transport-fixtures.ts';
 
 afterEach(() => vi.unstubAllEnvs());
 
 function thisMachine(root: string | undefined = emptyDir()): Transport {
   vi.stubEnv('BOOTSTRAP_NODE_ROOT', root);
-  const [node] = clusterOf(file('nodes: [{name: cp1, addresses: [10.0.0.11], transport: local}]')).nodes;
+  const [node] = clusterOf(file('nodes: [{name: cp1, addresses: [10.0.0.11], transport: local}]')).controlPlaneNodes;
   if (!node) throw new Error('no node');
   return openTransport(node, '/nowhere');
 }

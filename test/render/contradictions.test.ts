@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { explainKubeletField } from '../../src/render/explain.ts';
-import { clusterOf, containerOf, contextFor, faultsOf, render, specOf, textOf } from './fixtures.ts';
+import { clusterOf, containerOf, contextFor, faultsOf, render, specOf, textOf } from '../support/render-fixtures.ts';
 
 /** Faults of control-plane nodes with `more`, without line and column. */
 async function faults(more: object, count = 1): Promise<readonly string[]> {
@@ -287,7 +287,7 @@ describe('a field of the kubelet', () => {
       }),
     );
     const context = await contextFor(cluster);
-    const [node] = cluster.nodes;
+    const [node] = cluster.controlPlaneNodes;
     if (!node) throw new Error('no node');
     const explain = (...path: readonly string[]) => explainKubeletField(cluster, node, context, path);
     expect(explain('maxPods')).toMatchObject({

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import { podFaults } from '../../src/render/pod-schema.ts';
-import { render, specOf } from './fixtures.ts';
+import { render, specOf } from '../support/render-fixtures.ts';
 
 const external = {
   external: { endpoints: ['https://10.9.9.9:2379'], caFile: '/a/ca.crt', certFile: '/b/c.crt', keyFile: '/c/c.key' },
@@ -34,7 +34,7 @@ describe('the templates of this program', () => {
       v6,
     ]) {
       const output = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));
-      const [node] = output.cluster.nodes;
+      const [node] = output.cluster.controlPlaneNodes;
       if (!node) throw new Error('no node');
       for (const { path, content } of output.bundles[0]?.files ?? []) {
         if (!path.includes('/manifests/')) continue;

@@ -3,17 +3,17 @@ import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
-import { applyOnlyObjects, objectsChange, type PlannedObjects } from '../../workflows/apply-objects.ts';
-import { reportError, reportFaults, wrap } from '../format.ts';
+import { applyOnlyObjects, objectsChange, type PlannedObjects } from '../../workflows/apply/objects-only.ts';
 import type { TextOptions } from '../io.ts';
-import { objectLines } from '../plan-text.ts';
+import { reportError, reportFaults, wrap } from '../output/format.ts';
+import { objectLines } from '../output/plan-text.ts';
 import { waitingLine, withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 import { type ApplyOptions, bootSeconds, confirm, requireConfirmation } from './rollout-request.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
 export async function objectsAlone(options: ApplyOptions, planFile?: string): Promise<number> {
-  refuseCombination(options, planFile);
+  rejectCombination(options, planFile);
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
@@ -59,7 +59,7 @@ export async function objectsAlone(options: ApplyOptions, planFile?: string): Pr
 }
 
 /** @throws BootstrapError `usage` for options that do not apply to API objects */
-function refuseCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions, planFile: string | undefined): void {
+function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions, planFile: string | undefined): void {
   const clash = (what: string, hint: string) =>
     new BootstrapError('usage', `--objects and ${what} cannot be used together`, { hint });
   if (planFile !== undefined) throw clash('a plan file', 'a saved plan includes the control-plane nodes');

@@ -1,6 +1,6 @@
-import { type Bundle, type BundleFile, bundleDigest, makeBundle } from '../../bundle/bundle.ts';
-import { FIRST, openOfflineBundle } from '../../bundle/offline.ts';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
+import { FIRST, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';
 import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
@@ -9,7 +9,7 @@ import { sha256 } from '../../util/sha256.ts';
 import { ADDITIONS, type Addition, additionalFiles, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
-import { firstBootFiles, type InstallScripts } from './first-boot.ts';
+import { firstBootFiles, type InstallScripts, withoutRedHat } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { mergeOwn, type Own } from './merge.ts';
 import { packPayload, tarOf } from './payload.ts';
@@ -52,7 +52,7 @@ export interface UserData {
 export async function userDataOf(
   cluster: Cluster,
   node: ClusterNode,
-  whole: Bundle,
+  whole: NodeFiles,
   settings: UserDataSettings,
   scripts: InstallScripts,
 ): Promise<UserData> {
@@ -61,7 +61,7 @@ export async function userDataOf(
     throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${format}`, {
       hint: 'add the packages and images to the image of the machines, and use --set spec.bundle.url=null',
     });
-  const isBackup = ({ path }: BundleFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
+  const isBackup = ({ path }: NodeFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
   const { metadata = [] } = PROVIDERS[name];
   const packages = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
   const isReadable = node.role === 'control-plane' && secrets.kind !== 'none' && format !== 'tar';
@@ -72,17 +72,19 @@ export async function userDataOf(
     containerd: true,
     metadata: isReadable && metadata.length > 0 && !settings.allowsMetadata,
   };
+  const changesRedHat = cluster.packages?.openFirewalld || cluster.packages?.permissiveSelinux;
   const wanted = ADDITIONS.filter((each) => applies[each]);
   for (let dropped = 0; ; dropped++) {
     const has = (addition: Addition) => wanted.includes(addition, dropped);
     const files = whole.files.filter((file) => has('backup') || !isBackup(file));
     const additional = { backup: has('backup') ? generations : undefined, blocked: has('metadata') ? metadata : [] };
     const machine = {
-      ...machineOf(cluster, node, makeBundle(whole.node, whole.directories, files), settings.isGroup),
+      ...machineOf(cluster, node, makeNodeFiles(whole.node, whole.directories, files), settings.isGroup),
       packages: has('packages') ? packages : undefined,
       additional: additionalFiles(additional, scripts),
     };
-    const made = await documentOf(machine, settings, has('containerd') ? scripts : (scripts.small ?? scripts));
+    const chosen = has('containerd') ? scripts : (scripts.small ?? scripts);
+    const made = await documentOf(machine, settings, changesRedHat ? chosen : withoutRedHat(chosen));
     const about = { node: node.name, hostname: machine.hostname, added: wanted.slice(dropped) };
     if (fits(made.document, PROVIDERS[name])) return { ...about, ...made, leftOut: wanted.slice(0, dropped) };
     if (dropped === wanted.length) throw tooLarge(cluster, node.name, made.document, settings);
@@ -116,11 +118,11 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
   }
 }
 
-function machineOf(cluster: Cluster, node: ClusterNode, bundle: Bundle, isGroup = false): Machine {
+function machineOf(cluster: Cluster, node: ClusterNode, bundle: NodeFiles, isGroup = false): Machine {
   const isTold = node.kubelet.extraArgs.some(({ name, values }) => name === 'hostname-override' && values !== null);
   return {
     bundle,
-    digest: bundleDigest(bundle),
+    digest: nodeFilesDigest(bundle),
     hostname: isTold || isGroup ? undefined : (node.hostname ?? node.name),
     etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
     prepare: prepareArguments(cluster, node, refusesSwap(node)).join(' '),

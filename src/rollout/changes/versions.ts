@@ -1,20 +1,28 @@
-import { lastFlag } from '../../kubernetes/command-line.ts';
 import {
-  emulatedMinor,
   KNOWN_MINORS,
   minorsBetween,
   minorText,
   newestPatch,
   type Release,
   releaseOf,
-  releaseOfImage,
   skewOf,
 } from '../../kubernetes/version.ts';
 import type { PodComponent } from '../../render/layout.ts';
-import { grouped, listed } from '../../util/text.ts';
+import { listed } from '../../util/text.ts';
 import { etcdVersions } from './etcd.ts';
-import type { ProcessChange, Refusal, Rule } from './refusal.ts';
-import type { Running } from './running.ts';
+import type { ProcessChange, Rejection, Rule } from './rejection.ts';
+import {
+  API_SERVER,
+  behaviourOf,
+  type MinorStep,
+  minorSteps,
+  nodesNotAbove,
+  releaseIn,
+  releaseOn,
+  releasesOf,
+  releaseText,
+  sameSteps,
+} from './releases.ts';
 
 /** Versions that must not follow each other, or must not run at the same time. */
 export const versions: Rule<ProcessChange> = (change) => {
@@ -54,7 +62,6 @@ function unnamed(change: ProcessChange, component: PodComponent): readonly strin
 }
 
 const FIELD = 'spec.kubernetesVersion';
-const API_SERVER = 'kube-apiserver';
 
 /** Upgrades must not skip a minor version. Downgrades are limited to those that Kubernetes supports. */
 const kubernetesSteps: Rule<ProcessChange> = (change) => {
@@ -68,7 +75,7 @@ const kubernetesSkew: Rule<ProcessChange> = (change) => {
   return [...(steps.length ? [...apart(change), ...kubelets(change, steps)] : []), ...beside(change)];
 };
 
-function skipped(steps: readonly MinorStep[]): readonly Refusal[] {
+function skipped(steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
@@ -77,7 +84,7 @@ function skipped(steps: readonly MinorStep[]): readonly Refusal[] {
 }
 
 /** A kube-apiserver that emulates the previous minor version must first run without emulation. */
-function leapt({ controlPlane }: ProcessChange): readonly Refusal[] {
+function leapt({ controlPlane }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter(({ now, wanted }) => {
     const [from, to] = [releaseIn(now, API_SERVER), releaseIn(wanted, API_SERVER)];
     return from && to && minorsBetween(from, to) === 1 && behaviourOf(wanted) - behaviourOf(now) > 1;
@@ -104,7 +111,7 @@ const patchOf = (minor: number): string => `v1.${minor}.${newestPatch(minor) ?? 
  * An older kube-apiserver may not understand everything that a newer one has stored. A downgrade is allowed while the cluster
  * still contains a kube-apiserver of the older minor version, or if the newer revision was never confirmed.
  */
-function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusal[] {
+function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const down = steps.filter(({ minors }) => minors < 0);
   const returns = (to: Release) => down.some((step) => step.isReturn && minorsBetween(step.to, to) >= 0);
   const stranded = down.filter(
@@ -124,15 +131,8 @@ function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): b
   return !unseen.length && there.every((each) => behaviourOf(each) <= minor);
 }
 
-/** The minor version whose APIs and storage format a kube-apiserver uses. Infinite if unknown. */
-export function behaviourOf(running: Pick<Running, 'processes'>): number {
-  const flags = running.processes.get(API_SERVER)?.flags ?? [];
-  const emulated = emulatedMinor(lastFlag(flags, 'emulated-version')?.value);
-  return Number(emulated ?? releaseIn(running, API_SERVER)?.minor ?? Number.POSITIVE_INFINITY);
-}
-
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
-function relapse({ controlPlane, running }: ProcessChange): readonly Refusal[] {
+function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter(({ now, wanted, isReturn }) => {
     const then = behaviourOf(wanted);
     const isLower = then < (releaseIn(wanted, API_SERVER)?.minor ?? 0) && then < behaviourOf(now);
@@ -145,22 +145,6 @@ function relapse({ controlPlane, running }: ProcessChange): readonly Refusal[] {
   return [{ field: 'spec.upgrade', what }];
 }
 
-/** The version of a component on each control-plane node, now or after the change. */
-export function releasesOf(
-  change: ProcessChange,
-  component: PodComponent,
-  when: 'now' | 'then' = 'now',
-): ReadonlyMap<string, Release> {
-  const wanted = new Map(when === 'then' ? change.controlPlane.map((node) => [node.node, node.wanted] as const) : []);
-  return new Map(
-    [...change.running.keys()].flatMap((node) => {
-      const then = wanted.get(node);
-      const release = then ? releaseIn(then, component) : releaseOn(change, node, component);
-      return release ? [[node, release] as const] : [];
-    }),
-  );
-}
-
 /** The oldest and the newest version. */
 function ends(releases: ReadonlyMap<string, Release>): readonly [Release, Release] | undefined {
   const sorted = [...releases.values()].sort((a, b) => minorsBetween(b, a));
@@ -169,7 +153,7 @@ function ends(releases: ReadonlyMap<string, Release>): readonly [Release, Releas
 }
 
 /** Control-plane nodes that are not updated and would be too far behind the others. */
-function apart(change: ProcessChange): readonly Refusal[] {
+function apart(change: ProcessChange): readonly Rejection[] {
   const then = releasesOf(change, API_SERVER, 'then');
   const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(then)];
   if (!before || !after) return [];
@@ -183,7 +167,7 @@ function apart(change: ProcessChange): readonly Refusal[] {
   return [{ field: FIELD, what, way }];
 }
 
-function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly Refusal[] {
+function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(releasesOf(change, API_SERVER, 'then'))];
   if (!before || !after) return [];
   const [oldest, newest] = after;
@@ -192,7 +176,7 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly 
     const release = releaseOf(version);
     return release ? [{ node, release }] : [];
   });
-  const refuse = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Refusal[] => {
+  const refuse = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
     const nodes = found.filter(({ release }) => skewOf('kubelet', release, apiServer) === what);
     if (!nodes.length) return [];
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
@@ -210,7 +194,7 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly 
 }
 
 /** kube-controller-manager and kube-scheduler connect to the kube-apiserver on their own node. */
-function beside({ controlPlane }: ProcessChange): readonly Refusal[] {
+function beside({ controlPlane }: ProcessChange): readonly Rejection[] {
   return controlPlane.flatMap(({ node, now, wanted }) =>
     (['kube-controller-manager', 'kube-scheduler'] as const).flatMap((component) => {
       const skew = (running: typeof now) => {
@@ -223,30 +207,6 @@ function beside({ controlPlane }: ProcessChange): readonly Refusal[] {
       return [{ field: 'spec.patches', what, way: 'use the same minor version, or the previous one' }];
     }),
   );
-}
-
-/** A component on one control-plane node that changes its minor version. */
-export type MinorStep = ReturnType<typeof minorSteps>[number];
-
-/** The version that a control-plane node runs; undefined if neither the image tag nor the etcd member reports it. */
-function releaseOn(change: ProcessChange, node: string, component: PodComponent): Release | undefined {
-  const running = change.running.get(node);
-  const release = running && releaseIn(running, component);
-  if (release || component !== 'etcd') return release;
-  return releaseOf(change.etcd.versions?.get(node) ?? '');
-}
-
-export const releaseIn = ({ processes }: Pick<Running, 'processes'>, component: PodComponent): Release | undefined =>
-  releaseOfImage(processes.get(component)?.image ?? '');
-
-/** Control-plane nodes on which this component changes its minor version, as far as image tags show it. */
-export function minorSteps(change: ProcessChange, component: PodComponent) {
-  return change.controlPlane.flatMap(({ node, wanted, isReturn }) => {
-    const [from, to] = [releaseOn(change, node, component), releaseIn(wanted, component)];
-    // negative for a downgrade
-    const minors = from && to ? minorsBetween(from, to) : 0;
-    return from && to && minors ? [{ node, isReturn, from, to, minors }] : [];
-  });
 }
 
 /** The newest minor version to which kube-apiservers upgrade, or that they start to use without emulation; undefined if there is none. */
@@ -282,21 +242,3 @@ export function findEmulationEnd({ controlPlane, running }: ProcessChange) {
     untried: old.map(({ node }) => node),
   };
 }
-
-/** Control-plane nodes that run this component in this minor version or an older one. */
-export function nodesNotAbove(change: ProcessChange, component: PodComponent, release: Release): readonly string[] {
-  const running = [...releasesOf(change, component)];
-  return running.flatMap(([node, found]) => (minorsBetween(found, release) >= 0 ? [node] : []));
-}
-
-/** Groups nodes with the same version change. */
-export function sameSteps(steps: readonly MinorStep[]) {
-  const groups = grouped(steps.map((step) => [`${releaseText(step.from)} ${releaseText(step.to)}`, step]));
-  return [...groups.values()].flatMap((same) => {
-    const [step] = same;
-    return step ? [{ nodes: listed(same.map(({ node }) => node)), step }] : [];
-  });
-}
-
-/** E.g. `1.36.2`. */
-export const releaseText = ({ major, minor, patch }: Release): string => `${major}.${minor}.${patch}`;

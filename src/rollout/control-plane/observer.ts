@@ -1,14 +1,12 @@
 import { posix } from 'node:path';
-import { foundFile, makeBundle, manifestEffect } from '../../bundle/bundle.ts';
-import type { ApiClient } from '../../health/api-client.ts';
-import { podsOn, watchObjects } from '../../health/api-watch.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { podsOn, watchObjects } from '../../clients/api-watch.ts';
+import { moveLeader } from '../../clients/etcd-client.ts';
+import type { HttpClient } from '../../clients/https-client.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
 import { type Health, kubeletProblem } from '../../health/component-health.ts';
-import { moveLeader } from '../../health/etcd-client.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
-import type { HttpClient } from '../../health/https-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
-import { type MirrorPod, mirrorPods } from '../../health/mirror-pod.ts';
 import {
   type ComponentWithHealth,
   type EtcdLook,
@@ -18,8 +16,10 @@ import {
   type NodeClient,
 } from '../../health/node-client.ts';
 import { runtimeOf } from '../../health/node-state.ts';
-import { podStartErrors } from '../../health/pod-trouble.ts';
-import { judgePod } from '../../health/pod-verdict.ts';
+import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
+import { type MirrorPod, mirrorPods } from '../../health/pods/mirror-pod.ts';
+import { podStartErrors } from '../../health/pods/problems.ts';
+import { judgePod } from '../../health/pods/verdict.ts';
 import { fileTexts, type ManifestText } from '../../health/process.ts';
 import {
   type EtcdView,
@@ -29,16 +29,16 @@ import {
   reasonsNotToRemove,
   reasonsNotToStop,
 } from '../../health/quorum.ts';
-import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/wanted.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { PodRun } from '../../machines/agent.ts';
+import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
-import { SETTLE, type StepContext, type StepExpectations } from '../step.ts';
-import { type CheckFailure, checkReadiness, type ReadinessInput } from './proofs.ts';
+import { SETTLE_MS, type StepContext, type StepExpectations } from '../step.ts';
+import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
 
 /** The current state of the control plane. */
 export type ClusterView = ReturnType<typeof clusterView>;
@@ -57,9 +57,9 @@ export interface ApplyContext extends StepContext {
  * Milliseconds for which the results of checks that start processes on the node are reused while other checks still fail. On a
  * control-plane node whose pods are all starting, frequent checks slow them down.
  */
-const REST = 5000;
+const RECHECK_MS = 5000;
 /** Milliseconds for which the checks of all nodes share one view of etcd. */
-const VIEW_REST = 400;
+const SHARED_VIEW_MS = 400;
 
 type Trouble = Pick<ReadinessInput, 'runtime' | 'trouble'>;
 export const NO_TROUBLE: Trouble = { runtime: undefined, trouble: new Map() };
@@ -101,7 +101,8 @@ export function liveObserver(
   const etcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
   let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
   const sharedEtcd = (): Promise<EtcdView> => {
-    if (!recent || performance.now() - recent.at > VIEW_REST) recent = { at: performance.now(), view: etcd('answers') };
+    if (!recent || performance.now() - recent.at > SHARED_VIEW_MS)
+      recent = { at: performance.now(), view: etcd('answers') };
     return recent.view;
   };
   const memories = new Map<string, Memory>();
@@ -136,7 +137,7 @@ export function liveObserver(
         const effect = isConfig ? ({ kind: 'kubelet' } as const) : manifestEffect(posix.basename(path, '.yaml'));
         return foundFile(path, Buffer.from(text), effect);
       });
-      return { ...node, bundle: makeBundle(node.name, [], files) };
+      return { ...node, bundle: makeNodeFiles(node.name, [], files) };
     },
     cluster: async () => {
       const [view, ready] = await Promise.all([
@@ -291,7 +292,7 @@ async function proofsOf(
   if (!isAllButDone) {
     // at the first check no pod can have started or crashed yet
     memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
-    if (performance.now() - memory.slow.at < REST) return { ...quick, ...memory.slow.seen };
+    if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
   }
   const [kubelet, runs, certificates, trouble] = await Promise.all([
     kubeletProof(node, asked, memory),
@@ -370,7 +371,7 @@ async function kubeletProof(node: ManagedNode, asked: readonly NodeClient[], mem
   if (renewed === undefined) return 'its Lease cannot be read from any API server';
   if (renewed === 'none' || memory.renewals.size > 2) return undefined;
   if (memory.renewals.size < 2) return 'has not renewed its Lease since its restart';
-  return now - since < SETTLE ? `is healthy; that must last ${SETTLE / 1000} s` : undefined;
+  return now - since < SETTLE_MS ? `is healthy; that must last ${SETTLE_MS / 1000} s` : undefined;
 }
 
 async function readLease({ name }: ManagedNode, asked: readonly NodeClient[], { renewals }: Memory) {

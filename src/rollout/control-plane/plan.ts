@@ -2,14 +2,15 @@ import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rewritesData } from '../changes/etcd.ts';
-import type { ClusterChange } from '../changes/refusal.ts';
-import { refusalsOf, refuse } from '../changes/refuse-changes.ts';
+import { refusalsOf, rejectAll } from '../changes/reject-changes.ts';
+import type { ClusterChange } from '../changes/rejection.ts';
 import { clusterChange } from '../changes/running.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
 import { findEmulationEnd, unknownVersions } from '../changes/versions.ts';
-import { makePlan, nodeChanges } from '../plan/make-plan.ts';
+import { nodeChanges } from '../plan/has-changes.ts';
+import { makePlan } from '../plan/make-plan.ts';
 import { hasOnlyBegun } from '../plan/order.ts';
-import type { ObjectChange, Plan } from '../plan.ts';
+import type { ObjectChange, Plan } from '../plan/types.ts';
 import { findBlockers, planNodeChanges, type Survey, type Surveyed, type SurveyedNode, survey } from '../survey.ts';
 import { memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
 import type { Observer } from './observer.ts';
@@ -54,7 +55,7 @@ export async function planAll(request: RolloutRequest, observer: Observer) {
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
   const leaves = findEmulationEnd(change);
   // the caller plans again with the emulation
-  if (!isOutdated && !(leaves && request.keepsEmulation)) refuse(await refusalsOf(change));
+  if (!isOutdated && !(leaves && request.keepsEmulation)) rejectAll(await refusalsOf(change));
   const objects = await request.objectChanges(found.view);
   const nodes = controlPlane
     .filter(({ name }) => chosen.has(name))

@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, hasKubeVip, holdsAddress } from '../../config/cluster.ts';
-import type { ApiClient } from '../../health/api-client.ts';
 import { findApiClients, type ObservedClients } from '../../health/endpoints/clients.ts';
 import { endpointFailure, hasClientsToMove, requireReachableEndpoint } from '../../health/endpoints/reach.ts';
 import {
@@ -14,19 +15,18 @@ import {
   type Reachable,
 } from '../../health/endpoints/report.ts';
 import { findStaleDirectory, type GenerationRecords, readGenerationRecords } from '../../health/generations.ts';
-import { ignoreProbeError } from '../../health/probe-error.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
+import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { newerCertificates } from '../../operation/read-managed-nodes.ts';
+import type { Run } from '../../operation/run.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { RenderDirectoryOptions, RenderedDirectory } from '../cluster-directory.ts';
-import { type Connections, readyApi, withBundles } from '../connections.ts';
-import type { Workspace } from '../load-cluster.ts';
-import { newerCertificates } from '../read-managed-nodes.ts';
-import type { Run } from '../run.ts';
 import type { Task } from './plan.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
@@ -106,7 +106,7 @@ export async function resolveFromNodes(
   const nodes = frozen ? [...connections.controlPlane, ...connections.workers] : [];
   const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
   const rendered = certificates.length ? await again({ certificates }) : input.rendered;
-  const known = { ...input, rendered, connections: withBundles(connections, rendered.bundles) };
+  const known = { ...input, rendered, connections: withDesiredFiles(connections, rendered.bundles) };
   return resolveEndpoints(run, known, (endpoints) => again({ endpoints, certificates }));
 }
 
@@ -139,7 +139,7 @@ export function resolveEndpoints(
     const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
     if (!hasRun && drop === undefined) return unresolved;
     const known = knownTo(rendered, cluster);
-    refuseHalf(controlPlane, chosen, known.current);
+    rejectPartialChange(controlPlane, chosen, known.current);
     const api = await readyApi(connections).catch(() => undefined);
     const most = drop === undefined ? MOST_ASKED : undefined;
     const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
@@ -147,7 +147,7 @@ export function resolveEndpoints(
     const found = endpointsFound(known, seen, wantedNames(connections), now);
     const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await again(settled);
-    const changed = withBundles(connections, fresh.bundles);
+    const changed = withDesiredFiles(connections, fresh.bundles);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
     return { rendered: fresh, connections: changed, endpoints, witnesses };
   });
@@ -158,7 +158,7 @@ const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonl
 
 /** Undefined if the API does not show them. Callers that need them report the reason. */
 async function clientsOf(
-  { nodes, proxy }: Cluster,
+  { controlPlaneNodes: nodes, proxy }: Cluster,
   { former }: RenderedDirectory,
   api: ApiClient,
   most: number | undefined,
@@ -194,7 +194,11 @@ export async function endpointsOf(
 }
 
 /** Rejects a partial update: the load balancer of the new endpoint may forward clients to any control-plane node. */
-function refuseHalf(controlPlane: ReadonlyMap<string, Reachable>, chosen: ReadonlySet<string>, { host }: HostPort) {
+function rejectPartialChange(
+  controlPlane: ReadonlyMap<string, Reachable>,
+  chosen: ReadonlySet<string>,
+  { host }: HostPort,
+) {
   const left = [...controlPlane].filter(
     ([name, { names }]) => !chosen.has(name) && names.length && !isFor(names, host),
   );

@@ -2,12 +2,12 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readRecipients } from '../../pki/store.ts';
 import { planServed, publishServed, type WantedServed } from '../../publish/serve/published.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count, textsByName } from '../../util/text.ts';
-import type { RenderedDirectory } from '../cluster-directory.ts';
-import type { Findings, PlannedTask, Task } from './plan.ts';
+import type { PlannedTask, Task, TaskInput } from './plan.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
 export const publishedPods: Task = (found) => publish(found, found.chosen);
@@ -18,7 +18,7 @@ export const serverCertificate: Task = (found) => publish(found, new Set());
 const DO = { start: 'starts', restart: 'is replaced', stop: 'stops' } as const;
 
 /** @param chosen nodes whose pods may change */
-function publish({ space, loaded, rendered, frozen }: Findings, chosen: ReadonlySet<string>): PlannedTask {
+function publish({ space, loaded, rendered, frozen }: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
   const root = join(space.dir, 'serve');
   const served = wantedServed(loaded.cluster, rendered);
   if (frozen && served && !existsSync(root)) {

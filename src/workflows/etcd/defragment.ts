@@ -1,14 +1,15 @@
-import { defragment as defragmentMember, disarm, endpointStatus } from '../../health/etcd-client.ts';
+import { defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import { NO_LOCKS, withChange } from '../../operation/change.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { type Connections, clientOf, refreshAll, withConnections } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { RenderedCluster } from '../cluster-directory.ts';
-import { type Connections, clientOf, refreshAll, rejectStaleCopy, withConnections } from '../connections.ts';
-import type { Run } from '../run.ts';
 import { noMember } from './snapshot.ts';
 
 /** The size of a member's database before and after, in bytes. */
@@ -26,7 +27,7 @@ const START_SECONDS = 300;
  * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for about
  * a second (docs/figures.md), which disturbs clients less than a restart.
  */
-const LONG_PAUSE = 64 * 2 ** 20;
+const LARGE_DATABASE_BYTES = 64 * 2 ** 20;
 
 /**
  * Defragments the databases of these nodes' members, one at a time and the leader last. A member does not respond in the
@@ -58,7 +59,7 @@ export async function defragment(
       run.note(`${bytesInWords(before)} before, ${bytesInWords(after)} now`, node);
       gains.push({ member: name, before, after });
     };
-    const isLong = canSpare && dbSizeInUse >= LONG_PAUSE;
+    const isLong = canSpare && dbSizeInUse >= LARGE_DATABASE_BYTES;
     await run.step(`defragmenting ${name}`, isLong ? () => withoutApiServer(run, etcd, node, work) : work);
   }
   return gains;
@@ -151,7 +152,7 @@ export interface OpenedEtcd extends RenderedCluster {
   readonly look: () => Promise<EtcdView>;
 }
 
-/** Provides the etcd members. @param isChange reject a stale directory. @throws BootstrapError with an external etcd */
+/** Provides the etcd members. @param isChange see `withChange`. @throws BootstrapError with an external etcd */
 export function withEtcd<T>(
   run: Run,
   input: RenderedCluster,
@@ -160,13 +161,12 @@ export function withEtcd<T>(
 ) {
   const { space, loaded, rendered } = input;
   const { cluster } = loaded;
-  if (cluster.etcd.kind === 'external' || !cluster.nodes.length)
+  if (cluster.etcd.kind === 'external' || !cluster.controlPlaneNodes.length)
     throw new BootstrapError('usage', 'no etcd runs on the nodes of this cluster', {
       hint: 'manage an external etcd with `etcdctl --endpoints=…`',
     });
-  const names = cluster.nodes.map(({ name }) => name);
-  return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
-    if (isChange) await rejectStaleCopy(rendered, connections.controlPlane);
+  const names = cluster.controlPlaneNodes.map(({ name }) => name);
+  const open = async (connections: Connections): Promise<OpenedEtcd> => {
     await refreshAll(connections);
     const look = async () => {
       const reports = await etcdReports(names, connections.nodeClients, 'certain');
@@ -174,6 +174,12 @@ export function withEtcd<T>(
       if (view.members.length) return view;
       throw noMember(reports);
     };
-    return work({ ...input, connections, look });
+    return { ...input, connections, look };
+  };
+  const target = { space, cluster, rendered, needed: new Set<string>() };
+  if (!isChange) return withConnections(run, target, async (connections) => work(await open(connections)));
+  return withChange(run, { ...target, locks: NO_LOCKS }, async (connections, record) => {
+    const etcd = await open(connections);
+    return record(() => work(etcd));
   });
 }

@@ -1,15 +1,18 @@
 import { createHash } from 'node:crypto';
-import { endpointStatus } from '../../health/etcd-client.ts';
+import { endpointStatus } from '../../clients/etcd-client.ts';
 import type { DirectoryTrust } from '../../health/generations.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { nameOnNode } from '../../health/manifest.ts';
 import type { NodeClient } from '../../health/node-client.ts';
+import { manifestsOf } from '../../health/pods/desired.ts';
 import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
-import { manifestsOf } from '../../health/wanted.ts';
 import type { RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
-import { withNodeLocks } from '../../machines/node-locks.ts';
+import { withChange } from '../../operation/change.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import type { Connections } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import { compareGenerations, type Generation, readGenerations } from '../../pki/generation.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -18,11 +21,7 @@ import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import type { RenderedCluster } from '../cluster-directory.ts';
-import { apisOf, type Connections, rejectStaleCopy, withConnections } from '../connections.ts';
-import { keepReading, providersOn, refuseUnread, unreadable, unreadBy } from '../encryption-status.ts';
-import { recorded } from '../history.ts';
-import type { Run } from '../run.ts';
+import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
 import { readNote, type SnapshotNote, sentTo, snapshotsIn, timeInName, trySnapshot } from './snapshot.ts';
 
 export interface RestoreRequest extends RenderedCluster {
@@ -57,21 +56,18 @@ export interface RestorePoint {
 export async function restore(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded, rendered, file } = request;
   const { cluster } = loaded;
-  const needed = request.nodes ?? new Set(cluster.nodes.map(({ name }) => name));
+  const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
-  return withConnections(run, { space, cluster, rendered, needed, machines: needed }, async (connections) => {
+  return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, record) => {
     const nodes = connections.controlPlane;
-    return withNodeLocks(nodes, run.who, async () => {
-      await rejectStaleCopy(rendered, nodes);
-      // even if an earlier run has removed the manifests
-      await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));
-      const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
-      const living = await livingRevision(connections);
-      const from = request.isAnew ? undefined : unfinished(begun, snapshot.sha256);
-      if (from) run.note(`resuming the restore of ${from.time}`);
-      else await prepare(run, request, connections, { snapshot, living });
-      return recorded({ space, apis: apisOf(connections) }, () => replaceData(run, connections));
-    });
+    // even if an earlier run has removed the manifests
+    await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));
+    const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
+    const living = await livingRevision(connections);
+    const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
+    if (from) run.note(`resuming the restore of ${from.time}`);
+    else await prepare(run, request, connections, { snapshot, living });
+    return record(() => replaceData(run, connections));
   });
 }
 
@@ -99,7 +95,10 @@ async function replaceData(run: Run, connections: Connections): Promise<Readonly
  * Finds an unfinished restore. All nodes are prepared in one run before anything stops, and a finished node no longer has a
  * record of it. So a restore is resumed if it is active on any node, or prepared on all nodes.
  */
-export function unfinished(begun: readonly (RestoreFacts | undefined)[], sha256: string): RestoreFacts | undefined {
+export function findUnfinishedRestore(
+  begun: readonly (RestoreFacts | undefined)[],
+  sha256: string,
+): RestoreFacts | undefined {
   const known = begun.flatMap((each) => each ?? []);
   const first = known.find(({ state }) => state === 'placed') ?? begun[0];
   const isSame = known.every(
@@ -146,7 +145,7 @@ async function prepare(
   );
   // `recover` has already selected the nodes
   if (!nodes)
-    refuseOthers(
+    rejectOthers(
       (await observer.cluster()).etcd.members,
       members.map(({ own }) => own),
     );
@@ -160,7 +159,7 @@ async function prepare(
     unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
   );
   const store = openPkiStore(space.dir);
-  await refuseUnread(store, 'the snapshot', unreadBy(unread, present), present);
+  await rejectUnread(store, 'the snapshot', unreadBy(unread, present), present);
   const { revision, keys } = tried;
   await confirm({ time: note?.time, revision, keys, living });
   // kube-apiservers have its key now, but would lose it with the next `apply`
@@ -191,7 +190,7 @@ async function prepare(
 type OwnMember = Pick<RestoreOptions, 'member' | 'peerUrls' | 'dataDir'>;
 
 /** @throws BootstrapError `refused` if the members that are not restored have a quorum: they could continue with the old data */
-export function refuseOthers(
+export function rejectOthers(
   members: readonly Pick<EtcdMemberView, 'name' | 'id' | 'peerUrls' | 'voter'>[],
   restored: readonly OwnMember[],
 ): void {
@@ -280,7 +279,7 @@ async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
   await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide', COMPONENT_MANIFESTS)));
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ bundle }) => shutdownDelay(manifestsOf(bundle))));
-  await waited(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
+  await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
 }
 
 async function runningOn({ name, agent }: ManagedNode): Promise<readonly string[]> {
@@ -311,7 +310,7 @@ async function start(run: Run, { controlPlane, nodeClients }: Connections, compo
       );
       return (await Promise.all(found)).flat();
     };
-    await waited(run, look, START_SECONDS, '`bootstrap status` shows more');
+    await awaitRestoreStep(run, look, START_SECONDS, '`bootstrap status` shows more');
   });
 }
 
@@ -325,7 +324,12 @@ async function problemOf(client: NodeClient, component: PodComponent): Promise<s
 }
 
 /** @param look returns what is still pending */
-async function waited(run: Run, look: () => Promise<readonly string[]>, seconds: number, hint: string): Promise<void> {
+async function awaitRestoreStep(
+  run: Run,
+  look: () => Promise<readonly string[]>,
+  seconds: number,
+  hint: string,
+): Promise<void> {
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waits for ${first}`);
   const options = { seconds, pauseMs: 500, signal: run.signal, onPending };
   const pending = await waitFor(async () => checkResult(await look()), options);

@@ -1,7 +1,7 @@
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import { listText } from '../../../src/cli/pods/list.ts';
-import { linePrefix, plainText } from '../../../src/cli/pods/logs.ts';
+import { listText } from '../../../src/cli/commands/pods/list.ts';
+import { linePrefix, plainText } from '../../../src/cli/commands/pods/logs.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { podOfName } from '../../../src/workflows/static-pods/entries.ts';
 import {
@@ -14,7 +14,7 @@ import {
   runtimePod,
   shown,
   truth,
-} from '../../health/pods/pods-fixtures.ts';
+} from '../../support/pods-fixtures.ts';
 
 const text = (given: Given) =>
   listText(truth(given), NOW, { columns: 80, color: createColors(false), clusterFlags: ' --dir prod' });

@@ -4,17 +4,17 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import type { Bundle } from '../../../src/bundle/bundle.ts';
-import { revisionIndex } from '../../../src/bundle/revision-index.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
+import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
+import { filesOf, realCluster, SCRIPTS, SINGLE } from '../../support/user-data-machine.ts';
 import { type CloudMachine, canBoot, cloudMachine } from './cloud-machine.ts';
-import { filesOf, realCluster, SCRIPTS, SINGLE } from './scratch.ts';
 
 // @module-tag slow: 65 s
 const START = ['stop kubelet.service', 'daemon-reload', 'enable kubelet.service', 'restart --no-block kubelet.service'];
@@ -31,7 +31,7 @@ runcmd:
 const OWN_SCRIPT = '#!/bin/sh\necho "theirs ran before: $(ls -d /etc/kubernetes 2>&1)"\nexit 1\n';
 
 let cluster: Cluster;
-let bundle: Bundle;
+let bundle: NodeFiles;
 beforeAll(async () => {
   const made = await realCluster(SINGLE);
   const [first] = made.bundles;
@@ -44,7 +44,7 @@ async function userData(
   wish: Partial<UserDataSettings> = {},
   of: Awaited<ReturnType<typeof realCluster>> = { cluster, bundles: [bundle] },
 ): Promise<UserData> {
-  const [node] = of.cluster.nodes;
+  const [node] = of.cluster.controlPlaneNodes;
   const [first] = of.bundles;
   if (!node || !first) throw new Error('no node');
   const all: UserDataSettings = {

@@ -6,10 +6,11 @@ import { type AddressInfo, createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
-import type { Bundle } from '../../../src/bundle/bundle.ts';
+import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { seal, sealedName, urlFor } from '../../../src/publish/user-data/seal.ts';
 import { needTool } from '../../support/tools.ts';
+import { filesOf, realBundles, SINGLE } from '../../support/user-data-machine.ts';
 import { FEW, type FetchBox, fetchBox, makeCertificates, sealedOf, type Tried } from './fetch-box.ts';
 import {
   type Answer,
@@ -23,7 +24,6 @@ import {
   refused,
   whole,
 } from './fetch-server.ts';
-import { filesOf, realBundles, SINGLE } from './scratch.ts';
 
 const dir = mkdtempSync(join(tmpdir(), 'bootstrap-fetch-'));
 const hasTools = needTool('curl') && needTool('openssl');
@@ -94,7 +94,7 @@ async function expectUntouched(made: FetchBox, said: RegExp, env: NodeJS.Process
 }
 
 /** The bundle that `bootstrap` renders for a control-plane node. */
-async function real(): Promise<Bundle> {
+async function real(): Promise<NodeFiles> {
   const [bundle] = await realBundles(SINGLE);
   if (!bundle) throw new Error('no bundle');
   return bundle;

@@ -2,13 +2,13 @@ import { randomBytes } from 'node:crypto';
 import fc from 'fast-check';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
-import { type Bundle, makeBundle } from '../../../src/bundle/bundle.ts';
-import { planText } from '../../../src/cli/plan-text.ts';
+import { planText } from '../../../src/cli/output/plan-text.ts';
+import { makeNodeFiles, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { mayHoldSecret } from '../../../src/rollout/plan/file-changes.ts';
 import { planDocument } from '../../../src/rollout/plan/plan-document.ts';
-import type { Plan } from '../../../src/rollout/plan.ts';
-import { render, specOf } from '../../render/fixtures.ts';
-import { bareNode, edited, type FakeNode, MANIFESTS, nodeWith, planOf } from './plan-fixtures.ts';
+import type { Plan } from '../../../src/rollout/plan/types.ts';
+import { bareNode, edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../support/plan-fixtures.ts';
+import { render, specOf } from '../../support/render-fixtures.ts';
 
 /** All forms in which a plan is shown. */
 const shown = (plan: Plan): string =>
@@ -26,8 +26,8 @@ if (!bundle) throw new Error('nothing was rendered');
 const secret = () => randomBytes(24).toString('hex');
 
 /** The same bundle with a secret in every sensitive file. */
-const withSecrets = (of: Bundle, text: string): Bundle =>
-  makeBundle(
+const withSecrets = (of: NodeFiles, text: string): NodeFiles =>
+  makeNodeFiles(
     of.node,
     of.directories,
     of.files.map((file) => (file.sensitive ? { ...file, content: Buffer.from(`key ${text} ${file.path}\n`) } : file)),
@@ -49,7 +49,7 @@ describe('no secret is shown', () => {
 
   test('from deleted files', () => {
     const gone = bundle.files.filter(({ sensitive }) => sensitive);
-    const less = makeBundle(
+    const less = makeNodeFiles(
       bundle.node,
       [],
       bundle.files.filter(({ sensitive }) => !sensitive),

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../../src/health/generations.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
+import { type Connections, readyApi } from '../../../src/operation/connections.ts';
+import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
 import { apiObjects } from '../../../src/workflows/apply/api-objects.ts';
-import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
-import { type Connections, readyApi } from '../../../src/workflows/connections.ts';
-import { startRun } from '../../../src/workflows/run.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
 
 const { signal } = new AbortController();
 
@@ -51,8 +51,11 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
       request: { objects: { objects: [generationsObject({ generations: [], trust: new Set() })], nodes: [] } },
     },
     loaded: { cluster: {} },
-  } as unknown as Findings;
-  const site = { run: startRun('bootstrap apply', { signal, onEvent: () => {} }), objects: [] } as unknown as Site;
+  } as unknown as TaskInput;
+  const site = {
+    run: startRun('bootstrap apply', { signal, onEvent: () => {} }),
+    objects: [],
+  } as unknown as TaskContext;
   await (await apiObjects(found, []))?.run?.(site);
   return mark !== '';
 }

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import type { ApiClient } from '../../../src/health/api-client.ts';
+import type { Connections } from '../../../src/operation/connections.ts';
+import type { Run } from '../../../src/operation/run.ts';
 import { packages } from '../../../src/workflows/apply/packages.ts';
-import type { Findings, Site } from '../../../src/workflows/apply/plan.ts';
-import type { Connections } from '../../../src/workflows/connections.ts';
-import type { Run } from '../../../src/workflows/run.ts';
-import { bundleOf, fakeHost } from '../../rollout/workers/worker-fixtures.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
+import { bundleOf, fakeHost } from '../../support/worker-fixtures.ts';
 
 test('a kubelet is upgraded to another minor version only after its node was drained, even if an earlier run was interrupted', async () => {
   const interrupted = new AbortController();
@@ -51,16 +51,16 @@ test('a kubelet is upgraded to another minor version only after its node was dra
     unreachable: new Map(),
   } as unknown as Connections;
   const cluster = {
-    nodes: [],
+    controlPlaneNodes: [],
     version: { text: 'v1.36.6', minor: 36, patch: 6 },
     packages: { kubelet: { kind: 'repository', name: 'kubelet' }, drain: true, containerdVersion: '' },
   } as unknown as Cluster;
 
   const upgrade = async (signal: AbortSignal) => {
     const found = { loaded: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
-    const task = await packages(found as unknown as Findings, []);
+    const task = await packages(found as unknown as TaskInput, []);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
-    const site = { run, context: { signal }, times: { proofSeconds: 0.1 } } as Site;
+    const site = { run, context: { signal }, times: { proofSeconds: 0.1 } } as TaskContext;
     return { task, said: await task?.run?.(site).then(() => 'done', String) };
   };
   expect((await upgrade(interrupted.signal)).said).toContain('interrupted');

@@ -13,7 +13,7 @@ import { begun } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { unreadable } from '../../../src/workflows/encryption-status.ts';
 import { readSnapshotFile } from '../../../src/workflows/etcd/restore.ts';
-import { temporaryDirectory } from '../../pki/tools.ts';
+import { temporaryDirectory } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 
 const [OLD, NEW] = ['k8s:enc:secretbox:v1:3f2a91bc:', 'k8s:enc:kms:v2:vault:'];
@@ -107,7 +107,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
         [0, 1, 2, 3].map((i) => put(`secrets/default/s${i}`, `k8s:enc:secretbox:v1:${name}:${'x'.repeat(500)}`)),
       );
       const file = etcd.snapshot();
-      const cluster = { common: { apiServer: { extraArgs: [] } }, nodes: [] } as unknown as Cluster;
+      const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const snapshot = await readSnapshotFile(file, file);
       const kms = { name: 'vault', endpoint: 'unix:///run/kms/vault.sock' };
       for (const wanted of [
@@ -137,7 +137,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
       ]);
       const file = etcd.snapshot();
       const snapshot = await readSnapshotFile(file, file);
-      const cluster = { common: { apiServer: { extraArgs: [] } }, nodes: [] } as unknown as Cluster;
+      const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const unread = async () => {
         const encryption = await ensureEncryption([], begun(['encryption'], new Date(), {}), store, randomBytes);
         const rendered = { bundles: [], identities: { encryption } as unknown as Pki };

@@ -1,13 +1,13 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createServer } from 'node:https';
 import type { TLSSocket } from 'node:tls';
-import { openApi } from '../../../src/health/api-client.ts';
+import { openApi } from '../../../src/clients/api-client.ts';
 import type { Health } from '../../../src/health/component-health.ts';
 import { readCertificates } from '../../../src/pki/certificate.ts';
 import type { KeyPair, NodeLeaf, Pki } from '../../../src/pki/pki.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { ControlPlaneNodeClient } from '../../../src/workflows/rotation/servers.ts';
-import { listening } from '../../health/probe-servers.ts';
+import { listening } from '../../support/probe-servers.ts';
 import { type MadeAuthority, madeAuthority } from './authorities.ts';
 
 /** The three CAs of a cluster. */

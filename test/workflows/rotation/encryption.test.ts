@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
+import { openApi } from '../../../src/clients/api-client.ts';
 import type { EncryptionSettings } from '../../../src/config/cluster.ts';
-import { openApi } from '../../../src/health/api-client.ts';
 import {
   alsoRead,
   ensureEncryption,
@@ -11,20 +11,20 @@ import {
   settle,
   writingOf,
 } from '../../../src/pki/encryption.ts';
-import { begun, entered } from '../../../src/pki/rotation/journal.ts';
+import { begun, enterPhase } from '../../../src/pki/rotation/journal.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
-import { keepReading, refuseUnread } from '../../../src/workflows/encryption-status.ts';
-import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotate-ca.ts';
+import { keepReading, rejectUnread } from '../../../src/workflows/encryption-status.ts';
 import {
   encryptionBetween,
   encryptionMetrics,
   goesBy,
   untilAsked,
 } from '../../../src/workflows/rotation/encryption.ts';
-import { testAuthority } from '../../health/probe-pki.ts';
-import { httpsServer } from '../../health/probe-servers.ts';
-import { temporaryDirectory } from '../../pki/tools.ts';
+import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotation/rotate.ts';
+import { temporaryDirectory } from '../../support/pki-tools.ts';
+import { testAuthority } from '../../support/probe-pki.ts';
+import { httpsServer } from '../../support/probe-servers.ts';
 
 const NOW = new Date('2026-12-22T08:00:00Z');
 const SECRETBOX: EncryptionSettings = { provider: 'secretbox', resources: ['secrets'], kms: undefined };
@@ -42,11 +42,11 @@ async function rotating(phase: 'trust' | 'encrypt') {
     randomBytes,
     await makeKey(store, randomBytes),
   );
-  const journal = entered(begun(['encryption'], NOW, { from, to }), phase, NOW);
+  const journal = enterPhase(begun(['encryption'], NOW, { from, to }), phase, NOW);
   await writeJournal(store, journal);
   const run = {
     store,
-    loaded: { cluster: { nodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
+    loaded: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
     settings: { subjects: ['encryption'] },
   } as unknown as RotationRun;
   const takeBack = async () => turnBack(run, await beginRotation(run, { rollback: true }));
@@ -86,7 +86,7 @@ test('the providers that encrypt are not recorded as decrypt-only, because apply
   const own = await writingOf(SECRETBOX, store, randomBytes);
   const writes = readProviders(`secrets ${own.provider} identity`);
   // one node has lost its file
-  await expect(refuseUnread(store, 'etcd', [own], [writes, new Map()])).rejects.toThrow(
+  await expect(rejectUnread(store, 'etcd', [own], [writes, new Map()])).rejects.toThrow(
     'etcd contains data that is encrypted with a key that not all API servers have',
   );
   expect(alsoRead(store)).toEqual([]);

@@ -1,0 +1,120 @@
+import { pause } from '../util/concurrency.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { isMap, type JsonMap, textAt } from '../util/json.ts';
+import type { CheckResult } from '../util/wait.ts';
+import {
+  type ApiAnswer,
+  type ApiClient,
+  type ApiRequest,
+  isMissing,
+  isSuccess,
+  messageOf,
+  reasonOf,
+} from './api-client.ts';
+import { ProbeError } from './probe-error.ts';
+
+/** The part of the API client that is needed here. */
+export type ObjectApi = Pick<ApiClient, 'what' | 'request'>;
+
+export interface RetryOptions {
+  /** How long the API server may be unavailable. */
+  readonly seconds: number;
+  readonly signal?: AbortSignal;
+  /** Monotonic clock in milliseconds. */
+  readonly now: () => number;
+  readonly pause: (ms: number, signal: AbortSignal | undefined) => Promise<void>;
+}
+
+export function retryFor(seconds: number, signal?: AbortSignal): RetryOptions {
+  return { seconds, now: () => performance.now(), pause, ...(signal && { signal }) };
+}
+
+/** Connection errors that may be temporary; an untrusted certificate is not. */
+const PASSING: ReadonlySet<string> = new Set(['refused', 'hung-up', 'unreachable', 'timeout', 'broken']);
+
+/** Pauses between two attempts, in ms. The pause doubles each time, up to the longest. */
+const FIRST_PAUSE_MS = 200;
+const LONGEST_PAUSE_MS = 3000;
+
+/**
+ * Calls the API, and retries after connection errors, 429, 5xx, and responses for which `again` returns true.
+ * @returns the last response, even if it is still one of these
+ * @throws ProbeError if there was no response within the time; BootstrapError if interrupted
+ */
+export async function requestWithRetry(
+  api: ObjectApi,
+  method: string,
+  path: string,
+  request: ApiRequest,
+  retry: RetryOptions,
+  again: (answer: ApiAnswer) => boolean = () => false,
+): Promise<ApiAnswer> {
+  const { seconds, signal, now, pause } = retry;
+  const end = now() + seconds * 1000;
+  for (let wait = FIRST_PAUSE_MS; ; wait = Math.min(wait * 2, LONGEST_PAUSE_MS)) {
+    if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
+    const left = () => end - now();
+    try {
+      const answer = await api.request(method, path, { ...request, ...(signal && { signal }) });
+      const isPassing = answer.status === 429 || (answer.status >= 500 && !isMistyped(answer)) || again(answer);
+      if (!isPassing || left() <= 0) return answer;
+    } catch (error) {
+      const isPassing = error instanceof ProbeError && PASSING.has(error.problem);
+      if (!isPassing || left() <= 0) throw error;
+    }
+    await pause(Math.min(wait, Math.max(0, left())), signal);
+  }
+}
+
+/** For an object that does not match its schema, the API server always responds with 500 (apimachinery, managedfields). */
+function isMistyped({ status, body }: ApiAnswer): boolean {
+  return status === 500 && textAt(body, 'message').includes('failed to create typed patch object');
+}
+
+/**
+ * Reads an object; undefined if it does not exist.
+ * @param name for messages, such as `ConfigMap kube-system/coredns`
+ * @throws BootstrapError `failed` if the API server rejects the request; otherwise like {@link requestWithRetry}
+ */
+export async function readObject(
+  api: ObjectApi,
+  path: string,
+  name: string,
+  retry: RetryOptions,
+): Promise<JsonMap | undefined> {
+  const answer = await requestWithRetry(api, 'GET', path, {}, retry);
+  if (isMissing(answer)) return undefined;
+  if (isSuccess(answer) && isMap(answer.body)) return answer.body;
+  if (path.includes('/secrets/'))
+    throw new BootstrapError('failed', `the apiserver does not return ${name} (${reasonOf(answer)})`);
+  throw rejection(answer, `return ${name}`);
+}
+
+/** Changes fields of an object. Their lists are merged as `kubectl patch` does. */
+export function patchObject(api: ObjectApi, path: string, body: JsonMap, retry: RetryOptions): Promise<ApiAnswer> {
+  const contentType = 'application/strategic-merge-patch+json';
+  return requestWithRetry(api, 'PATCH', path, { body, contentType, query: { fieldManager: 'bootstrap' } }, retry);
+}
+
+/** Deletes an object, if it exists. @param name for messages. @throws BootstrapError `failed` if that is rejected */
+export async function deleteObject(
+  api: ObjectApi,
+  path: string,
+  name: string,
+  retry: RetryOptions,
+  query: ApiRequest['query'] = {},
+): Promise<void> {
+  const answer = await requestWithRetry(api, 'DELETE', path, { query }, retry);
+  if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `delete ${name}`);
+}
+
+/** The error for a request that was rejected. @param what `delete Node cp1`. Not for Secrets: the message may quote values */
+export function rejection(answer: ApiAnswer, what: string): BootstrapError {
+  return new BootstrapError('failed', `the apiserver does not ${what} (${reasonOf(answer)}): ${messageOf(answer)}`);
+}
+
+/** For `catch`: an API server that does not respond makes a check pending. */
+export function pendingIfSilent(error: unknown): CheckResult {
+  if (error instanceof ProbeError) return { kind: 'pending', pending: [error.message] };
+  throw error;
+}

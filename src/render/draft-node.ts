@@ -1,0 +1,188 @@
+import { allNodes, type Cluster } from '../config/cluster.ts';
+import type { Diagnostic } from '../util/errors.ts';
+import type { JsonMap } from '../util/json.ts';
+import { checkFlags } from './check/flags.ts';
+import { checkDelivered } from './check/mounts.ts';
+import {
+  checkDataDir,
+  checkEtcdImage,
+  checkFiles,
+  checkLabels,
+  checkPorts,
+  checkReach,
+  checkWorker,
+} from './check/node.ts';
+import { checkPodUrl } from './check/pod-url.ts';
+import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
+import { inSettings, type NodeInput, type PlannedPod, type RenderContext } from './context.ts';
+import { type FlagUse, flagUses } from './flag-use.ts';
+import { type ProcessKubeconfig, processKubeconfigs } from './kubeconfig.ts';
+import { MANIFESTS } from './layout.ts';
+import { kubeletListeners, PROXY_LISTENERS, podListeners } from './listeners.ts';
+import { balancerListeners, type PlannedBalancer, planBalancer } from './load-balancer.ts';
+import { dataReader } from './named-files.ts';
+import { configurationFiles, type DraftFile } from './node-files.ts';
+import { fillAndParse } from './parse.ts';
+import { applyPatches, mergePatch } from './patch.ts';
+import { pkiFiles } from './pki-files.ts';
+import { pkiParts } from './pki-parts.ts';
+import { attempt, type Checked, planPods } from './plan-pods.ts';
+import { type Policy, policiesOf } from './policies.ts';
+import { planStaticPods } from './static-pods/plan-static-pods.ts';
+import { staticPodListeners } from './static-pods/pod-conflicts.ts';
+import type { PlannedStaticPod } from './static-pods/static-pod.ts';
+import { overlayUnit, parseUnit, type Unit } from './systemd-unit.ts';
+import { templateOf } from './template/template.ts';
+import { hasApi } from './view/common.ts';
+import { kubeletConfigView, kubeletDropInView } from './view/kubelet.ts';
+
+/** Everything about one node that does not depend on the content of its certificates. */
+export interface NodeDraft {
+  readonly input: NodeInput;
+  /** Control-plane pods; empty on a worker. */
+  readonly pods: readonly PlannedPod[];
+  readonly balancer: PlannedBalancer;
+  /** The user's own static pods. */
+  readonly staticPods: readonly PlannedStaticPod[];
+  /** Undefined if a template of the user cannot be filled; this is also reported as an error. */
+  readonly kubelet: PlannedKubelet | undefined;
+  readonly kubeconfigs: readonly ProcessKubeconfig[];
+  /** Policy files from templates/policy that flags of kube-apiserver refer to. */
+  readonly policies: readonly Policy[];
+  readonly pkiFiles: readonly DraftFile[];
+  /** All files except manifests and those of the user. */
+  readonly files: readonly DraftFile[];
+  readonly faults: readonly Diagnostic[];
+}
+
+/**
+ * Steps one to four for one node, and checks that need all of its parts.
+ * @param signs whether the key of the cluster CA is available
+ */
+export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
+  const { cluster, node } = input;
+  const isControlPlaneNode = node.role === 'control-plane';
+  const faults: Diagnostic[] = [];
+  const collect = <T>({ value, faults: found }: Checked<T>): T => {
+    faults.push(...found);
+    return value;
+  };
+  const plan = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), faults: [] })));
+  const pods = isControlPlaneNode ? collect(planPods(input, signs)) : [];
+  const kubelet = collect(attempt(() => planKubelet(input)));
+  const unit = node.kubelet.installUnit ? plan(() => templateOf(input, 'kubelet/kubelet.service').fill({})) : undefined;
+  const kubeconfigs = plan(() => processKubeconfigs(input, cluster, node)) ?? [];
+  const balancer = plan(() => planBalancer(input)) ?? NO_BALANCER;
+  const policies = plan(() => policiesOf(input)) ?? [];
+  const whole = pkiFiles(cluster, node);
+  const documents = [...kubeconfigs, ...policies];
+  const read = dataReader(new Map(documents.map(({ path, data }) => [path, data])), node.files);
+  const pki = [...whole, ...pkiParts(pods, whole, read)];
+  const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit)];
+  const listeners = [
+    ...pods.flatMap((pod) => podListeners(input, pod)),
+    ...(kubelet ? kubeletListeners(input, kubelet.config, kubelet.flags) : []),
+    ...(hasApi(cluster) ? PROXY_LISTENERS : []),
+    ...balancerListeners(input),
+  ];
+  const rendered = [
+    ...files.map(({ path }) => path),
+    ...pods.map(({ component }) => manifestPath(component)),
+    ...balancer.pods.map(({ name }) => manifestPath(name)),
+  ];
+  const staticPods = collect(planStaticPods(input, rendered));
+  const known = knownFiles(input, pki, documents);
+  return {
+    input,
+    pods,
+    balancer,
+    kubelet,
+    kubeconfigs,
+    policies,
+    pkiFiles: pki,
+    files,
+    staticPods,
+    faults: [
+      ...(isControlPlaneNode ? [...checkDataDir(input), ...checkEtcdImage(input)] : checkWorker(input)),
+      ...checkLabels(input),
+      ...faults,
+      ...inSettings(input, [
+        ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
+        ...(kubelet ? checkKubeletRules(input, kubelet, known) : []),
+        ...checkReach(input, pods),
+        ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
+      ]),
+      ...checkDelivered(input, pods, rendered),
+      ...checkFiles(node.files, rendered),
+    ],
+  };
+}
+
+const NO_BALANCER: PlannedBalancer = { pods: [], files: new Map() };
+
+export function manifestPath(component: string): string {
+  return `${MANIFESTS}/${component}.yaml`;
+}
+
+/** A node's kubelet: its configuration, and the systemd drop-in that starts it. */
+export interface PlannedKubelet {
+  readonly component: 'kubelet';
+  /** Without the token for the static pod server. */
+  readonly config: JsonMap;
+  /** The configuration before patches. */
+  readonly unpatched: JsonMap;
+  readonly dropIn: Unit;
+  readonly flags: readonly FlagUse[];
+}
+
+/** Plans a node's kubelet with the same steps as the manifests. */
+function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
+  const { extraArgs } = input.node.kubelet;
+  const template = templateOf(input, 'kubelet/20-bootstrap.conf');
+  const text = template.fill(kubeletDropInView(input.cluster, input.node));
+  const dropIn = overlayUnit(parseUnit(text, template), extraArgs);
+
+  const filled = fillAndParse(input, 'kubelet/config.yaml', kubeletConfigView(input, text));
+  const { unpatched, config, faults } = configured(input, filled);
+
+  const flags = flagUses(dropIn.command.slice(1), extraArgs);
+  const value: PlannedKubelet = { component: 'kubelet', config, unpatched, dropIn, flags };
+  const found = inSettings(input, checkFlags(input, 'kubelet', flags, extraArgs));
+  return { value, faults: [...faults, ...found, ...checkPodUrl(input, value)] };
+}
+
+type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly faults: readonly Diagnostic[] };
+
+/** The last kubelet configuration for each filled template: thousands of workers have the same. */
+const configurations = new WeakMap<JsonMap, { readonly settings: string; readonly result: Configured }>();
+
+/** Merges the kubelet configuration of the cluster file into the one of the template, and patches it. */
+function configured({ node: { kubelet, patches: all }, catalogue }: NodeInput, filled: JsonMap): Configured {
+  const patches = all.filter(({ target }) => target === 'kubeletconfiguration');
+  const settings = JSON.stringify([kubelet.config, patches]);
+  const known = configurations.get(filled);
+  if (known?.settings === settings) return known.result;
+  const unpatched = catalogue.canonicalKubeletConfig(mergePatch(filled, kubelet.config)) as JsonMap;
+  const { data: config, faults } = applyPatches(unpatched, 'kubeletconfiguration', patches);
+  const result = { config, unpatched, faults };
+  configurations.set(filled, { settings, result });
+  return result;
+}
+
+const memory = new WeakMap<
+  Cluster,
+  { readonly context: RenderContext; readonly signs: boolean; readonly plans: readonly NodeDraft[] }
+>();
+
+/**
+ * The plans of all nodes, the control-plane nodes first. They are cached, because a cluster is checked before its keys are generated,
+ * and rendered afterwards.
+ * @param signs whether the key of the cluster CA is available
+ */
+export function planCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
+  const known = memory.get(cluster);
+  if (known && known.context === context && known.signs === signs) return known.plans;
+  const plans = allNodes(cluster).map((node) => draftNode({ ...context, cluster, node }, signs));
+  memory.set(cluster, { context, signs, plans });
+  return plans;
+}

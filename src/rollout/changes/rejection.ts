@@ -1,0 +1,79 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import type { RefusedField } from '../../config/field-changes.ts';
+import type { Provider, ProviderLists } from '../../pki/encryption.ts';
+import type { ClusterView } from '../control-plane/observer.ts';
+import type { Running } from './running.ts';
+
+/** A control-plane node that is updated, with its current and its desired configuration. */
+export interface ControlPlaneNodeChange {
+  readonly node: string;
+  readonly now: Running;
+  readonly wanted: Running;
+  /** Directories on the node that contain etcd data. */
+  readonly etcdData: readonly string[];
+  /** The node returns to its current revision, because the files it runs now were never confirmed. */
+  readonly isReturn: boolean;
+}
+
+/** How the processes of a running control plane would change: the part of a change that is also visible in the API. */
+export interface ProcessChange {
+  /** Nodes that run or have run a control plane, in the order of the cluster file. */
+  readonly controlPlane: readonly ControlPlaneNodeChange[];
+  /** What each reachable control-plane node runs, including nodes that are not updated. */
+  readonly running: ReadonlyMap<string, Running>;
+  /** Control-plane nodes that could not be checked. */
+  readonly unseen: readonly string[];
+  readonly etcd: Pick<ClusterView['etcd'], 'answering' | 'healthy'> &
+    Partial<Pick<ClusterView['etcd'], 'dead' | 'versions' | 'worksAs'>>;
+  /** Kubelet versions by Node name, or the reason why they are unknown. Undefined if they do not matter. */
+  readonly kubelets: ReadonlyMap<string, string> | string | undefined;
+  readonly readyApis: ClusterView['readyApis'];
+  /** Whether an API server responds at spec.controlPlaneEndpoint; false without such an endpoint. Undefined if that was not checked. */
+  readonly endpointAnswers?: () => Promise<boolean>;
+}
+
+export interface ClusterChange extends ProcessChange {
+  readonly etcd: ClusterView['etcd'];
+  readonly endpointAnswers: () => Promise<boolean>;
+  /** Names of the worker nodes in the cluster file. */
+  readonly workers: readonly string[];
+  /** Reachable nodes that are updated, including workers. */
+  readonly served: readonly string[];
+  /** The desired networking in the API; undefined if no API objects are applied. */
+  readonly networking: Cluster['networking'] | undefined;
+  /** Undefined if no kube-apiserver is ready. */
+  readonly api: () => Promise<ApiClient | undefined>;
+  /** The desired encryption providers by control-plane node. */
+  readonly encryption: ReadonlyMap<string, ProviderLists>;
+  /** Providers that no longer encrypt anything. */
+  readonly retired: ReadonlySet<Provider>;
+  /** Whether etcd still stores objects of this resource that were encrypted by this provider. */
+  readonly isStored: (resource: string, provider: Provider) => Promise<boolean>;
+}
+
+/** A change that would break a running cluster, or that this version does not support yet. */
+export type Rejection = {
+  /** The current state, the desired state and the consequence. */
+  readonly what: string;
+} & (
+  | {
+      /** The field that causes the change. src/config/field-changes.ts lists what to do instead. */
+      readonly field: RefusedField;
+      readonly way?: undefined;
+    }
+  | { readonly field: string; readonly way: string }
+);
+
+/** Checks for one kind of change. Returns an empty list if it does not occur or is harmless. */
+export type Rule<Change = ClusterChange> = (change: Change) => readonly Rejection[];
+
+/** A rule that has to query the API or etcd. */
+export type AskingRule<Change = ClusterChange> = (change: Change) => Promise<readonly Rejection[]>;
+
+/**
+ * Whether a control-plane node already runs with this cluster-wide setting, because an earlier change was interrupted. Then both
+ * resuming and reverting are allowed.
+ */
+export const isTaken = ({ running }: Pick<ProcessChange, 'running'>, is: (running: Running) => boolean): boolean =>
+  [...running.values()].some(is);

@@ -1,0 +1,107 @@
+import type { DesiredPod } from '../../health/pods/desired.ts';
+import type { MirrorPod } from '../../health/pods/mirror-pod.ts';
+import { judgePod, type PodVerdict } from '../../health/pods/verdict.ts';
+import { count } from '../../util/text.ts';
+import type { CheckResult } from '../../util/wait.ts';
+
+/** The result of a check: undefined if it passed, otherwise what is wrong. */
+export type CheckFailure = string | undefined;
+
+export interface ReadinessInput {
+  readonly kubelet: CheckFailure;
+  readonly runtime: CheckFailure;
+  /** By mirror pod name: the container runtime's error that prevents the pod from running. */
+  readonly trouble: ReadonlyMap<string, string>;
+  readonly pods: readonly DesiredPod[];
+  /** By mirror pod name: restarts since the revision was activated, according to the log files on the node. */
+  readonly crashes: ReadonlyMap<string, number>;
+  /** By name; undefined if no kube-apiserver responds. */
+  readonly mirrors: ReadonlyMap<string, MirrorPod> | undefined;
+  /** Mirror pods that should be deleted but still exist. */
+  readonly lingering: readonly string[];
+  readonly apiServer: CheckFailure;
+  readonly etcd: CheckFailure;
+  readonly controllerManager: CheckFailure;
+  readonly scheduler: CheckFailure;
+  /** Components that serve a different certificate than the one in the bundle. */
+  readonly certificates: readonly string[];
+}
+
+/**
+ * Whether a node runs its new revision correctly. The kubelet reports to the kube-apiserver of its own node: while that is down,
+ * the pod status in the API is outdated and is ignored.
+ */
+export function checkReadiness(input: ReadinessInput): CheckResult {
+  const { apiServer, mirrors, trouble } = input;
+  const judged = input.pods.map((pod): Judged => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }));
+  // a pod that was restarted during the step and is healthy now has not failed
+  const crashing = judged.filter(({ crashes }) => crashes > 0);
+  const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNews(pod)));
+  // the reason why a pod does not run is more useful than a failed connection to it
+  const reasons = new Map(judged.flatMap(({ component, name }) => [[component, trouble.get(name)] as const]));
+  const lacks = (component: string, what: CheckFailure) => said(component, what && (reasons.get(component) ?? what));
+  const own = [
+    ...said('kubelet', input.kubelet),
+    ...said('container runtime', input.runtime),
+    ...crashing.map((pod) => crashText(pod, apiServer, trouble.get(pod.name))),
+    ...new Set([
+      ...lacks('etcd', input.etcd),
+      ...lacks('kube-apiserver', apiServer),
+      ...told.flatMap((pod) => lacks(pod.component, lackOf(pod, isWell(input, pod.component)))),
+      ...input.lingering.map((name) => `${name}: the pod is still there, but its manifest is gone`),
+      ...lacks('kube-controller-manager', input.controllerManager),
+      ...lacks('kube-scheduler', input.scheduler),
+    ]),
+  ];
+  // a component that is down serves no certificate: report it only once
+  const blamed = new Set(own.map(who));
+  const pending = [...own, ...input.certificates.filter((line) => !blamed.has(who(line)))];
+  if (!pending.length) return { kind: 'good' };
+  return { kind: judged.some(({ hasFailed }) => hasFailed) ? 'failed' : 'pending', pending };
+}
+
+interface Judged extends Pick<PodVerdict, 'state' | 'isOld' | 'crashes' | 'hasFailed'> {
+  readonly component: string;
+  readonly name: string;
+  readonly mirror: MirrorPod | undefined;
+}
+
+/** While its kube-apiserver is down, the kubelet cannot update the status of pods. Only kube-apiserver's new mirror pod is reliable. */
+const isNews = ({ component, mirror, isOld }: Judged): boolean =>
+  component === 'kube-apiserver' && mirror !== undefined && !isOld;
+
+const who = (line: string): string => line.slice(0, line.indexOf(':'));
+
+const said = (who: string, what: CheckFailure): readonly string[] => (what === undefined ? [] : [`${who}: ${what}`]);
+
+function crashText({ component, crashes, mirror }: Judged, apiServer: CheckFailure, why: string | undefined): string {
+  if (why !== undefined) return `${component}: crashes (${count(crashes, 'restart')}): ${why}`;
+  const end = apiServer === undefined ? mirror?.lastTermination : undefined;
+  const status = end ? `, exit status ${end.exitCode}` : '';
+  return `${component}: crashes (${count(crashes, 'restart')}${status})`;
+}
+
+/** Whether the component responded to its own health check successfully. */
+function isWell(input: ReadinessInput, component: string): boolean {
+  const asked = new Map([
+    ['etcd', input.etcd],
+    ['kube-apiserver', input.apiServer],
+    ['kube-controller-manager', input.controllerManager],
+    ['kube-scheduler', input.scheduler],
+  ]);
+  return input.apiServer === undefined && asked.has(component) && asked.get(component) === undefined;
+}
+
+/**
+ * @param answers its own health check passes. If the pod became ready before the kubelet had synced it, the API shows that only a
+ *   minute later (`Container readiness changed before pod has synced`)
+ */
+function lackOf({ state, isOld, mirror }: Judged, answers: boolean): CheckFailure {
+  if (state === 'unknown') return 'no apiserver can be asked for its mirror pod';
+  if (!mirror) return 'has no mirror pod yet';
+  if (isOld) return 'the pod is still the old one';
+  if (state === 'running' || (answers && mirror.startedAt !== undefined)) return undefined;
+  const { waitingReason, waitingMessage } = mirror;
+  if (waitingReason === undefined) return 'the pod is not ready yet';
+  return `${waitingReason}${waitingMessage ? `: ${waitingMessage}` : ''}`;
+}

@@ -1,0 +1,148 @@
+import { isDeepStrictEqual } from 'node:util';
+import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/managed-node.ts';
+import { readManifest } from '../kubernetes/manifest.ts';
+import { revisionFiles } from '../machines/revisions.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
+import { keepingFirstFlags } from '../render/initial-cluster.ts';
+import { ENDPOINTS_FILE, ETCD_PART, ETCD_PKI, HAPROXY_DIR, PKI, PKI_PARTS, POD_SERVER_CA } from '../render/layout.ts';
+import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
+import { inputsDigest, stampPod, unstampedPod } from '../render/stamp.ts';
+import { isWithin } from '../render/view/common.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { type JsonMap, sameJson } from '../util/json.ts';
+import { sha256 } from '../util/sha256.ts';
+import { emitYaml } from '../util/yaml-emit.ts';
+import { otherNode } from './changes/node.ts';
+import { RUNNING_PATHS, runningWith } from './changes/running.ts';
+import { stateOf } from './plan/file-changes.ts';
+
+/**
+ * The current files of a node, with the certificates and keys of its desired bundle. All other files are kept, whichever release or
+ * cluster file they are from, and so are manual changes.
+ * @returns undefined if nothing was ever applied to the node
+ * @throws BootstrapError `refused` if the machine is a different node
+ */
+export async function renewedFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
+  const kept = await currentFiles(node);
+  return kept && withCertificates(kept, node.bundle, userPaths(node));
+}
+
+/** The files from `spec.files`. */
+export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<string> =>
+  new Set(node.files.map(({ path }) => path));
+
+/**
+ * The files of a node's current revision, with manual changes.
+ * @returns undefined if nothing was ever applied to the node
+ * @throws BootstrapError `refused` if the machine is a different node
+ */
+export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
+  const { agent, bundle } = node;
+  const { current, files, transaction } = await agent.facts(factsRequest(node));
+  const revision = current === undefined ? undefined : await revisionFiles(agent, current);
+  if (!revision) return undefined;
+  // during a transaction the node has files of two revisions
+  const isSettled = !transaction || transaction.state === 'preparing';
+  const open = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
+  const contents = await agent.read([...new Set([...RUNNING_PATHS, ...open])]);
+  const found = revision.files.map((file): NodeFile => {
+    const now = files.get(file.path);
+    const { mode, owner, sha256: digest } = isSettled && now?.type === 'file' ? now : stateOf(file);
+    const content = [file.content, contents.get(file.path)].find((each) => each && sha256(each) === digest);
+    const { path, effect } = file;
+    return content
+      ? { path, effect, mode, owner, content, sensitive: file.sensitive }
+      : { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
+  });
+  const kept = makeNodeFiles(node.name, revision.directories, found);
+  const other = otherNode(runningWith(kept), runningWith(bundle));
+  if (other)
+    throw new BootstrapError('refused', `the machine of ${other.to} is the node ${other.from}`, {
+      hint: `correct the addresses or the ssh settings of ${other.to} in the cluster file`,
+    });
+  return kept;
+}
+
+/**
+ * A bundle with the certificates and keys of another one. Pods that read one of them only at startup get another digest, so that they
+ * restart.
+ * @param own files of the user, which are kept
+ */
+export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: ReadonlySet<string> = new Set()): NodeFiles {
+  const desiredFile = (path: string) => desired.files.find((file) => file.path === path);
+  const renewed = kept.files.flatMap((file) => {
+    const { path, mode, owner } = file;
+    const next = isOfPki(path) && !own.has(path) ? (desiredFile(path) ?? desiredFile(originalOf(path))) : undefined;
+    return next && stateOf(next).sha256 !== stateOf(file).sha256 ? [{ ...next, path, mode, owner }] : [];
+  });
+  const files = kept.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
+  const restarted = files.map((file) => {
+    const inputs = renewed.filter((each) => isReadAtStart(each, file));
+    if (!inputs.length) return file;
+    const digest = desiredInputs(file, files, desired) ?? digestOf(inputs);
+    return asDesired(file, files, desired) ?? withInputs(file, digest);
+  });
+  return makeNodeFiles(kept.node, kept.directories, restarted);
+}
+
+/** Certificates, keys and admin.conf, and the endpoints, which are the reason for some names in the certificates. */
+export function isOfPki(path: string): boolean {
+  const isIn = [PKI, ETCD_PART, HAPROXY_DIR, POD_SERVER_CA].some((dir) => isWithin(path, dir));
+  return path === ADMIN_KUBECONFIG || path === ENDPOINTS_FILE || (isIn && /\.(crt|key|pub)$/.test(path));
+}
+
+/** What each component sees of the PKI may be in a directory of its own (spec.leastPrivilege): the path of the same file in `PKI`. */
+export function originalOf(path: string): string {
+  return isWithin(path, ETCD_PART)
+    ? path.replace(ETCD_PART, ETCD_PKI)
+    : path.replace(new RegExp(`^${PKI_PARTS}/[^/]+`), PKI);
+}
+
+const isReadAtStart = ({ effect }: NodeFile, manifest: NodeFile): boolean =>
+  effect.kind === 'pods' && manifest.effect.kind === 'manifest' && effect.pods.includes(manifest.effect.pod);
+
+/**
+ * The desired manifest, if only its digests differ and the files that its pod reads at startup are the desired ones. Then `apply` need
+ * not restart the pod again.
+ * @param files all files of the node
+ * @param essence removes other parts of a pod that may differ
+ */
+export function asDesired(
+  manifest: NodeFile,
+  files: readonly NodeFile[],
+  desired: NodeFiles,
+  essence = (pod: JsonMap) => pod,
+): NodeFile | undefined {
+  const next = desired.files.find(({ path }) => path === manifest.path);
+  if (!next) return undefined;
+  const [pod, nextPod] = [readManifest(manifest.content), readManifest(next.content)];
+  if (!pod || !nextPod) return undefined;
+  if (!sameJson(essence(withoutDigests(pod)), essence(withoutDigests(nextPod)))) return undefined;
+  return desiredInputs(manifest, files, desired) === undefined ? undefined : { ...manifest, content: next.content };
+}
+
+/** The digest of the files that the desired pod reads at startup; undefined unless the node has exactly these files. */
+function desiredInputs(manifest: NodeFile, files: readonly NodeFile[], desired: NodeFiles): string | undefined {
+  const inputs = desired.files.filter((file) => isReadAtStart(file, manifest));
+  const isThere = (input: NodeFile) =>
+    files.some((file) => file.path === input.path && stateOf(file).sha256 === stateOf(input).sha256);
+  return inputs.every(isThere) ? digestOf(inputs) : undefined;
+}
+
+const digestOf = (inputs: readonly NodeFile[]): string => inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
+
+function withInputs(manifest: NodeFile, digest: string): NodeFile {
+  const pod = readManifest(manifest.content);
+  return pod ? { ...manifest, content: Buffer.from(emitYaml(stampPod(unstampedPod(pod), digest))) } : manifest;
+}
+
+const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));
+
+/** Whether `apply` would change nothing on a node with these files. */
+export function hasSameFiles(found: NodeFiles, desired: NodeFiles): boolean {
+  const etcd = found.files.find(({ path }) => path === ETCD_MANIFEST);
+  const { files } = keepingFirstFlags(desired, etcd?.content);
+  return isDeepStrictEqual(files.map(fileState), found.files.map(fileState));
+}
+
+const fileState = (file: NodeFile) => ({ path: file.path, ...stateOf(file) });

@@ -1,0 +1,260 @@
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import type { ApiClient } from '../../../src/clients/api-client.ts';
+import { unreachableMember } from '../../../src/health/etcd-report.ts';
+import type { ManagedNode } from '../../../src/health/managed-node.ts';
+import type { NodeClient } from '../../../src/health/node-client.ts';
+import { type MirrorPod, mirrorPodOf } from '../../../src/health/pods/mirror-pod.ts';
+import type { PodRun } from '../../../src/machines/agent.ts';
+import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
+import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
+import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
+import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/readiness.ts';
+import { fakeCluster, GOOD } from '../../support/control-plane-fixtures.ts';
+
+const NAMES = ['kube-apiserver', 'kube-scheduler'];
+const pods = NAMES.map((component) => ({
+  component,
+  name: `${component}-cp1`,
+  digest: 'new',
+  containers: [],
+}));
+
+const mirror = (digest: string, ready = true): MirrorPod =>
+  mirrorPodOf({
+    metadata: { annotations: { 'bootstrap/manifest-digest': digest } },
+    status: { conditions: [{ type: 'Ready', status: ready ? 'True' : 'False' }] },
+  });
+
+const input = (more: Partial<ReadinessInput> = {}): ReadinessInput => ({
+  ...GOOD,
+  pods,
+  mirrors: new Map(pods.map((pod) => [pod.name, mirror('new')])),
+  ...more,
+});
+
+const pending = (more: Partial<ReadinessInput>): readonly string[] => {
+  const seen = checkReadiness(input(more));
+  return seen.kind === 'good' ? [] : [seen.kind, ...seen.pending];
+};
+
+describe('a revision is ready', () => {
+  test('only when every pod is the new one and ready', () => {
+    expect(checkReadiness(input())).toEqual({ kind: 'good' });
+    const scheduler = (pod: MirrorPod) => ({
+      mirrors: new Map(NAMES.map((name) => [`${name}-cp1`, name === 'kube-scheduler' ? pod : mirror('new')])),
+    });
+    expect(pending(scheduler(mirror('old')))).toEqual(['pending', 'kube-scheduler: the pod is still the old one']);
+    expect(pending(scheduler(mirror('new', false)))).toEqual(['pending', 'kube-scheduler: the pod is not ready yet']);
+    expect(pending({ mirrors: undefined })).toHaveLength(3);
+    // a component that passes its own health check need not wait for the kubelet to report it
+    const late = scheduler({ ...mirror('new', false), startedAt: '2026-12-21T21:52:00Z' });
+    expect(pending(late)).toEqual([]);
+    expect(pending({ ...late, scheduler: 'hangs up' })).toContain('kube-scheduler: the pod is not ready yet');
+  });
+
+  test('if a manifest of another tool was restored, only when the pod of bootstrap is gone', () => {
+    const theirs = { pods: pods.map((pod) => ({ ...pod, digest: undefined })) };
+    expect(pending(theirs)).toEqual([
+      'pending',
+      'kube-apiserver: the pod is still the old one',
+      'kube-scheduler: the pod is still the old one',
+    ]);
+    const unmarked = mirrorPodOf({ status: { conditions: [{ type: 'Ready', status: 'True' }] } });
+    expect(pending({ ...theirs, mirrors: new Map(pods.map(({ name }) => [name, unmarked])) })).toEqual([]);
+  });
+
+  test('only when all removed pods are gone', () => {
+    expect(pending({ lingering: ['etcd-cp1'] })).toEqual([
+      'pending',
+      'etcd-cp1: the pod is still there, but its manifest is gone',
+    ]);
+  });
+
+  test('never because of what the API reported before its API server stopped', () => {
+    const stale = new Map(pods.map((pod) => [pod.name, mirror('old')]));
+    // what cannot be known now does not count as a failure
+    expect(pending({ apiServer: 'connection refused', mirrors: stale })).toEqual([
+      'pending',
+      'kube-apiserver: connection refused',
+    ]);
+  });
+
+  test('it has failed if a container has crashed three times and is not healthy, and only then', () => {
+    const crashes = (times: number) => new Map([['kube-apiserver-cp1', times]]);
+    expect(pending({ crashes: crashes(9) })).toEqual([]);
+    const down = { apiServer: 'connection refused', mirrors: undefined } as const;
+    expect(pending({ ...down, crashes: crashes(2) })[0]).toBe('pending');
+    expect(pending({ ...down, crashes: crashes(3) })).toEqual([
+      'failed',
+      'kube-apiserver: crashes (3 restarts)',
+      'kube-apiserver: connection refused',
+    ]);
+  });
+
+  test('the error of the container runtime replaces the failed connection to a pod', () => {
+    const trouble = new Map([['kube-apiserver-cp1', 'ErrImagePull: kube-apiserver:v9: not found']]);
+    const down = { apiServer: 'connection refused', mirrors: undefined, trouble } as const;
+    expect(pending(down)).toEqual(['pending', 'kube-apiserver: ErrImagePull: kube-apiserver:v9: not found']);
+    // the error is outdated
+    expect(pending({ trouble })).toEqual([]);
+    const killed = new Map([['kube-apiserver-cp1', 'OOMKilled (exit status 137)']]);
+    expect(pending({ ...down, trouble: killed, crashes: new Map([['kube-apiserver-cp1', 3]]) })[1]).toBe(
+      'kube-apiserver: crashes (3 restarts): OOMKilled (exit status 137)',
+    );
+    const stopped = 'does not respond: dial unix /run/containerd/containerd.sock: connect: connection refused';
+    expect(pending({ runtime: stopped })).toEqual(['pending', `container runtime: ${stopped}`]);
+  });
+
+  test('the missing certificate of a component that does not run is not reported separately', () => {
+    const certificates = ['kube-apiserver: shows no certificate', 'etcd: serves another certificate than server.crt'];
+    expect(pending({ apiServer: 'connection refused', certificates })).toEqual([
+      'pending',
+      'kube-apiserver: connection refused',
+      'etcd: serves another certificate than server.crt',
+    ]);
+  });
+});
+
+describe('the checks of a running node', () => {
+  /** A node whose bundle contains a kubelet configuration and an API server; tests define the responses. */
+  function node() {
+    const state = {
+      lease: '2030-01-01T00:00:00Z',
+      kubelet: 'ok',
+      runs: [] as PodRun[],
+      apiServer: 'ok',
+      ready: 'True',
+      pods: [] as RuntimePod[],
+    };
+    const health = (seen: string) => ({ ok: seen === 'ok', failing: [], seen });
+    const file = (path: string, text: string, effect: 'kubelet' | 'manifest') => ({
+      path,
+      content: Buffer.from(text),
+      mode: 0o600,
+      owner: 'root:root',
+      sensitive: false,
+      effect:
+        effect === 'kubelet' ? ({ kind: 'kubelet' } as const) : ({ kind: 'manifest', pod: 'kube-apiserver' } as const),
+    });
+    const [base] = fakeCluster(['cp1']).controlPlane;
+    if (!base) throw new Error('no control-plane node');
+    const controlPlaneNode: ManagedNode = {
+      ...base,
+      bundle: makeNodeFiles(
+        'cp1',
+        [],
+        [
+          file(
+            '/etc/kubernetes/manifests/kube-apiserver.yaml',
+            'metadata: {name: kube-apiserver, namespace: kube-system}\n',
+            'manifest',
+          ),
+          file('/var/lib/kubelet/config.yaml', 'healthzPort: 10999\n', 'kubelet'),
+        ],
+      ),
+      agent: {
+        ...base.agent,
+        pods: async () => state.runs,
+        runtimePods: async () => ({ source: 'crictl', pods: state.pods }),
+      },
+      kubeletHealth: async (port) => health(port === 10_999 ? state.kubelet : `port ${port}`),
+    };
+    const api = {
+      get: async (path: string) =>
+        path.includes('/leases/')
+          ? { spec: { renewTime: state.lease } }
+          : { metadata: { annotations: {} }, status: { conditions: [{ type: 'Ready', status: state.ready }] } },
+    } as unknown as ApiClient;
+    const nodeClient = {
+      node: 'cp1',
+      learn: () => {},
+      api: async () => api,
+      health: async () => health(state.apiServer),
+      etcd: async () => unreachableMember('cp1', 'x'),
+    } as unknown as NodeClient;
+    const observer = liveObserver(new Map([['cp1', nodeClient]]), ['cp1']);
+    const look = async () => {
+      const seen = checkReadiness(await observer.proofs(controlPlaneNode));
+      return seen.kind === 'good' ? [] : seen.pending;
+    };
+    return { state, observer, controlPlaneNode, look };
+  }
+
+  test('require a heartbeat from a kubelet that was restarted', async () => {
+    const { state, observer, controlPlaneNode, look } = node();
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: true });
+    expect(await look()).toEqual(['kubelet: has not renewed its Lease since its restart']);
+    expect(await look()).toEqual(['kubelet: has not renewed its Lease since its restart']);
+    state.lease = '2030-01-01T00:00:10Z';
+    expect(await look()).toEqual(['kubelet: is healthy; that must last 5 s']);
+    state.lease = '2030-01-01T00:00:20Z';
+    expect(await look()).toEqual([]);
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
+    expect(await look()).toEqual([]);
+  });
+
+  test('accept the first heartbeat of a restarted kubelet once it has been healthy for five seconds in a row', async () => {
+    vi.useFakeTimers({ toFake: ['performance'] });
+    onTestFinished(() => void vi.useRealTimers());
+    const { state, observer, controlPlaneNode, look } = node();
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: true });
+    const checkIn = (seconds: number, kubelet: string) => {
+      vi.advanceTimersByTime(seconds * 1000);
+      state.kubelet = kubelet;
+      return look();
+    };
+    expect(await checkIn(0, 'connection refused')).toEqual(['kubelet: connection refused']);
+    state.lease = '2030-01-01T00:00:01Z';
+    expect(await checkIn(1, 'ok')).toEqual(['kubelet: is healthy; that must last 5 s']);
+    expect(await checkIn(2, 'connection refused')).toEqual(['kubelet: connection refused']);
+    expect(await checkIn(10, 'ok')).toEqual(['kubelet: is healthy; that must last 5 s']);
+    expect(await checkIn(5, 'ok')).toEqual([]);
+  });
+
+  test('fail for a kubelet that is active in systemd, but does not pass its own health check', async () => {
+    const { state, observer, controlPlaneNode, look } = node();
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
+    state.kubelet = 'connection refused';
+    expect(await look()).toEqual(['kubelet: connection refused']);
+    state.kubelet = 'ok';
+    expect(await look()).toEqual([]);
+  });
+
+  test('do not wait for the status of a new mirror pod if the container runtime runs only that pod', async () => {
+    const { state, look } = node();
+    const container = {
+      name: 'kube-apiserver',
+      id: 'c',
+      image: '',
+      state: 'running',
+      restarts: 0,
+      startedAt: '2030-01-01T00:00:00Z',
+    } as const;
+    const name = { namespace: 'kube-system', name: 'kube-apiserver-cp1', configSource: 'file' } as const;
+    const fresh = { ...name, uid: 'new', annotations: {}, ready: true, containers: [container] };
+    const old = { ...fresh, uid: 'old', annotations: { 'bootstrap/manifest-digest': 'old' } };
+    const exited = { ...fresh, containers: [{ ...container, state: 'exited' as const }] };
+    state.ready = 'False';
+    for (const pods of [[], [old], [fresh, old], [exited]]) {
+      state.pods = pods;
+      expect(await look()).toEqual(['kube-apiserver: the pod is not ready yet']);
+    }
+    state.pods = [fresh];
+    expect(await look()).toEqual([]);
+    state.apiServer = 'connection refused';
+    expect(await look()).toEqual(['kube-apiserver: connection refused']);
+  });
+
+  test('ignore earlier restarts, but count those of a re-created pod', async () => {
+    const { state, observer, controlPlaneNode } = node();
+    const run = (restarts: number) => [{ pod: 'kube-apiserver-cp1', uid: 'u', restarts }];
+    state.runs = run(4);
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
+    const crashes = async () => (await observer.proofs(controlPlaneNode)).crashes.get('kube-apiserver-cp1');
+    expect(await crashes()).toBe(0);
+    state.runs = run(6);
+    expect(await crashes()).toBe(2);
+    state.runs = run(3);
+    expect(await crashes()).toBe(3);
+  });
+});
