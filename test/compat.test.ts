@@ -112,9 +112,8 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     run(BOOTSTRAP, 'plan');
   });
 
-  test('can share a rotation that enables encryption, and one of the service-account key', async () => {
-    const { earlier, world, run, read } = await started(1);
-    const command = ['encryption', 'rotate', ...APPLY];
+  test('can share a rotation of the service-account key', async () => {
+    const { earlier, world, run } = await started(1);
     const key = ['certs', 'rotate-sa-key', ...APPLY, '--tokens-last', '0s'];
     run(earlier, 'apply', '--yes');
     run(earlier, ...key, '--pause-before', 'sign');
@@ -122,7 +121,14 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     run(BOOTSTRAP, ...key);
     world.clusterFile({});
     run(earlier, 'apply', '--yes');
+    expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
+  });
 
+  test('can share a rotation that enables encryption', async ({ skip }) => {
+    const { earlier, world, attempt, run, read } = await started(1);
+    const command = ['encryption', 'rotate', ...APPLY];
+    skip(attempt(earlier, 'encryption', 'status').stderr.includes('unknown command'), 'that version has no encryption');
+    run(earlier, 'apply', '--yes');
     world.clusterFile({ encryption: { provider: 'secretbox' } });
     run(earlier, ...command, '--pause-before', 'trust');
     world.clusterFile({ encryption: { provider: 'secretbox' }, ...PENDING });
