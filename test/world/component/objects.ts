@@ -30,7 +30,7 @@ export const failure = (code: number, reason: string, message: string, details: 
 
 /**
  * Objects of any kind in etcd: get, list, create, update, merge patch, server-side apply, delete, and `dryRun=All`. Like in the real API
- * server, a write without changes does not change the resourceVersion. There is no validation except for name and kind, and no defaulting.
+ * server, a write without changes does not change the resourceVersion. Only name and kind are validated; no defaults are set.
  */
 export async function answerObjects(etcd: EtcdClient, asked: Asked): Promise<Answer> {
   const { method, path, query } = asked;

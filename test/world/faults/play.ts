@@ -39,7 +39,7 @@ export async function play(steps: readonly Step[]): Promise<Failure | undefined>
   }
 }
 
-/** The cluster directory as it was after the first boot. */
+/** A copy of the cluster directory from the first boot. */
 const copyOf = ({ world }: TestCluster) => `${world.dir}-copy`;
 
 async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>, step: Step): Promise<void> {
