@@ -197,7 +197,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))('cer
     const folder = `/var/log/pods/kube-system_kube-controller-manager-cp1_${manager()?.uid}/kube-controller-manager`;
     expect(node.read(`${folder}/1.log`)).toContain('expected 1 certificate, found 2');
     put(node, `${PKI}/ca.crt`, signer);
-    await eventually('the controller manager runs again', () => manager()?.running === true);
+    // not `running`, which is also true of a process that is about to fail
+    await api.request(root, { method: 'DELETE' });
+    await eventually('the controller manager works again', async () => (await published(api, root, 'ca.crt')) === 1);
   });
 
   test('can change while clients reload them, or keep their own', {
