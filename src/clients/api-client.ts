@@ -1,5 +1,7 @@
+import type { Status } from '../kubernetes/objects.ts';
+import { type ApiPath, type List, PATHS } from '../kubernetes/objects.ts';
 import type { Reach } from '../machines/transport.ts';
-import { below, isMap, type Json, type JsonMap, jsonText, listAt, parseJson, textAt } from '../util/json.ts';
+import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';
 import type { SecretPem } from '../util/secret.ts';
 import { type HttpAnswer, type HttpClient, linesOf, openHttp } from './https-client.ts';
 import { ProbeError } from './probe-error.ts';
@@ -38,16 +40,17 @@ export interface ApiAnswer extends HttpAnswer {
 }
 
 export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal'>;
+export type ListOptions = CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly'>;
 
-/** Kubernetes objects as JSON, by their API paths: `/api/v1/namespaces/kube-system/configmaps/x`. */
+/** Kubernetes objects as JSON, by their API paths. With a path from `PATHS`, the result has the type of that resource. */
 export interface ApiClient {
   readonly what: string;
   /** Returns the response, whatever its status. @throws ProbeError if there is none; the signal's reason if aborted */
   request(method: string, path: string, options?: ApiRequest): Promise<ApiAnswer>;
   /** Undefined if the object does not exist. @throws ProbeError, like all methods below */
-  get(path: string, options?: CallOptions): Promise<JsonMap | undefined>;
+  get<T extends JsonMap = JsonMap>(path: ApiPath<T>, options?: CallOptions): Promise<NoInfer<T> | undefined>;
   /** All objects of a collection, read in pages of 100 Nodes or 500 other objects, or of the `limit` in the query. */
-  list(path: string, options?: CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly'>): Promise<readonly JsonMap[]>;
+  list<T extends JsonMap = JsonMap>(path: ApiPath<T>, options?: ListOptions): Promise<readonly NoInfer<T>[]>;
   /** Server-side apply: creates the object or changes only the given fields. Returns the resulting object. */
   apply(path: string, object: JsonMap, fieldManager: string): Promise<JsonMap>;
   /** Returns false if the object does not exist. */
@@ -72,37 +75,38 @@ export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver'
   const request: ApiClient['request'] = (method, path, options = {}) => send(http, method, path, options);
   const object = async (method: string, path: string, options: ApiRequest) => {
     const answer = await request(method, path, options);
-    if (isSuccess(answer) && isMap(answer.body)) return { body: answer.body, text: answer.text };
+    if (isSuccess(answer) && isMap(answer.body)) return answer;
     throw apiFailure(what, `${method} ${path}`, answer);
   };
   return {
     what,
     request,
-    get: async (path, options = {}) => {
+    get: async <T extends JsonMap>(path: ApiPath<T>, options: CallOptions = {}) => {
       const answer = await request('GET', path, options);
-      if (isSuccess(answer) && isMap(answer.body)) return answer.body;
+      if (isSuccess(answer) && isMap(answer.body)) return bodyOf<T>(answer);
       if (isMissing(answer)) return undefined;
       throw apiFailure(what, `GET ${path}`, answer);
     },
-    list: async (path, options = {}) => {
-      const found: JsonMap[] = [];
+    list: async <T extends JsonMap>(path: ApiPath<T>, options: ListOptions = {}) => {
+      const found: T[] = [];
       let next: string | undefined;
       let length = 0;
       do {
-        const limit = path === '/api/v1/nodes' ? NODES_PAGE : PAGE;
+        const limit = path === PATHS.nodes.all ? NODES_PAGE : PAGE;
         const query = { limit, ...options.query, continue: next };
-        const { body: page, text } = await object('GET', path, { ...options, query });
-        length += text.length;
+        const answer = await object('GET', path, { ...options, query });
+        length += answer.text.length;
         if (length > MAX_COLLECTION) throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
-        found.push(...listAt(page, 'items').filter(isMap));
-        next = textAt(page, 'metadata', 'continue') || undefined;
+        const page = bodyOf<List<T>>(answer);
+        found.push(...(page?.items ?? []));
+        next = page?.metadata?.continue || undefined;
       } while (next);
       return found;
     },
     apply: async (path, body, fieldManager) => {
       // the content type is YAML, which includes JSON
       const contentType = 'application/apply-patch+yaml';
-      return (await object('PATCH', path, { contentType, query: { fieldManager }, body })).body;
+      return bodyOf(await object('PATCH', path, { contentType, query: { fieldManager }, body })) ?? {};
     },
     delete: async (path, options = {}) => {
       const answer = await request('DELETE', path, options);
@@ -143,29 +147,29 @@ async function send(http: HttpClient, method: string, path: string, options: Api
   return { ...answer, text, body: parseJson(text) };
 }
 
+/** The object in a response, such as a `Status`; undefined if there is none. The API server is trusted to send its own types. */
+export function bodyOf<T extends JsonMap = JsonMap>({ body }: ApiAnswer): T | undefined {
+  return isMap(body) ? (body as T) : undefined;
+}
+
 export function isSuccess({ status }: ApiAnswer): boolean {
   return status >= 200 && status < 300;
 }
 
 /** Whether the object does not exist. A 404 without a Status is an unknown path, or a different server. */
-export function isMissing({ status, body }: ApiAnswer): boolean {
-  return status === 404 && below(body, 'reason') === 'NotFound';
-}
-
-/** A condition in the status of an object, such as `Ready`. */
-export function conditionOf(object: Json | undefined, type: string): Json | undefined {
-  return listAt(object, 'status', 'conditions').find((condition) => textAt(condition, 'type') === type);
+export function isMissing(answer: ApiAnswer): boolean {
+  return answer.status === 404 && bodyOf<Status>(answer)?.reason === 'NotFound';
 }
 
 /** The reason given by Kubernetes, such as `Forbidden`, or only the status. */
-export function reasonOf({ status, body }: ApiAnswer): string {
-  const reason = textAt(body, 'reason');
-  return reason ? `${status} ${reason}` : String(status);
+export function reasonOf(answer: ApiAnswer): string {
+  const reason = bodyOf<Status>(answer)?.reason;
+  return reason ? `${answer.status} ${reason}` : String(answer.status);
 }
 
 /** The error message of Kubernetes. Never print it for Secrets: it may quote values. */
-export function messageOf({ body, text }: ApiAnswer): string {
-  return textAt(body, 'message') || text.trim().slice(0, 200);
+export function messageOf(answer: ApiAnswer): string {
+  return bodyOf<Status>(answer)?.message || answer.text.trim().slice(0, 200);
 }
 
 export function apiFailure(what: string, call: string, answer: ApiAnswer): ProbeError {

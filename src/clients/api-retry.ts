@@ -1,3 +1,4 @@
+import type { ApiPath } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { isMap, type JsonMap, textAt } from '../util/json.ts';
@@ -6,6 +7,7 @@ import {
   type ApiAnswer,
   type ApiClient,
   type ApiRequest,
+  bodyOf,
   isMissing,
   isSuccess,
   messageOf,
@@ -76,15 +78,15 @@ function isMistyped({ status, body }: ApiAnswer): boolean {
  * @param name for messages, such as `ConfigMap kube-system/coredns`
  * @throws BootstrapError `failed` if the API server rejects the request; otherwise like {@link requestWithRetry}
  */
-export async function readObject(
+export async function readObject<T extends JsonMap = JsonMap>(
   api: ObjectApi,
-  path: string,
+  path: ApiPath<T>,
   name: string,
   retry: RetryOptions,
-): Promise<JsonMap | undefined> {
+): Promise<NoInfer<T> | undefined> {
   const answer = await requestWithRetry(api, 'GET', path, {}, retry);
   if (isMissing(answer)) return undefined;
-  if (isSuccess(answer) && isMap(answer.body)) return answer.body;
+  if (isSuccess(answer) && isMap(answer.body)) return bodyOf<T>(answer);
   if (path.includes('/secrets/'))
     throw new BootstrapError('failed', `the apiserver does not return ${name} (${reasonOf(answer)})`);
   throw rejection(answer, `return ${name}`);

@@ -1,8 +1,9 @@
-import { type ApiClient, type CallOptions, conditionOf } from '../clients/api-client.ts';
+import type { ApiClient, CallOptions } from '../clients/api-client.ts';
 import { servedCertificate } from '../clients/https-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { isStoredAs } from '../kubernetes/as-stored.ts';
 import { nameOf, readManifest } from '../kubernetes/manifest.ts';
+import { conditionOf } from '../kubernetes/objects.ts';
 import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
 import { uniqueCertificates } from '../pki/certificate.ts';
 import { factsOf, hostIn } from '../pki/facts.ts';

@@ -131,20 +131,18 @@ const ANOTHER = 'ask someone with the keys of the cluster to create one: `bootst
 
 /** Prevents changes and reading Secrets, even with an admin kubeconfig. */
 function readingOnly(api: ApiClient): ReadingApi {
-  const guarded = <T extends readonly unknown[], R>(call: (path: string, ...rest: T) => R) => {
-    return (path: string, ...rest: T): R => {
-      // a namespace may be called `secrets`
-      if (/^\/api\/v1\/(namespaces\/[^/]+\/)?secrets(\/|$)/.test(path)) throw new Error(`a reader asks for ${path}`);
-      return call(path, ...rest);
-    };
+  const allowed = <Path extends string>(path: Path): Path => {
+    // a namespace may be called `secrets`
+    if (/^\/api\/v1\/(namespaces\/[^/]+\/)?secrets(\/|$)/.test(path)) throw new Error(`a reader asks for ${path}`);
+    return path;
   };
   return {
     what: api.what,
-    get: guarded(api.get),
-    list: guarded(api.list),
+    get: (path, options) => api.get(allowed(path), options),
+    list: (path, options) => api.list(allowed(path), options),
     request: (method, path, options) => {
       if (method !== 'GET') throw new Error(`a reader sends ${method}`);
-      return guarded((at: string) => api.request(method, at, options))(path);
+      return api.request(method, allowed(path), options);
     },
   };
 }

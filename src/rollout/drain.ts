@@ -1,11 +1,12 @@
-import { type ApiClient, conditionOf, isMissing, isSuccess, messageOf, reasonOf } from '../clients/api-client.ts';
+import { type ApiClient, isMissing, isSuccess, messageOf, reasonOf } from '../clients/api-client.ts';
 import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
 import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
+import { conditionOf, controllerOf } from '../kubernetes/objects.ts';
 import { nodePath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { below, type Json, type JsonMap, listAt, textAt } from '../util/json.ts';
+import { below, type JsonMap, listAt, textAt } from '../util/json.ts';
 import { didYouMean, secondsText } from '../util/text.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
 
@@ -165,10 +166,6 @@ async function patchNode(api: ApiClient, node: string, what: string, body: JsonM
 
 /** The kubelet sends no heartbeats (node_lifecycle_controller.go), so terminated pods are not reported. */
 const isSilent = (node: JsonMap): boolean => textAt(conditionOf(node, 'Ready'), 'status') === 'Unknown';
-
-/** The owner reference of the controller of an object. */
-export const controllerOf = (object: JsonMap): Json | undefined =>
-  listAt(object, 'metadata', 'ownerReferences').find((one) => below(one, 'controller') === true);
 
 function isEvictable(pod: JsonMap): boolean {
   const isMirror = below(pod, 'metadata', 'annotations', 'kubernetes.io/config.mirror') !== undefined;

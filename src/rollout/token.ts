@@ -1,12 +1,13 @@
 import { createHash } from 'node:crypto';
-import { isMissing, isSuccess, reasonOf } from '../clients/api-client.ts';
+import { bodyOf, isMissing, isSuccess, reasonOf } from '../clients/api-client.ts';
 import { type ObjectApi, patchObject, readObject, requestWithRetry, retryFor } from '../clients/api-retry.ts';
 import type { Cluster } from '../config/cluster.ts';
-import { nameOf } from '../kubernetes/manifest.ts';
+import type { List, Secret } from '../kubernetes/objects.ts';
+import { decodeBase64, PATHS } from '../kubernetes/objects.ts';
 import { readCertificates } from '../pki/certificate.ts';
 import { apiEndpoint } from '../render/view/common.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { below, isList, type JsonMap, mapOf, sameJson, textAt } from '../util/json.ts';
+import { sameJson } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { isoSeconds } from '../util/text.ts';
@@ -46,7 +47,8 @@ export interface ListedToken {
 }
 
 const RETRY = retryFor(30);
-const SECRETS = '/api/v1/namespaces/kube-system/secrets';
+const SECRETS = PATHS.secrets.in('kube-system');
+const tokenPath = (id: string) => PATHS.secrets.named('kube-system', `bootstrap-token-${id}`);
 const TYPE = 'bootstrap.kubernetes.io/token';
 const ID = /^([a-z0-9]{6})(?:\.[a-z0-9]{16})?$/;
 
@@ -70,7 +72,7 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
     const answer = await requestWithRetry(api, 'POST', SECRETS, { body, query: { fieldManager: 'bootstrap' } }, RETRY);
     const made = { id, token: `${id}.${secret}`, expires };
     if (isSuccess(answer)) return made;
-    if (answer.status === 409 && (await isThere(api, body))) return made;
+    if (answer.status === 409 && (await exists(api, id, body))) return made;
     if (answer.status === 409 && attempt < 3) continue;
     // without the kube-apiserver's message, which may quote the secret
     throw new BootstrapError('failed', `the apiserver does not accept a bootstrap token (${reasonOf(answer)})`);
@@ -85,7 +87,7 @@ const expiryOf = ({ ttl, now }: TokenOptions) => (ttl > 0 ? isoSeconds(now.getTi
  */
 export async function extendToken(api: ObjectApi, purpose: string, options: TokenOptions): Promise<CreatedToken> {
   const id = word(6, () => createHash('sha256').update(purpose).digest());
-  const path = `${SECRETS}/bootstrap-token-${id}`;
+  const path = tokenPath(id);
   const found = await readObject(api, path, `the bootstrap token ${id}`, RETRY);
   if (!found) return createToken(api, { ...options, id, description: purpose });
   const expires = expiryOf(options);
@@ -93,17 +95,17 @@ export async function extendToken(api: ObjectApi, purpose: string, options: Toke
   const answer = await patchObject(api, path, { data }, RETRY);
   if (!isSuccess(answer))
     throw new BootstrapError('failed', `the apiserver does not extend the bootstrap token ${id} (${reasonOf(answer)})`);
-  return { id, token: `${id}.${Buffer.from(textAt(found, 'data', 'token-secret'), 'base64')}`, expires };
+  return { id, token: `${id}.${decodeBase64(found.data?.['token-secret'])}`, expires };
 }
 
 export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]> {
   const query = { fieldSelector: `type=${TYPE}` };
   const answer = await requestWithRetry(api, 'GET', SECRETS, { query }, RETRY);
-  const items = below(answer.body, 'items');
-  if (!isSuccess(answer) || !isList(items))
+  const items = bodyOf<List<Secret>>(answer)?.items;
+  if (!isSuccess(answer) || !items)
     throw new BootstrapError('failed', `the apiserver does not list the bootstrap tokens (${reasonOf(answer)})`);
   const tokens = items.map((item): ListedToken => {
-    const value = (key: string) => Buffer.from(String(below(item, 'data', key) ?? ''), 'base64').toString();
+    const value = (key: string) => decodeBase64(item.data?.[key]);
     return {
       id: value('token-id'),
       expires: value('expiration') || undefined,
@@ -126,7 +128,7 @@ export async function deleteToken(api: ObjectApi, text: string): Promise<string>
     const hint = 'an ID has six letters or digits; `bootstrap token list` shows them';
     throw new BootstrapError('usage', 'this is neither a bootstrap token nor the ID of one', { hint });
   }
-  const answer = await requestWithRetry(api, 'DELETE', `${SECRETS}/bootstrap-token-${id}`, {}, RETRY);
+  const answer = await requestWithRetry(api, 'DELETE', tokenPath(id), {}, RETRY);
   if (isMissing(answer)) throw new BootstrapError('failed', `bootstrap token ${id} does not exist`);
   if (!isSuccess(answer))
     throw new BootstrapError('failed', `the apiserver does not delete the bootstrap token ${id} (${reasonOf(answer)})`);
@@ -147,18 +149,18 @@ export function joinCommand(cluster: Cluster, token: string, hashes: readonly st
 }
 
 /** Whether this token already exists: an earlier request may have succeeded although its response was lost. */
-async function isThere(api: ObjectApi, secret: JsonMap): Promise<boolean> {
-  const answer = await requestWithRetry(api, 'GET', `${SECRETS}/${nameOf(secret)}`, {}, RETRY);
-  return isSuccess(answer) && sameJson(below(answer.body, 'data'), secret['data']);
+async function exists(api: ObjectApi, id: string, secret: Secret): Promise<boolean> {
+  const answer = await requestWithRetry(api, 'GET', tokenPath(id), {}, RETRY);
+  return isSuccess(answer) && sameJson(bodyOf<Secret>(answer)?.data, secret.data);
 }
 
-function secretOf(id: string, data: Readonly<Record<string, string>>): JsonMap {
+function secretOf(id: string, data: Readonly<Record<string, string>>): Secret {
   return {
     apiVersion: 'v1',
     kind: 'Secret',
     metadata: { name: `bootstrap-token-${id}`, namespace: 'kube-system' },
     type: TYPE,
-    data: mapOf(Object.entries(data).map(([key, value]) => [key, base64(value)])),
+    data: Object.fromEntries(Object.entries(data).map(([key, value]) => [key, base64(value)])),
   };
 }
 

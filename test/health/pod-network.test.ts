@@ -15,6 +15,7 @@ import { type ProbeResult, type ProbeTarget, probeFrom } from '../../src/machine
 import type { JsonMap } from '../../src/util/json.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
+import { getting, listing } from '../support/typed-reads.ts';
 
 const NODES = ['cp1', 'cp2', 'cp3'];
 const FLANNEL = { networking: { plugin: 'flannel' } };
@@ -84,15 +85,15 @@ async function observe(given: Given = {}): Promise<PodNetwork & { readonly asked
   const cluster = clusterOf(specOf(3, given.spec));
   const pods = given.pods ?? [podObject('kube-dns', 'cp1'), podObject('kube-dns', 'cp2')];
   const api: Pick<ApiClient, 'get' | 'list' | 'request'> = {
-    list: async (path, { query = {} } = {}) => {
+    list: listing((path, { query = {} } = {}) => {
       if (path === '/api/v1/nodes') return given.nodes ?? NODES.map((name) => nodeObject(name));
       if (path === '/api/v1/pods') return pods;
       const app = String(query['labelSelector']).replace('k8s-app=', '');
       if (path === '/api/v1/namespaces/kube-system/pods')
         return pods.filter((pod) => JSON.stringify(pod).includes(`"k8s-app":"${app}"`));
       return given.lists?.[path] ?? [];
-    },
-    get: async (path) => pods.find((pod) => path.endsWith(`/${(pod['metadata'] as JsonMap)['name']}`)),
+    }),
+    get: getting((path) => pods.find((pod) => path.endsWith(`/${(pod['metadata'] as JsonMap)['name']}`))),
     request: async (_, path) => ({ status: 200, body: { items: given.lists?.[path] ?? [] }, text: given.log ?? '' }),
   };
   const asked: string[] = [];

@@ -1,7 +1,8 @@
-import { type ApiClient, type CallOptions, conditionOf } from '../../clients/api-client.ts';
+import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { askKubelet, CUT_OFF } from '../../clients/kubelet-client.ts';
 import { type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';

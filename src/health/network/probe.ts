@@ -1,8 +1,9 @@
-import { type ApiClient, conditionOf } from '../../clients/api-client.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { contains, familyOf, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
 import { dnsQuery, readDnsResponse } from '../../kubernetes/dns-message.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
 import type { ProbeOutcome } from '../../machines/probe.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';

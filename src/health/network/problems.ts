@@ -1,6 +1,7 @@
-import { conditionOf, isSuccess } from '../../clients/api-client.ts';
+import { isSuccess } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
 import { below, isMap, type JsonMap, listAt, textAt } from '../../util/json.ts';

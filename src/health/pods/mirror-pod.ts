@@ -1,4 +1,5 @@
-import { type ApiClient, type CallOptions, conditionOf } from '../../clients/api-client.ts';
+import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
 import { parsePodName, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { below, isMap, type JsonMap, listAt, numberAt, textAt, textsAt } from '../../util/json.ts';
 import { digestIn } from '../manifest.ts';

@@ -1,9 +1,10 @@
-import { type ApiClient, conditionOf } from '../../clients/api-client.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { hasSchedulableNode } from '../../health/schedulable.ts';
 import { rolloutOf } from '../../health/workload-rollout.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
 import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';

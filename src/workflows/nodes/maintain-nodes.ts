@@ -1,8 +1,8 @@
-import { conditionOf } from '../../clients/api-client.ts';
 import { readObject, retryFor } from '../../clients/api-retry.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
 import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import { beginApiChange, withChange } from '../../operation/change.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';

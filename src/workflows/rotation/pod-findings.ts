@@ -1,6 +1,6 @@
 import type { Workload } from '../../health/workload-rollout.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import { controllerOf } from '../../rollout/drain.ts';
+import { controllerOf } from '../../kubernetes/objects.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { count, listed } from '../../util/text.ts';
 import type { RotationFinding } from './survey.ts';

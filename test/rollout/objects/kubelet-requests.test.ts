@@ -5,6 +5,7 @@ import type { JsonMap } from '../../../src/util/json.ts';
 import { openssl } from '../../support/pki-tools.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 import { needTool } from '../../support/tools.ts';
+import { listing } from '../../support/typed-reads.ts';
 
 const INVENTORY = pkiInventory(
   clusterOf(specOf(1, { controlPlaneEndpoint: 'api.example.com:6443', kubelet: { serverCertificates: true } })),
@@ -67,7 +68,7 @@ function request({
 }
 
 const look = (...requests: readonly JsonMap[]) =>
-  kubeletRequests({ list: async (path) => (path.endsWith('/nodes') ? NODES : requests) }, INVENTORY);
+  kubeletRequests({ list: listing((path) => (path.endsWith('/nodes') ? NODES : requests)) }, INVENTORY);
 const problem = async (asked: JsonMap) => {
   const found = await look(asked);
   expect(found).toHaveLength(1);
