@@ -1,4 +1,4 @@
-import type { Status } from '../kubernetes/objects.ts';
+import type { Pod, Status } from '../kubernetes/objects.ts';
 import { type ApiPath, type List, PATHS } from '../kubernetes/objects.ts';
 import type { Reach } from '../machines/transport.ts';
 import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';
@@ -116,6 +116,11 @@ export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver'
     },
     close: () => http.close(),
   };
+}
+
+/** The pods of a node, in all namespaces. */
+export function listPodsOn(api: Pick<ApiClient, 'list'>, node: string, signal: AbortSignal): Promise<readonly Pod[]> {
+  return api.list(PATHS.pods.all, { query: { fieldSelector: `spec.nodeName=${node.toLowerCase()}` }, signal });
 }
 
 /** kubernetes.io/docs/reference/using-api/api-concepts, "Alternate representations of resources". */

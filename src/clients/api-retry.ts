@@ -1,7 +1,7 @@
-import type { ApiPath } from '../kubernetes/objects.ts';
+import type { ApiPath, Status } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { isMap, type JsonMap, textAt } from '../util/json.ts';
+import { isMap, type JsonMap } from '../util/json.ts';
 import type { CheckResult } from '../util/wait.ts';
 import {
   type ApiAnswer,
@@ -69,8 +69,10 @@ export async function requestWithRetry(
 }
 
 /** For an object that does not match its schema, the API server always responds with 500 (apimachinery, managedfields). */
-function isMistyped({ status, body }: ApiAnswer): boolean {
-  return status === 500 && textAt(body, 'message').includes('failed to create typed patch object');
+function isMistyped(answer: ApiAnswer): boolean {
+  return (
+    answer.status === 500 && bodyOf<Status>(answer)?.message?.includes('failed to create typed patch object') === true
+  );
 }
 
 /**

@@ -1,8 +1,10 @@
 import { setMaxListeners } from 'node:events';
 import { posix } from 'node:path';
+import type { ApiObject } from '../kubernetes/objects.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
-import { textAt } from '../util/json.ts';
 import type { Watch } from '../util/wait.ts';
+import { bodyOf } from './api-client.ts';
 import type { ObjectApi } from './api-retry.ts';
 
 /** The objects of a collection that match these selectors. */
@@ -43,7 +45,7 @@ export function watchObjects(
     const watch = async (api: ObjectApi, selection: Selection) => {
       const { path, ...selectors } = selection;
       const options = { query: { ...selectors, limit: 1 }, metadataOnly: true, seconds: 5, signal };
-      const resourceVersion = textAt((await api.request('GET', path, options)).body, 'metadata', 'resourceVersion');
+      const resourceVersion = bodyOf<ApiObject>(await api.request('GET', path, options))?.metadata?.resourceVersion;
       // without it, the watch would begin with all existing objects
       if (!resourceVersion) return;
       working.add(selection);
@@ -72,6 +74,6 @@ const selectionOf = (path: string): Selection => ({
 
 /** The pods of a node, in all namespaces. */
 export const podsOn = (node: string): Selection => ({
-  path: '/api/v1/pods',
+  path: PATHS.pods.all,
   fieldSelector: `spec.nodeName=${node.toLowerCase()}`,
 });

@@ -1,3 +1,4 @@
+import { PATHS } from '../kubernetes/objects.ts';
 import type { ApiClient, CallOptions } from './api-client.ts';
 import { seenIn } from './probe-error.ts';
 
@@ -29,7 +30,7 @@ export async function askKubelet(
 ): Promise<KubeletLook> {
   const silent = (problem: string): KubeletLook => ({ ...NOTHING, node, problem });
   try {
-    const path = `/api/v1/nodes/${encodeURIComponent(node)}/proxy/metrics`;
+    const path = `${PATHS.nodes.named(node)}/proxy/metrics`;
     const { status, text } = await api.request('GET', path, { seconds, ...(signal && { signal }) });
     if (status === 200) return kubeletLook(node, text, now);
     // pkg/kubelet/server/server.go, InstallAuthFilter; measured with 1.36.2

@@ -1,6 +1,7 @@
 import type { ApiClient, CallOptions } from '../clients/api-client.ts';
 import { openHttp } from '../clients/https-client.ts';
 import { failureIn, type ProbeProblem, seenIn } from '../clients/probe-error.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import { errorText } from '../util/errors.ts';
 import type { ManagedNode } from './managed-node.ts';
@@ -16,7 +17,7 @@ export interface Health {
 }
 
 /** An object that the API server must read from etcd, because the request has no resourceVersion. */
-const READ = '/api/v1/namespaces/kube-system';
+const READ = PATHS.namespaces.named('kube-system');
 
 /**
  * Whether the API server reports that it is ready and can read from etcd. Without etcd, it still reports ready for a while,

@@ -1,5 +1,7 @@
-import { type ApiClient, apiFailure, isMissing, isSuccess } from '../clients/api-client.ts';
+import { type ApiClient, apiFailure, bodyOf, isMissing, isSuccess } from '../clients/api-client.ts';
 import { type ObjectApi, requestWithRetry, retryFor } from '../clients/api-retry.ts';
+import type { ConfigMap } from '../kubernetes/objects.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 import type { NodeAgent } from '../machines/agent.ts';
 import { REVISIONS } from '../machines/revisions.ts';
 import { type ProviderLists, readProviders } from '../pki/encryption.ts';
@@ -16,10 +18,9 @@ import {
 import { PemError } from '../pki/pem-blocks.ts';
 import type { AuthorityName } from '../pki/pki.ts';
 import type { Rotated } from '../pki/rotation/restore.ts';
-import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
+import type { ClusterObject } from '../render/cluster/object.ts';
 import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../render/layout.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { textAt } from '../util/json.ts';
 import { readReachable } from './managed-node.ts';
 
 /** The file with the generations on a node (templates/node/node.sh). */
@@ -84,7 +85,7 @@ export function generationsObject({ generations }: DirectoryTrust): ClusterObjec
   };
 }
 
-export const GENERATIONS_PATH = objectPath(GENERATIONS_OBJECT);
+export const GENERATIONS_PATH = PATHS.configMaps.named(GENERATIONS_OBJECT.namespace, GENERATIONS_OBJECT.name);
 
 /**
  * Sets an annotation of this object, or removes it. Each one has its own field manager.
@@ -101,20 +102,20 @@ export async function annotateRecord(api: ObjectApi, name: string, value: string
   };
   const answer = await requestWithRetry(api, 'PATCH', GENERATIONS_PATH, request, retry);
   if (!isSuccess(answer)) throw apiFailure(api.what, `PATCH ${GENERATIONS_PATH}`, answer);
-  return answer.body;
+  return bodyOf<ConfigMap>(answer);
 }
 
 /** An annotation of this object; '' if it is not set. @throws ProbeError if the API does not respond */
 export async function recordAnnotation(api: ObjectApi, name: string, retry = retryFor(0)): Promise<string> {
   const answer = await requestWithRetry(api, 'GET', GENERATIONS_PATH, {}, retry);
   if (!isSuccess(answer) && !isMissing(answer)) throw apiFailure(api.what, `GET ${GENERATIONS_PATH}`, answer);
-  return textAt(answer.body, 'metadata', 'annotations', `bootstrap/${name}`);
+  return bodyOf<ConfigMap>(answer)?.metadata?.annotations?.[`bootstrap/${name}`] ?? '';
 }
 
 /** @throws ProbeError if the API does not respond */
 export async function readApiRecord(api: Pick<ApiClient, 'get'>): Promise<GenerationRecord> {
   const object = await api.get(GENERATIONS_PATH);
-  const generations = readGenerations(textAt(object, 'data', 'generations'));
+  const generations = readGenerations(object?.data?.['generations'] ?? '');
   return { name: 'the API', generations, trust: new Set() };
 }
 

@@ -3,10 +3,11 @@ import { openEtcd } from '../clients/etcd-client.ts';
 import { type HttpClient, servedCertificate } from '../clients/https-client.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import { parseEtcdUrl } from '../kubernetes/addresses.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import type { Pki } from '../pki/pki.ts';
+import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
-import { below } from '../util/json.ts';
 import { withoutNodeName } from '../util/wait.ts';
 import type { ServedCertificate, Server } from './certificates/served.ts';
 import { componentHealth, type Health, listens, notOk, readyz } from './component-health.ts';
@@ -67,7 +68,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     if (!apiServer || !us) throw new Error(`${node} has no apiserver`);
     const { identity } = apiServer;
     const way = await reach(apiServer);
-    return kept(apis, `${wayText(way)} ${identity}`, () =>
+    return getOrCreate(apis, `${wayText(way)} ${identity}`, () =>
       openApi({ reach: way, identity, ...us, what: `the apiserver of ${node}` }),
     );
   };
@@ -76,14 +77,16 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     if (!at || (at.scheme === 'https' && !etcdClient)) return undefined;
     const tls = at.scheme === 'https' && etcdClient ? { ...etcdClient, identity: at.identity } : undefined;
     const way = await reach(at);
-    return kept(etcds, `${wayText(way)} ${at.identity}`, () => openEtcd({ what: `etcd of ${node}`, reach: way, tls }));
+    return getOrCreate(etcds, `${wayText(way)} ${at.identity}`, () =>
+      openEtcd({ what: `etcd of ${node}`, reach: way, tls }),
+    );
   };
   const etcdAt = async (url: string): Promise<HttpClient | undefined> => {
     const { scheme, host = '', port } = parseEtcdUrl(url) ?? {};
     if (port === undefined || !etcdClient) return undefined;
     const way = await reach({ address: host, port });
     const tls = scheme === 'https' ? { ...etcdClient, identity: host } : undefined;
-    return kept(etcds, `${wayText(way)} ${host}`, () => openEtcd({ what: `etcd at ${url}`, reach: way, tls }));
+    return getOrCreate(etcds, `${wayText(way)} ${host}`, () => openEtcd({ what: `etcd at ${url}`, reach: way, tls }));
   };
 
   return {
@@ -180,12 +183,6 @@ function wayText(way: Reach): string {
   return 'path' in way ? way.path : `${way.host}:${way.port}`;
 }
 
-function kept<T>(all: Map<string, T>, key: string, make: () => T): T {
-  const found = all.get(key) ?? make();
-  all.set(key, found);
-  return found;
-}
-
 /**
  * When a kubelet has last renewed its Lease, which it does every ten seconds; `none` if the Lease does not exist. A kubelet
  * that cannot authenticate keeps running, and nothing else on its node shows the problem.
@@ -193,11 +190,9 @@ function kept<T>(all: Map<string, T>, key: string, make: () => T): T {
  * @returns undefined if none of them responds
  */
 export function leaseRenewal(asked: readonly Pick<NodeClient, 'api'>[], node: string): Promise<string | undefined> {
-  return firstAnswer(asked, async (api) => {
-    const time = below(await api.get(leasePath(node), { seconds: 5 }), 'spec', 'renewTime');
-    return typeof time === 'string' ? time : 'none';
-  }).catch(() => undefined);
+  const read = async (api: ApiClient) => (await api.get(leasePath(node), { seconds: 5 }))?.spec?.renewTime ?? 'none';
+  return firstAnswer(asked, read).catch(() => undefined);
 }
 
-export const leasePath = (name: string, namespace = 'kube-node-lease'): string =>
-  `/apis/coordination.k8s.io/v1/namespaces/${namespace}/leases/${encodeURIComponent(name.toLowerCase())}`;
+export const leasePath = (name: string, namespace = 'kube-node-lease') =>
+  PATHS.leases.named(namespace, name.toLowerCase());

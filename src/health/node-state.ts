@@ -1,14 +1,14 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { REVISIONS } from '../machines/revisions.ts';
 import type { RuntimePods } from '../machines/runtime-pods.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { type Certificate, certificatesIn } from '../pki/certificate.ts';
-import { nodePath } from '../render/cluster/object.ts';
 import { MANIFESTS, POD_COMPONENTS, PORTS, type PodComponent } from '../render/layout.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { below, textAt } from '../util/json.ts';
+import { below } from '../util/json.ts';
 import { oneLine } from '../util/text.ts';
 import { withoutNodeName } from '../util/wait.ts';
 import { KUBELET_OWN } from './certificates/inventory.ts';
@@ -226,7 +226,7 @@ async function processesOf(node: ManagedNode, facts: NodeFacts, { nodeClient, ap
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && podsOf(api, bundle),
     nodeClient ? servedToClients(bundle, nodeClient) : [],
-    api?.get(nodePath(name)).catch(() => undefined),
+    api?.get(PATHS.nodes.named(name)).catch(() => undefined),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];
@@ -239,7 +239,7 @@ async function processesOf(node: ManagedNode, facts: NodeFacts, { nodeClient, ap
       async (component) => [component, await agent.logs(component, 5)] as const,
     ),
   );
-  const kubeletVersion = textAt(object, 'status', 'nodeInfo', 'kubeletVersion') || undefined;
+  const kubeletVersion = object?.status?.nodeInfo?.kubeletVersion || undefined;
   return { state: { health, pods, served, logs: new Map(logs.filter(([, text]) => text)), kubeletVersion }, unhealthy };
 }
 

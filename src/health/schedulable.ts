@@ -1,4 +1,4 @@
-import { type Json, type JsonMap, listAt, textAt } from '../util/json.ts';
+import type { Node, NodeTaint, Toleration } from '../kubernetes/objects.ts';
 
 const ADD_WORKER =
   'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker';
@@ -9,24 +9,15 @@ export const NO_SCHEDULABLE_NODE = `${ADD_WORKER}\`, or run \`kubectl taint node
 export const NO_SCHEDULABLE_NODE_YET = `${ADD_WORKER} --no-apply\`, or set \`taints: []\` for nodes in the cluster file, as \`init --schedulable\` does.`;
 
 /** Taints that Kubernetes sets temporarily: while a node starts, is cordoned or has a problem. */
-const TEMPORARY = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
+export const TEMPORARY_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
 
 /** Whether a node with these taints accepts pods without tolerations. */
-export const isSchedulable = (taints: readonly { readonly key: string; readonly effect: string }[]): boolean =>
-  taints.every(({ key, effect }) => effect === 'PreferNoSchedule' || TEMPORARY.test(key));
+export const isSchedulable = (taints: readonly { readonly key?: string; readonly effect?: string }[]): boolean =>
+  taints.every(({ key = '', effect }) => effect === 'PreferNoSchedule' || TEMPORARY_TAINT.test(key));
 
 /** Whether one of these Node objects accepts pods with these tolerations. */
-export function hasSchedulableNode(nodes: readonly JsonMap[], tolerations: readonly Json[] = []): boolean {
-  const read = (each: Json) => ({ key: textAt(each, 'key'), effect: textAt(each, 'effect') });
-  const isTolerated = (taint: ReturnType<typeof read>) =>
-    tolerations
-      .map(read)
-      .some(({ key, effect }) => ['', taint.key].includes(key) && ['', taint.effect].includes(effect));
-  return nodes.some((node) =>
-    isSchedulable(
-      listAt(node, 'spec', 'taints')
-        .map(read)
-        .filter((taint) => !isTolerated(taint)),
-    ),
-  );
+export function hasSchedulableNode(nodes: readonly Node[], tolerations: readonly Toleration[] = []): boolean {
+  const isTolerated = (taint: NodeTaint) =>
+    tolerations.some(({ key, effect }) => (!key || key === taint.key) && (!effect || effect === taint.effect));
+  return nodes.some(({ spec }) => isSchedulable((spec?.taints ?? []).filter((taint) => !isTolerated(taint))));
 }

@@ -3,24 +3,14 @@ import { servedCertificate } from '../clients/https-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { isStoredAs } from '../kubernetes/as-stored.ts';
 import { nameOf, readManifest } from '../kubernetes/manifest.ts';
-import { conditionOf } from '../kubernetes/objects.ts';
+import type { ApiObject, Node, Pod } from '../kubernetes/objects.ts';
+import { conditionOf, isReady, nodeNameOf, PATHS } from '../kubernetes/objects.ts';
 import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
 import { uniqueCertificates } from '../pki/certificate.ts';
 import { factsOf, hostIn } from '../pki/facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../render/layout.ts';
 import { INPUTS_DIGEST } from '../render/stamp.ts';
-import {
-  below,
-  isList,
-  isMap,
-  type Json,
-  type JsonMap,
-  listAt,
-  mapOf,
-  sameJson,
-  textAt,
-  withEntries,
-} from '../util/json.ts';
+import { isList, isMap, type Json, type JsonMap, mapOf, sameJson, textAt, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Health, notOk } from './component-health.ts';
 import { nameOnNode, podNameIn } from './manifest.ts';
@@ -31,30 +21,31 @@ import { mirrorPodOf } from './pods/mirror-pod.ts';
 /** The state of a cluster's nodes according to the API, for users without SSH access. */
 export interface ApiView {
   /** Node objects by name. */
-  readonly nodes: ReadonlyMap<string, JsonMap>;
+  readonly nodes: ReadonlyMap<string, Node>;
   /** Mirror pods of the control plane and its load balancers, by name: `etcd-cp1`. */
-  readonly pods: ReadonlyMap<string, JsonMap>;
+  readonly pods: ReadonlyMap<string, Pod>;
 }
 
 /** Only reads. @throws ProbeError if the API does not return the objects */
 export async function lookThroughApi(api: Pick<ApiClient, 'list'>, options: CallOptions): Promise<ApiView> {
   const [nodes, pods] = await Promise.all([
-    api.list('/api/v1/nodes', options),
-    api.list('/api/v1/namespaces/kube-system/pods', {
+    api.list(PATHS.nodes.all, options),
+    api.list(PATHS.pods.in('kube-system'), {
       ...options,
       query: { labelSelector: 'tier=control-plane', limit: 100 },
     }),
   ]);
-  const byName = (objects: readonly JsonMap[]) => new Map(objects.map((object) => [nameOf(object), object]));
+  const byName = <T extends ApiObject>(objects: readonly T[]) =>
+    new Map(objects.map((object) => [nameOf(object), object]));
   return { nodes: byName(nodes), pods: byName(pods) };
 }
 
 /** The addresses of all nodes, as reported by their kubelets and API servers. */
 export function addressesIn({ nodes, pods }: ApiView): readonly string[] {
-  const ofNodes = [...nodes.values()].flatMap((node) => listAt(node, 'status', 'addresses'));
-  const flags = [...pods.values()].flatMap((pod) => listAt(pod, 'spec', 'containers', 0, 'command'));
-  const advertised = flags.map((flag) => /^--advertise-address=(.+)$/.exec(String(flag))?.[1] ?? '');
-  return [...new Set([...ofNodes.map((each) => textAt(each, 'address')), ...advertised])].filter(Boolean);
+  const ofNodes = [...nodes.values()].flatMap((node) => node.status?.addresses ?? []);
+  const flags = [...pods.values()].flatMap((pod) => pod.spec?.containers?.[0]?.command ?? []);
+  const advertised = flags.map((flag) => /^--advertise-address=(.+)$/.exec(flag)?.[1] ?? '');
+  return [...new Set([...ofNodes.map((each) => each.address ?? ''), ...advertised])].filter(Boolean);
 }
 
 /** The health of a kubelet according to its Node object, which the node controller updates if the kubelet stops reporting. */
@@ -62,12 +53,11 @@ function kubeletThroughApi({ nodes }: ApiView, node: string): Health {
   const object = nodes.get(node.toLowerCase());
   if (!object) return notOk('the API has no Node with this name');
   const ready = conditionOf(object, 'Ready');
-  if (textAt(ready, 'status') === 'Unknown')
-    return notOk(`it has not reported to the API since ${textAt(ready, 'lastHeartbeatTime') || 'an unknown time'}`);
+  if (ready?.status === 'Unknown')
+    return notOk(`it has not reported to the API since ${ready.lastHeartbeatTime || 'an unknown time'}`);
   // a missing pod network is reported separately
-  if (textAt(ready, 'status') === 'True' || withoutPodNetwork([object]).length)
-    return { ok: true, failing: [], seen: 'ok' };
-  return notOk(textAt(ready, 'message') || 'it is not ready');
+  if (isReady(object) || withoutPodNetwork([object]).length) return { ok: true, failing: [], seen: 'ok' };
+  return notOk(ready?.message || 'it is not ready');
 }
 
 /** The state of a node according to the API; manifests are reconstructed from its mirror pods. */
@@ -92,7 +82,7 @@ export function nodeThroughApi(view: ApiView, bundle: NodeFiles): NodeState {
         'kube-apiserver': { ok: apiServer.ready, failing: [], seen: apiServer.ready ? 'ok' : 'its pod is not ready' },
       }),
     },
-    kubeletVersion: textAt(view.nodes.get(name), 'status', 'nodeInfo', 'kubeletVersion') || undefined,
+    kubeletVersion: view.nodes.get(name)?.status?.nodeInfo?.kubeletVersion || undefined,
   };
 }
 
@@ -114,21 +104,21 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
   const known = new Set(wanted.map(({ name }) => name));
   // pods that bootstrap installed, but that are no longer in the cluster file
   const others = [...pods].flatMap(([name, pod]): readonly (readonly [string, Buffer])[] => {
-    const isOurs = textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST) !== '';
-    const component = textAt(pod, 'metadata', 'labels', 'component');
-    if (known.has(name) || !isOurs || textAt(pod, 'spec', 'nodeName') !== node.toLowerCase()) return [];
+    const isOurs = Boolean(pod.metadata?.annotations?.[INPUTS_DIGEST]);
+    const component = pod.metadata?.labels?.['component'] ?? '';
+    if (known.has(name) || !isOurs || nodeNameOf(pod) !== node.toLowerCase()) return [];
     return [[`${MANIFESTS}/${component}.yaml`, Buffer.from(emitYaml(declared(pod)))]];
   });
   return new Map([...found, ...others]);
 }
 
 /** Converts a mirror pod back to the form of its manifest. */
-function declared(pod: JsonMap): JsonMap {
-  const [metadata, spec = null] = [below(pod, 'metadata'), below(pod, 'spec')];
-  const suffix = `-${textAt(spec, 'nodeName')}`;
+function declared(pod: Pod): JsonMap {
+  const { metadata, spec = null } = pod;
+  const suffix = `-${nodeNameOf(pod)}`;
   const name = nameOf(pod);
   const own = name.endsWith(suffix) ? name.slice(0, -suffix.length) : name;
-  const kept = isMap(metadata) ? withEntries(metadata, { name: own, managedFields: undefined }) : {};
+  const kept = metadata ? withEntries(metadata, { name: own, managedFields: undefined }) : {};
   return { apiVersion: 'v1', kind: 'Pod', metadata: kept, spec };
 }
 

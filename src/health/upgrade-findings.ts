@@ -1,8 +1,10 @@
 import type { ApiClient } from '../clients/api-client.ts';
+import { bodyOf } from '../clients/api-client.ts';
 import { seenIn } from '../clients/probe-error.ts';
 import { undecodableVersions } from '../kubernetes/api-versions.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
-import { below, isMap, type JsonMap, listAt, textAt } from '../util/json.ts';
+import type { ApiObject, ApiResourceList, List, Webhook } from '../kubernetes/objects.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 
 const SECONDS = 30;
 const REQUESTED = /^apiserver_requested_deprecated_apis\{/;
@@ -39,19 +41,17 @@ export async function unreadableObjects(api: ApiClient, minor: number): Promise<
   const { histories } = await import('../kubernetes/data.ts');
   const found = undecodableVersions(minor, histories.kubernetes.apiVersions).map(async (groupVersion) => {
     const [group, version] = groupVersion.split('/');
-    const { body: known } = await api.request('GET', `/apis/${groupVersion}`);
+    const known = bodyOf<ApiResourceList>(await api.request('GET', `/apis/${groupVersion}`));
     // without subresources such as `status`
-    const resources = listAt(known, 'resources').flatMap((each) => textAt(each, 'name').match(/^[^/]+$/) ?? []);
+    const resources = (known?.resources ?? []).flatMap(({ name }) => name?.match(/^[^/]+$/) ?? []);
     const stored = resources.map(async (resource) => {
-      const { body } = await api.request('GET', `/apis/${groupVersion}/${resource}`, { query: { limit: 1 } });
-      return listAt(body, 'items').length ? [`${resource}.${version}.${group}`] : [];
+      const answer = await api.request('GET', `/apis/${groupVersion}/${resource}`, { query: { limit: 1 } });
+      return bodyOf<List<ApiObject>>(answer)?.items?.length ? [`${resource}.${version}.${group}`] : [];
     });
     return (await Promise.all(stored)).flat();
   });
   return (await Promise.all(found)).flat();
 }
-
-const WEBHOOKS = ['mutatingwebhookconfigurations', 'validatingwebhookconfigurations'] as const;
 
 /** Resources that a control plane writes during an upgrade. */
 const OWN = new Set(['*', '*/*', 'pods', 'pods/*', 'nodes', 'nodes/*', 'leases', 'configmaps']);
@@ -61,32 +61,20 @@ const OWN = new Set(['*', '*/*', 'pods', 'pods/*', 'nodes', 'nodes/*', 'leases',
  * (Service ops/gatekeeper)`.
  */
 export async function deadWebhooks(api: ApiClient): Promise<readonly string[]> {
-  const configurations = await Promise.all(
-    WEBHOOKS.map((kind) => api.list(`/apis/admissionregistration.k8s.io/v1/${kind}`)),
+  const lists = await Promise.all([api.list(PATHS.mutatingWebhooks.all), api.list(PATHS.validatingWebhooks.all)]);
+  const found = lists.flat().flatMap((configuration) =>
+    (configuration.webhooks ?? []).filter(blocksOwnWrites).map(async ({ name = '', clientConfig }) => {
+      // webhooks outside of the cluster cannot be checked
+      if (!clientConfig?.service) return [];
+      const { namespace = '', name: service = '' } = clientConfig.service;
+      const query = { labelSelector: `kubernetes.io/service-name=${service}` };
+      const slices = await api.list(PATHS.endpointSlices.in(namespace), { query });
+      const responds = slices.some(({ endpoints }) => endpoints?.some(({ conditions }) => conditions?.ready !== false));
+      return responds ? [] : [`${nameOf(configuration)}/${name} (Service ${namespace}/${service})`];
+    }),
   );
-  const all = configurations.flat().flatMap((configuration) =>
-    listAt(configuration, 'webhooks')
-      .filter(isMap)
-      .filter((webhook) => textAt(webhook, 'failurePolicy') !== 'Ignore' && isForOwn(webhook))
-      .map((webhook) => ({ name: `${nameOf(configuration)}/${nameOf({ metadata: webhook })}`, webhook })),
-  );
-  const found = all.map(async ({ name, webhook }) => {
-    const service = below(webhook, 'clientConfig', 'service');
-    // webhooks outside of the cluster cannot be checked
-    if (!isMap(service)) return [];
-    const [namespace, to] = [textAt(service, 'namespace'), textAt(service, 'name')];
-    const path = `/apis/discovery.k8s.io/v1/namespaces/${encodeURIComponent(namespace)}/endpointslices`;
-    const slices = await api.list(path, { query: { labelSelector: `kubernetes.io/service-name=${to}` } });
-    const answers = slices
-      .flatMap((slice) => listAt(slice, 'endpoints'))
-      .some((endpoint) => below(endpoint, 'conditions', 'ready') !== false);
-    return answers ? [] : [`${name} (Service ${namespace}/${to})`];
-  });
   return (await Promise.all(found)).flat();
 }
 
-function isForOwn(webhook: JsonMap): boolean {
-  return listAt(webhook, 'rules').some((rule) =>
-    listAt(rule, 'resources').some((resource) => OWN.has(String(resource))),
-  );
-}
+const blocksOwnWrites = ({ failurePolicy, rules }: Webhook) =>
+  failurePolicy !== 'Ignore' && rules?.some(({ resources }) => resources?.some((resource) => OWN.has(resource)));

@@ -45,13 +45,6 @@ export function fullName(object: JsonMap): string {
   return namespace ? `${namespace}/${nameOf(object)}` : nameOf(object);
 }
 
-/** The addresses in a Node, in the order of these types, such as `InternalIP`. */
-export const nodeAddresses = (node: Json | undefined, ...types: readonly string[]): readonly string[] =>
-  types.flatMap((type) => {
-    const ofType = listAt(node, 'status', 'addresses').filter((each) => textAt(each, 'type') === type);
-    return ofType.map((each) => textAt(each, 'address'));
-  });
-
 /** Decodes a base64 value, as in caBundle and Secrets. */
 export function decodedAt(object: Json | undefined, ...keys: readonly (string | number)[]): string {
   return Buffer.from(textAt(object, ...keys), 'base64').toString('utf8');

@@ -38,6 +38,12 @@ export type ApiService = Wire<models.V1APIService>;
 export type CustomResourceDefinition = Wire<models.V1CustomResourceDefinition>;
 export type WebhookConfiguration = Wire<models.V1ValidatingWebhookConfiguration>;
 export type TokenReview = Wire<models.V1TokenReview>;
+export type NodeTaint = Wire<models.V1Taint>;
+export type Toleration = Wire<models.V1Toleration>;
+export type Webhook = Wire<models.V1ValidatingWebhook>;
+/** Discovery documents: the versions of a group, and the resources of a version. */
+export type ApiGroup = Wire<models.V1APIGroup>;
+export type ApiResourceList = Wire<models.V1APIResourceList>;
 export type List<T extends JsonMap> = { readonly metadata?: Wire<models.V1ListMeta>; readonly items?: readonly T[] };
 /** The response to a request that failed. */
 export type Status = Wire<models.V1Status>;
@@ -103,3 +109,28 @@ export function conditionOf<Condition extends { readonly type?: string }>(
 
 /** The owner reference of the controller of an object. */
 export const controllerOf = (object: ApiObject) => object.metadata?.ownerReferences?.find((owner) => owner.controller);
+
+/** Whether a Node or a pod has the condition `Ready`. */
+export const isReady = (object: Node | Pod | undefined): boolean =>
+  object?.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True') === true;
+
+/** Whether an object is being deleted. */
+export const isTerminating = (object: ApiObject): boolean => object.metadata?.deletionTimestamp !== undefined;
+
+export const isFinished = ({ status }: Pod): boolean => status?.phase === 'Succeeded' || status?.phase === 'Failed';
+
+export const isMirrorPod = (pod: Pod): boolean =>
+  pod.metadata?.annotations?.['kubernetes.io/config.mirror'] !== undefined;
+
+/** Whether a pod is ready, and not being deleted. */
+export const isServing = (pod: Pod): boolean => isReady(pod) && !isTerminating(pod);
+
+export const uidOf = (object: ApiObject): string => object.metadata?.uid ?? '';
+export const namespaceOf = (object: ApiObject): string => object.metadata?.namespace ?? '';
+export const nodeNameOf = (pod: Pod | undefined): string => pod?.spec?.nodeName ?? '';
+
+/** The addresses of a Node, in the order of these types, such as `InternalIP`. */
+export const nodeAddresses = (node: Node | undefined, ...types: readonly string[]): readonly string[] =>
+  types
+    .flatMap((type) => node?.status?.addresses?.filter((each) => each.type === type) ?? [])
+    .map(({ address = '' }) => address);

@@ -10,3 +10,10 @@ export function newCache<T>(): (key: string, make: () => T) => T {
     return all.get(key) as T;
   };
 }
+
+/** The value of a key; it is created and stored if the map has none. */
+export function getOrCreate<K, V>(map: Map<K, V>, key: K, create: () => V): V {
+  const found = map.get(key) ?? create();
+  map.set(key, found);
+  return found;
+}

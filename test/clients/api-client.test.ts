@@ -224,6 +224,7 @@ describe('a mirror pod', () => {
     const found = await mirrorPods(client, ['etcd-cp1', 'etcd-cp2', 'default/etcd-cp1']);
     expect([...found.keys()]).toEqual(['etcd-cp1']);
     expect(found.get('etcd-cp1')).toEqual({
+      labels: {},
       annotations: pod.metadata.annotations,
       ready: true,
       phase: 'Running',

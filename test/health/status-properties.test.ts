@@ -27,6 +27,7 @@ const text = fc.oneof(
 const component = fc.constantFrom<PodComponent>(...POD_COMPONENTS);
 const anyComponent = fc.constantFrom<NodeComponent>('kubelet', ...POD_COMPONENTS);
 const pod: fc.Arbitrary<MirrorPod> = fc.record({
+  labels: fc.constant({}),
   uid: text,
   annotations: fc.dictionary(some('bootstrap/inputs-digest', 'bootstrap/manifest-digest'), some('i1', 'm1', 'x')),
   ready: fc.boolean(),

@@ -1,6 +1,6 @@
 import { type ManifestSeen, type NodeState, unreachableNode } from '../../src/health/node-state.ts';
 import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
-import type { DeclaredPod, MirrorSeen, MirrorsSeen, ObservedPods } from '../../src/health/pods/observe.ts';
+import type { DeclaredPod, MirrorsSeen, ObservedPods } from '../../src/health/pods/observe.ts';
 import { comparePods } from '../../src/health/pods/state.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../src/machines/runtime-pods.ts';
 import { manifestFile, parsePodName, podNameOf, stoppedFile } from '../../src/render/static-pods/static-pod.ts';
@@ -68,8 +68,9 @@ export function manifest(more: Partial<ManifestSeen> = {}): ManifestSeen {
   return { path: FILE, pod: 'default/static-web', digest: NEW, containers: ['web'], ...more };
 }
 
-export function mirror(more: Partial<MirrorSeen> = {}): MirrorSeen {
-  const pod: MirrorPod = {
+export function mirror(more: Partial<MirrorPod> = {}): MirrorPod {
+  return {
+    labels: { role: 'myrole' },
     annotations: { 'kubernetes.io/config.mirror': UID },
     ready: true,
     phase: 'Running',
@@ -80,8 +81,8 @@ export function mirror(more: Partial<MirrorSeen> = {}): MirrorSeen {
     startedAt: LONG_AGO,
     configHash: UID,
     isDeleted: false,
+    ...more,
   };
-  return { ...pod, labels: { role: 'myrole' }, ...more };
 }
 
 interface NodeGiven {
@@ -131,7 +132,7 @@ export function node(given: NodeGiven = {}): NodeState {
   };
 }
 
-export const shown = (...pods: readonly (readonly [string, MirrorSeen])[]): MirrorsSeen => ({
+export const shown = (...pods: readonly (readonly [string, MirrorPod])[]): MirrorsSeen => ({
   kind: 'seen',
   pods: new Map(pods),
 });

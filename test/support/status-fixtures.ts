@@ -49,6 +49,7 @@ export function facts(node: string, change: Partial<NodeFacts> = {}): NodeFacts 
 
 export function pod(change: Partial<MirrorPod> = {}): MirrorPod {
   return {
+    labels: {},
     annotations: { 'bootstrap/manifest-digest': 'm1' },
     ready: true,
     phase: 'Running',

@@ -2,11 +2,11 @@ import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { askKubelet, CUT_OFF } from '../../clients/kubelet-client.ts';
 import { type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { conditionOf } from '../../kubernetes/objects.ts';
+import type { DaemonSet, Node } from '../../kubernetes/objects.ts';
+import { conditionOf, isReady, PATHS } from '../../kubernetes/objects.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { type JsonMap, textAt } from '../../util/json.ts';
 import { rolloutOf } from '../workload-rollout.ts';
 
 export type ObservedClients = Awaited<ReturnType<typeof findApiClients>>;
@@ -43,14 +43,11 @@ export const PROXY_CONFIG = 'ConfigMap kube-system/kube-proxy';
  */
 export async function findApiClients(api: ApiClient, input: ClientsInput) {
   const { controlPlane, hasProxy, most = Number.POSITIVE_INFINITY, now, signal } = input;
-  const call = { ...(signal && { signal }) };
-  const configMap = (namespace: string, name: string) =>
-    api.get(`/api/v1/namespaces/${namespace}/configmaps/${name}`, call);
   const [nodes, clusterInfo, proxyConfig, proxy] = await Promise.all([
-    api.list('/api/v1/nodes', { ...call, seconds: 30 }),
-    configMap('kube-public', 'cluster-info'),
-    hasProxy ? configMap('kube-system', 'kube-proxy') : undefined,
-    hasProxy ? api.get('/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy', call) : undefined,
+    api.list(PATHS.nodes.all, { signal, seconds: 30 }),
+    api.get(PATHS.configMaps.named('kube-public', 'cluster-info'), { signal }),
+    hasProxy ? api.get(PATHS.configMaps.named('kube-system', 'kube-proxy'), { signal }) : undefined,
+    hasProxy ? api.get(PATHS.daemonSets.named('kube-system', 'kube-proxy'), { signal }) : undefined,
   ]);
   const workers = nodes.filter((node) => !controlPlane.includes(nameOf(node))).sort(byAge);
   const sends = (object: string, kubeconfig: string) => {
@@ -59,36 +56,30 @@ export async function findApiClients(api: ApiClient, input: ClientsInput) {
   };
   return {
     /** All nodes except control-plane nodes, oldest first. */
-    workers: await mapConcurrent(workers.slice(0, most), (node) => workerSeen(api, node, now, call)),
+    workers: await mapConcurrent(workers.slice(0, most), (node) => workerSeen(api, node, now, signal)),
     /** Number of workers that were not checked because there are too many. */
     unasked: Math.max(0, workers.length - most),
     /** Objects that tell machines and pods where the API is: `ConfigMap kube-public/cluster-info`. */
     objects: [
-      ...sends(CLUSTER_INFO, textAt(clusterInfo, 'data', 'kubeconfig')),
-      ...sends(PROXY_CONFIG, textAt(proxyConfig, 'data', 'kubeconfig.conf')),
+      ...sends(CLUSTER_INFO, clusterInfo?.data?.['kubeconfig'] ?? ''),
+      ...sends(PROXY_CONFIG, proxyConfig?.data?.['kubeconfig.conf'] ?? ''),
     ],
     /** Pods of kube-proxy may use a different endpoint than its ConfigMap, because they have not restarted yet. */
     isProxyLagging: proxy !== undefined && isLagging(proxy),
   };
 }
 
-const byAge = (a: JsonMap, b: JsonMap): number =>
-  Date.parse(textAt(a, 'metadata', 'creationTimestamp')) - Date.parse(textAt(b, 'metadata', 'creationTimestamp'));
+const byAge = (a: Node, b: Node): number =>
+  Date.parse(a.metadata?.creationTimestamp ?? '') - Date.parse(b.metadata?.creationTimestamp ?? '');
 
-async function workerSeen(
-  api: ApiClient,
-  object: JsonMap,
-  now: number,
-  call: Pick<CallOptions, 'signal'>,
-): Promise<WorkerSeen> {
+async function workerSeen(api: ApiClient, object: Node, now: number, signal?: AbortSignal): Promise<WorkerSeen> {
   const node = nameOf(object);
-  const ready = conditionOf(object, 'Ready');
-  const isAway = ready !== undefined && textAt(ready, 'status') !== 'True';
+  const isAway = conditionOf(object, 'Ready') !== undefined && !isReady(object);
   // a node that is not ready may be down, which would take long, or may only be unable to connect to the API
-  const look = await askKubelet(api, node, now, { ...call, ...(isAway && { seconds: 2 }) });
+  const look = await askKubelet(api, node, now, { signal, ...(isAway && { seconds: 2 }) });
   const servers = look.servers.flatMap(place);
   if (servers.length) return { node, servers, problem: undefined };
-  const noted = textAt(object, 'metadata', 'annotations', NOTED_ENDPOINT);
+  const noted = object.metadata?.annotations?.[NOTED_ENDPOINT];
   const isCutOff = look.problem === CUT_OFF;
   const problem = isAway && !isCutOff ? 'it is not ready' : (look.problem ?? 'it does not report its API endpoint');
   return { node, servers: noted ? place(noted) : [], problem };
@@ -101,7 +92,7 @@ function place(text: string): readonly HostPort[] {
 }
 
 /** kube-proxy reads its ConfigMap only when it starts; a digest on its pods makes them restart when it changes. */
-function isLagging(daemonSet: JsonMap): boolean {
-  const digest = textAt(daemonSet, 'spec', 'template', 'metadata', 'annotations', INPUTS_DIGEST);
+function isLagging(daemonSet: DaemonSet): boolean {
+  const digest = daemonSet.spec?.template?.metadata?.annotations?.[INPUTS_DIGEST];
   return !digest || rolloutOf('DaemonSet', daemonSet).kind !== 'good';
 }

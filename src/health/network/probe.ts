@@ -3,27 +3,23 @@ import type { Cluster } from '../../config/cluster.ts';
 import { contains, familyOf, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
 import { dnsQuery, readDnsResponse } from '../../kubernetes/dns-message.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { conditionOf } from '../../kubernetes/objects.ts';
+import type { Node, Pod } from '../../kubernetes/objects.ts';
+import { conditionOf, isReady, isServing, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import type { ProbeOutcome } from '../../machines/probe.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
-import { below, type JsonMap, textAt } from '../../util/json.ts';
+import { type JsonMap, textAt } from '../../util/json.ts';
 import { grouped, listed, oneLine } from '../../util/text.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
-import { mirrorPodOf } from '../pods/mirror-pod.ts';
 import { type PodTraffic, podTraffic } from './traffic.ts';
 import { type NetworkVerdict, type Question, SILENCE, verdictOf } from './verdict.ts';
 
 /** Nodes that are not ready because they have no pod network, according to the kubelet's message. */
-export function withoutPodNetwork(nodes: readonly JsonMap[]): readonly string[] {
-  return nodes
-    .filter((node) => {
-      const ready = conditionOf(node, 'Ready');
-      return textAt(ready, 'status') !== 'True' && textAt(ready, 'message').includes('NetworkPluginNotReady');
-    })
-    .map(nameOf);
+export function withoutPodNetwork(nodes: readonly Node[]): readonly string[] {
+  const lacksPlugin = (node: Node) => conditionOf(node, 'Ready')?.message?.includes('NetworkPluginNotReady');
+  return nodes.filter((node) => !isReady(node) && lacksPlugin(node)).map(nameOf);
 }
 
 /** How to get a pod network. @param isEverywhere whether all nodes lack it; otherwise the existing one has a problem */
@@ -58,8 +54,8 @@ export interface NetworkInput {
   readonly cluster: Cluster;
   /** It is only read. */
   readonly api: Pick<ApiClient, 'get' | 'list' | 'request'>;
-  readonly objects: readonly JsonMap[];
-  readonly dnsPods: readonly JsonMap[];
+  readonly objects: readonly Node[];
+  readonly dnsPods: readonly Pod[];
   readonly signal: AbortSignal;
 }
 
@@ -103,7 +99,7 @@ async function checkNode(
   const peers = peersOf(input, self);
   const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat()];
   // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
-  const preferred = podsOn(input.dnsPods, self).map((pod) => textAt(pod, 'metadata', 'uid'));
+  const preferred = podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
     .probe(questions, preferred)
     .catch((error: unknown) => oneLine(withoutNodeName(node.name, error)));
@@ -143,7 +139,7 @@ function errorOf(verdict: NetworkVerdict): string | undefined {
 
 /** A query that failed needs no excuse if CoreDNS has no ready pod, or Services do not work on the node. */
 function confirmedDns({ cluster, dnsPods }: NetworkInput, dns: NetworkVerdict, api: NetworkVerdict): NetworkVerdict {
-  const isBroken = api.kind === 'failed' || (!cluster.dns.disabled && !dnsPods.some(isReadyPod));
+  const isBroken = api.kind === 'failed' || (!cluster.dns.disabled && !dnsPods.some(isServing));
   return dns.kind === 'unknown' && isBroken ? { kind: 'failed', error: dns.error } : dns;
 }
 
@@ -156,12 +152,11 @@ function peerVerdict(verdicts: readonly NetworkVerdict[], isSelf: boolean): Netw
   return first.kind === 'unknown' ? (failed ?? first) : first;
 }
 
-const isReadyPod = (pod: JsonMap): boolean => mirrorPodOf(pod).ready;
+/** Ready pods in the pod network. */
+const reachablePods = (pods: readonly Pod[]) => pods.filter((pod) => isServing(pod) && !pod.spec?.hostNetwork);
 
-const hasOwnNetwork = (pod: JsonMap): boolean => below(pod, 'spec', 'hostNetwork') !== true;
-
-const podsOn = (pods: readonly JsonMap[], node: string): readonly JsonMap[] =>
-  pods.filter((pod) => textAt(pod, 'spec', 'nodeName') === node);
+const podsOn = (pods: readonly Pod[], node: string): readonly JsonMap[] =>
+  pods.filter((pod) => nodeNameOf(pod) === node);
 
 /** The kernel looks for a route before kube-proxy's rules replace the address. Pods always have a default route, nodes need not. */
 const withoutRoute = (error: string): string =>
@@ -181,7 +176,7 @@ async function withoutDns({ cluster, api, signal }: NetworkInput, nodes: readonl
   const missing = await Promise.all(
     addresses.map(async (address) => {
       const query = { fieldSelector: `spec.clusterIP=${address}` };
-      const services = await api.list('/api/v1/services', { query, signal }).catch(() => undefined);
+      const services = await api.list(PATHS.services.all, { query, signal }).catch(() => undefined);
       return services?.length === 0 ? [address] : [];
     }),
   );
@@ -201,7 +196,7 @@ function dnsQuestion({ cluster, dnsPods }: NetworkInput, node: ManagedNode, addr
   const wanted = apiServiceAddress(cluster);
   // a DNS server outside of the cluster need not have its names
   const isExternal = cluster.dns.disabled && !isService(cluster, address);
-  const servers = isExternal ? [] : dnsPods.filter((pod) => isReadyPod(pod) && hasOwnNetwork(pod));
+  const servers = isExternal ? [] : reachablePods(dnsPods);
   const isLocal = servers.length > 0 && podsOn(servers, node.name.toLowerCase()).length === servers.length;
   // wrong VXLAN checksums affect only packets from a node itself through a Service to another node (flannel#1279, calico#6767)
   const mayBeTunneled = !isExternal && !isLocal;
@@ -226,7 +221,7 @@ function dnsQuestion({ cluster, dnsPods }: NetworkInput, node: ManagedNode, addr
 /** An API server responds to plain HTTP, too: with status 400. */
 function apiQuestion({ cluster, dnsPods }: NetworkInput): Question {
   // CoreDNS is ready only after it has connected to this address
-  const isReplaced = cluster.proxy.disabled && dnsPods.some(isReadyPod);
+  const isReplaced = cluster.proxy.disabled && dnsPods.some(isServing);
   const onlyPods = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
   return {
     protocol: 'tcp',
@@ -250,17 +245,17 @@ function peersOf({ cluster, objects, dnsPods }: NetworkInput, self: string): Rea
   const isFlannel = cluster.networking.plugin === 'flannel';
   // flannel adds routes to all nodes
   const excuseOfNode = isFlannel ? () => '' : withoutRoute;
-  const servers = dnsPods.filter((pod) => isReadyPod(pod) && hasOwnNetwork(pod));
+  const servers = reachablePods(dnsPods);
   const toPods = (node: string) => podsOn(servers, node).map((pod) => ({ ...podQuestion(cluster, pod), excuseOfNode }));
-  const toFlannel = (node: JsonMap): readonly Question[] => {
-    const range = parseCidr(textAt(node, 'spec', 'podCIDR'));
+  const toFlannel = (node: Node): readonly Question[] => {
+    const range = parseCidr(node.spec?.podCIDR ?? '');
     if (!isFlannel || 'error' in range) return [];
     const address = nthAddress(range, 0);
     return [{ protocol: 'tcp', address, port: PORTS.kubelet, judge: errorIn, servers: [], excuseOfNode }];
   };
   const start = objects.findIndex((each) => nameOf(each) === self);
   const others = [...objects.slice(start + 1), ...objects.slice(0, start)]
-    .filter((node) => textAt(conditionOf(node, 'Ready'), 'status') === 'True')
+    .filter(isReady)
     .slice(0, MOST_PEERS)
     .map((node) => [nameOf(node), [...toPods(nameOf(node)).slice(0, 1), ...toFlannel(node)]] as const);
   const own = toPods(self).slice(0, 2);
@@ -268,11 +263,11 @@ function peersOf({ cluster, objects, dnsPods }: NetworkInput, self: string): Rea
 }
 
 /** A DNS query over TCP (RFC 1035, section 4.2.2). A ping would prove less: firewalld may forward only ICMP. */
-function podQuestion({ networking }: Cluster, pod: JsonMap): Omit<Question, 'excuseOfNode'> {
+function podQuestion({ networking }: Cluster, pod: Pod): Omit<Question, 'excuseOfNode'> {
   const query = dnsQuery(`kubernetes.default.svc.${networking.dnsDomain}`, 4);
   return {
     protocol: 'tcp',
-    address: textAt(pod, 'status', 'podIP'),
+    address: pod.status?.podIP ?? '',
     port: 53,
     request: Buffer.concat([Buffer.from([query.length >> 8, query.length & 0xff]), query]),
     // these errors show that packets arrive

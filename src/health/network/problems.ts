@@ -1,10 +1,18 @@
 import { isSuccess } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { conditionOf } from '../../kubernetes/objects.ts';
+import type { ApiEvent, ApiPath, Pod } from '../../kubernetes/objects.ts';
+import {
+  conditionOf,
+  isFinished,
+  isTerminating,
+  namespaceOf,
+  nodeNameOf,
+  PATHS,
+  uidOf,
+} from '../../kubernetes/objects.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
-import { below, isMap, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { mirrorPodOf } from '../pods/mirror-pod.ts';
@@ -34,7 +42,7 @@ export interface NetworkProblem {
 /** What keeps a pod from being ready, in the component's own words. */
 type PodError = Pick<NetworkProblem, 'isStarting'> & { readonly why: string };
 
-const KUBE_SYSTEM = '/api/v1/namespaces/kube-system/pods';
+const KUBE_SYSTEM = PATHS.pods.in('kube-system');
 
 /** The Service `kube-dns` selects them by this label, however they were installed. */
 export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' };
@@ -56,14 +64,11 @@ export async function observePodNetwork(
 ): Promise<PodNetwork> {
   const { api, signal } = request;
   const [objects, found] = await Promise.all([
-    api.list('/api/v1/nodes', { query: { limit: 100 }, signal }),
+    api.list(PATHS.nodes.all, { query: { limit: 100 }, signal }),
     api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
   ]);
   // evicted pods stay in the list
-  const dnsPods = found.filter((pod) => {
-    const { phase, isDeleted } = mirrorPodOf(pod);
-    return !isDeleted && phase !== 'Failed' && phase !== 'Succeeded';
-  });
+  const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
   const input = { ...request, objects, dnsPods };
   const checks = await checkNetwork(input, nodes);
   return { ...checks, problems: await networkProblems(input, checks.nodes), schedulable: hasSchedulableNode(objects) };
@@ -83,9 +88,7 @@ async function networkProblems(input: NetworkInput, nodes: readonly NodeNetwork[
   const isFlannel = networking.plugin === 'flannel';
   const [sandboxErrors, plugins, proxies] = await Promise.all([
     podsWithoutSandbox(input),
-    missingOn.length && isFlannel
-      ? errorsByNode(input, '/api/v1/namespaces/kube-flannel/pods', 'k8s-app=flannel')
-      : NONE,
+    missingOn.length && isFlannel ? errorsByNode(input, PATHS.pods.in('kube-flannel'), 'k8s-app=flannel') : NONE,
     withoutApi.length && !proxy.disabled ? errorsByNode(input, KUBE_SYSTEM, 'k8s-app=kube-proxy') : NONE,
   ]);
   const withoutNetwork = missingOn.map((node) => {
@@ -171,12 +174,12 @@ async function dnsProblems(
   }
   const unready = dnsPods.filter((pod) => !isUp(pod));
   const isDown = unready.length > 0 && unready.length === dnsPods.length;
-  const own = unready.filter((pod) => !explained.has(textAt(pod, 'spec', 'nodeName')));
+  const own = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
   const errors = (await Promise.all(own.map((pod) => errorOf(input, pod)))).flatMap((error) => error ?? []);
   const error = errors.find(({ isStarting }) => !isStarting) ?? errors[0];
   if (error && (isDown || !error.isStarting)) {
     const effect = isDown ? 'pods cannot resolve names' : `${unready.length} of ${dnsPods.length} pods are not ready`;
-    const hint = fixFor(error.why, textAt(own[0], 'spec', 'nodeName')) ?? logHint('kube-dns');
+    const hint = fixFor(error.why, nodeNameOf(own[0])) ?? logHint('kube-dns');
     const severity = isDown ? 'error' : 'warning';
     const { why, isStarting } = error;
     return [problem('cluster-dns', `CoreDNS: ${why}; ${effect}`, hint, { severity, isStarting })];
@@ -213,15 +216,15 @@ function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): NetworkPro
 /** Pods that wait for a sandbox, by node: their kubelet reports why in an event. */
 async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<ReadonlyMap<string, string>> {
   const query = { fieldSelector: 'reason=FailedCreatePodSandBox' };
-  const events = await api.list('/api/v1/events', { query, seconds: 5, signal }).catch(() => []);
+  const events = await api.list(PATHS.events.all, { query, seconds: 5, signal }).catch(() => []);
   const oldestFirst = events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b)));
-  const newest = new Map(oldestFirst.map((event) => [textAt(event, 'involvedObject', 'uid'), event]));
+  const newest = new Map(oldestFirst.map((event) => [event.involvedObject?.uid ?? '', event]));
   const found = await Promise.all(
     [...newest].slice(-MOST_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
-      const [namespace, name] = ['namespace', 'name'].map((key) => textAt(event, 'involvedObject', key));
-      const pod = await api.get(`/api/v1/namespaces/${namespace}/pods/${name}`, { signal }).catch(() => undefined);
-      if (!pod || textAt(pod, 'metadata', 'uid') !== uid || mirrorPodOf(pod).phase !== 'Pending') return [];
-      return [[textAt(pod, 'spec', 'nodeName'), runtimeWords(textAt(event, 'message'))]];
+      const { namespace = '', name = '' } = event.involvedObject ?? {};
+      const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
+      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending') return [];
+      return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
     }),
   );
   return new Map(found.flat());
@@ -230,22 +233,20 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
 /** Pods whose events are followed up: after a power failure there may be thousands. */
 const MOST_PODS = 20;
 
-const timeOf = (event: JsonMap): string =>
-  textAt(event, 'lastTimestamp') || textAt(event, 'eventTime') || textAt(event, 'metadata', 'creationTimestamp');
+const timeOf = (event: ApiEvent): string =>
+  event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
 
 /** What keeps pods of a DaemonSet from being ready, by node. */
-async function errorsByNode(input: NetworkInput, path: string, labelSelector: string) {
+async function errorsByNode(input: NetworkInput, path: ApiPath<Pod>, labelSelector: string) {
   const { api, signal } = input;
   const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
   const unready = pods.filter((pod) => !isUp(pod)).slice(0, MOST_PODS);
-  const errors = await Promise.all(
-    unready.map(async (pod) => [textAt(pod, 'spec', 'nodeName'), await errorOf(input, pod)] as const),
-  );
+  const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
   return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
 }
 
 /** Whether it is ready, and has been for a while: a container that crashes soon after each start is ready in between. */
-function isUp(pod: JsonMap): boolean {
+function isUp(pod: Pod): boolean {
   const { ready, restarts, startedAt } = mirrorPodOf(pod);
   const age = Date.now() - Date.parse(startedAt ?? '');
   return ready && !(age >= 0 && age < (restarts ? 30_000 : 5000));
@@ -256,31 +257,28 @@ const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorre
 
 const STARTING = ['', 'ContainerCreating', 'PodInitializing'];
 
-async function errorOf({ api, signal }: NetworkInput, pod: JsonMap): Promise<PodError | undefined> {
+async function errorOf({ api, signal }: NetworkInput, pod: Pod): Promise<PodError | undefined> {
   const { restarts } = mirrorPodOf(pod);
   if (isUp(pod)) return undefined;
-  const containers = [
-    ...listAt(pod, 'status', 'initContainerStatuses'),
-    ...listAt(pod, 'status', 'containerStatuses'),
-  ].filter(isMap);
-  const reasonOf = (container: JsonMap) => textAt(container, 'state', 'waiting', 'reason');
-  const waiting = containers.find((each) => ![...STARTING, 'CrashLoopBackOff'].includes(reasonOf(each)));
+  const containers = [...(pod.status?.initContainerStatuses ?? []), ...(pod.status?.containerStatuses ?? [])];
+  const waiting = containers
+    .flatMap(({ state }) => state?.waiting ?? [])
+    .find(({ reason = '' }) => ![...STARTING, 'CrashLoopBackOff'].includes(reason));
   if (waiting) {
-    const message = runtimeWords(textAt(waiting, 'state', 'waiting', 'message'));
-    return { why: `${reasonOf(waiting)}${message && `: ${message}`}`, isStarting: false };
+    const message = runtimeWords(waiting.message ?? '');
+    return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false };
   }
   const scheduled = conditionOf(pod, 'PodScheduled');
-  if (textAt(scheduled, 'status') === 'False')
-    return { why: `not scheduled: ${oneLine(textAt(scheduled, 'message'))}`, isStarting: false };
+  if (scheduled?.status === 'False')
+    return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false };
   const started = containers.find(
-    (each) =>
-      below(each, 'lastState', 'terminated') ?? below(each, 'state', 'terminated') ?? below(each, 'state', 'running'),
+    ({ state, lastState }) => lastState?.terminated ?? state?.terminated ?? state?.running,
   );
   if (!started) return { why: 'its containers are starting', isStarting: true };
-  const path = `/api/v1/namespaces/${textAt(pod, 'metadata', 'namespace')}/pods/${nameOf(pod)}/log`;
+  const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
   // one that has just been restarted has not failed again yet
-  const previous = restarts > 0 && below(started, 'state', 'running') !== undefined;
-  const query = { container: textAt(started, 'name'), tailLines: 20, previous };
+  const previous = restarts > 0 && started.state?.running !== undefined;
+  const query = { container: started.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
   const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
   const state = restarts ? `crashes (${count(restarts, 'restart')})` : 'is not ready';

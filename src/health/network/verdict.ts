@@ -1,5 +1,6 @@
+import type { Pod } from '../../kubernetes/objects.ts';
+import { uidOf } from '../../kubernetes/objects.ts';
 import type { ProbeOutcome, ProbeResult, ProbeTarget } from '../../machines/probe.ts';
-import { type JsonMap, textAt } from '../../util/json.ts';
 import type { PodTraffic } from './traffic.ts';
 
 /** A connection that pods need. */
@@ -7,7 +8,7 @@ export interface Question extends ProbeTarget {
   /** What its result means: '' if the check passed. */
   readonly judge: (result: ProbeOutcome) => string;
   /** The pods that respond, unless they use the network of their node. */
-  readonly servers: readonly JsonMap[];
+  readonly servers: readonly Pod[];
   /** Why the node itself may get this error although its pods can connect; '' if they would get it too. */
   readonly excuseOfNode: (error: string) => string;
 }
@@ -50,5 +51,4 @@ export async function verdictOf(
 }
 
 /** A pod can connect to itself through a Service only in hairpin mode, which other pods do not need. */
-const isOwnService = ({ servers }: Question, uid: string): boolean =>
-  servers.some((pod) => textAt(pod, 'metadata', 'uid') === uid);
+const isOwnService = ({ servers }: Question, uid: string): boolean => servers.some((pod) => uidOf(pod) === uid);

@@ -1,12 +1,31 @@
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
-import { conditionOf } from '../../kubernetes/objects.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import type { ApiPath, List, Pod } from '../../kubernetes/objects.ts';
+import { isServing, isTerminating, namespaceOf, nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
 import { parsePodName, podNameOf } from '../../render/static-pods/static-pod.ts';
-import { below, isMap, type JsonMap, listAt, numberAt, textAt, textsAt } from '../../util/json.ts';
 import { digestIn } from '../manifest.ts';
 import type { DesiredPod } from './desired.ts';
 
 /** The state of a static pod according to the API, where the kubelet creates a mirror pod for it. */
-export type MirrorPod = ReturnType<typeof mirrorPodOf>;
+export interface MirrorPod {
+  readonly labels: Readonly<Record<string, string>>;
+  readonly annotations: Readonly<Record<string, string>>;
+  readonly ready: boolean;
+  readonly phase: string;
+  readonly restarts: number;
+  /** Why a container is waiting: `CrashLoopBackOff`, `ImagePullBackOff`, `CreateContainerConfigError`, … */
+  readonly waitingReason: string | undefined;
+  readonly waitingMessage: string | undefined;
+  /** `reason` is `Error`, `OOMKilled`, `Completed`, … */
+  readonly lastTermination:
+    | { readonly exitCode: number; readonly reason: string; readonly message: string }
+    | undefined;
+  /** When the running container was started, ISO 8601; undefined if none is running. */
+  readonly startedAt: string | undefined;
+  readonly configHash: string | undefined;
+  /** The kubelet is deleting it, because its manifest was removed or replaced. */
+  readonly isDeleted: boolean;
+}
 
 /**
  * The mirror pods that exist, by name. If one is not ready or not as expected, its state is read from the kubelet, which updates
@@ -29,68 +48,55 @@ export async function mirrorPods(
     ({ name, digest }) => digest !== undefined && digestIn(found.get(name)?.annotations) !== digest,
   );
   const nodes = new Set([
-    ...objects
-      .filter((object) => object && isLate(mirrorPodOf(object)))
-      .map((object) => textAt(object, 'spec', 'nodeName')),
+    ...objects.filter((object) => object && isLate(mirrorPodOf(object))).map(nodeNameOf),
     ...(wanted && others.length ? [wanted.node.toLowerCase()] : []),
   ]);
-  const own = (await Promise.all([...nodes].map((node) => kubeletsPods(api, node, options)))).flat();
-  const late = [...found].flatMap(([name, pod]) => {
-    const now = isLate(pod) && own.find((each) => each.pod.configHash && each.pod.configHash === pod.configHash);
-    return now ? [[name, now.pod] as const] : [];
-  });
-  const unseen = others.flatMap(({ name, digest }) => {
-    const now = own.find((each) => each.name === name && digestIn(each.pod.annotations) === digest);
-    return now ? [[name, now.pod] as const] : [];
-  });
-  return new Map([...found, ...late, ...unseen]);
+  const own = (await Promise.all([...nodes].map((node) => podsOfKubelet(api, node, options)))).flat();
+  for (const [name, pod] of found) {
+    const [, now] = own.find(([, { configHash }]) => configHash && configHash === pod.configHash) ?? [];
+    if (now && isLate(pod)) found.set(name, now);
+  }
+  for (const { name, digest } of others) {
+    const [, now] = own.find(([each, pod]) => each === name && digestIn(pod.annotations) === digest) ?? [];
+    if (now) found.set(name, now);
+  }
+  return found;
 }
 
-function podPath(podName: string): string {
+function podPath(podName: string): ApiPath<Pod> {
   const { namespace, name } = parsePodName(podName);
-  return `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(name)}`;
+  return PATHS.pods.named(namespace, name);
 }
 
-/** The current pods of a node according to its kubelet, by the names of their mirror pods; empty if it does not respond. */
-async function kubeletsPods(api: ApiClient, node: string, options: CallOptions) {
-  const path = `/api/v1/nodes/${encodeURIComponent(node)}/proxy/pods`;
-  const list = await api.get(path, options).catch(() => undefined);
-  return listAt(list, 'items')
-    .filter(isMap)
-    .map((pod) => ({
-      name: podNameOf(textAt(pod, 'metadata', 'namespace'), textAt(pod, 'metadata', 'name')),
-      pod: mirrorPodOf(pod),
-    }));
+/** The current pods of a node according to its kubelet; empty if it does not respond. */
+async function podsOfKubelet(api: ApiClient, node: string, options: CallOptions) {
+  const list = await api.get<List<Pod>>(`${PATHS.nodes.named(node)}/proxy/pods`, options).catch(() => undefined);
+  return (list?.items ?? []).map(mirrorEntry);
 }
 
-export function mirrorPodOf(pod: JsonMap) {
-  const annotations = textsAt(pod, 'metadata', 'annotations');
-  const containers = listAt(pod, 'status', 'containerStatuses').filter(isMap);
-  const waiting = containers.map((container) => below(container, 'state', 'waiting')).find(isMap);
-  const running = containers.map((container) => below(container, 'state', 'running')).find(isMap);
+/** A pod with its name, which includes the node name: `default/static-web-cp1`. */
+export const mirrorEntry = (pod: Pod) => [podNameOf(namespaceOf(pod), nameOf(pod)), mirrorPodOf(pod)] as const;
+
+export function mirrorPodOf(pod: Pod): MirrorPod {
+  const { labels = {}, annotations = {} } = pod.metadata ?? {};
+  const containers = pod.status?.containerStatuses ?? [];
+  const states = containers.map(({ state }) => state);
+  const waiting = states.find((state) => state?.waiting)?.waiting;
   // the termination is in `state` until the container is restarted, and in `lastState` afterwards
-  const ended = (field: string) => containers.map((container) => below(container, field, 'terminated')).find(isMap);
-  const last = ended('state') ?? ended('lastState');
-  const isDeleted = below(pod, 'metadata', 'deletionTimestamp') !== undefined;
-  const isReady = textAt(conditionOf(pod, 'Ready'), 'status') === 'True';
+  const last = [...states, ...containers.map(({ lastState }) => lastState)].find(
+    (state) => state?.terminated,
+  )?.terminated;
   return {
+    labels,
     annotations,
-    ready: isReady && !isDeleted,
-    phase: textAt(pod, 'status', 'phase'),
-    restarts: containers.reduce((sum, container) => sum + numberAt(container, 'restartCount'), 0),
-    /** Why a container is waiting: `CrashLoopBackOff`, `ImagePullBackOff`, `CreateContainerConfigError`, … */
-    waitingReason: textAt(waiting, 'reason') || undefined,
-    waitingMessage: textAt(waiting, 'message') || undefined,
-    lastTermination: last && {
-      exitCode: numberAt(last, 'exitCode'),
-      /** `Error`, `OOMKilled`, `Completed`, … */
-      reason: textAt(last, 'reason'),
-      message: textAt(last, 'message'),
-    },
-    /** When the running container was started, ISO 8601; undefined if none is running. */
-    startedAt: textAt(running, 'startedAt') || undefined,
+    ready: isServing(pod),
+    phase: pod.status?.phase ?? '',
+    restarts: containers.reduce((sum, { restartCount = 0 }) => sum + restartCount, 0),
+    waitingReason: waiting?.reason || undefined,
+    waitingMessage: waiting?.message || undefined,
+    lastTermination: last && { exitCode: last.exitCode ?? 0, reason: last.reason ?? '', message: last.message ?? '' },
+    startedAt: states.find((state) => state?.running)?.running?.startedAt || undefined,
     configHash: annotations['kubernetes.io/config.hash'],
-    /** The kubelet is deleting it, because its manifest was removed or replaced. */
-    isDeleted,
+    isDeleted: isTerminating(pod),
   };
 }

@@ -1,6 +1,8 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import { listPodsOn } from '../../clients/api-client.ts';
 import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
+import { isMirrorPod } from '../../kubernetes/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS, type ServedNode } from '../../render/layout.ts';
@@ -8,12 +10,12 @@ import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
 import { manifestFile, podNameOf, stoppedFile } from '../../render/static-pods/static-pod.ts';
 import type { Located } from '../../util/errors.ts';
 import { errorText } from '../../util/errors.ts';
-import { type JsonMap, textAt, textsAt } from '../../util/json.ts';
+import type { JsonMap } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { oneLine } from '../../util/text.ts';
 import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from '../manifest.ts';
 import { isReached, type NodeState, type NodesReached, type ReachedNode, readNode, readNodes } from '../node-state.ts';
-import { type MirrorPod, mirrorPodOf } from './mirror-pod.ts';
+import { type MirrorPod, mirrorEntry } from './mirror-pod.ts';
 import { KUBELET_LINES } from './problems.ts';
 import type { DesiredPods } from './state.ts';
 import { judgePod, type PodVerdict } from './verdict.ts';
@@ -32,11 +34,7 @@ export type MirrorsSeen =
   | { readonly kind: 'none' }
   | { readonly kind: 'silent'; readonly why: string }
   /** By pod name with the node name appended, e.g. `default/web-cp1`. */
-  | { readonly kind: 'seen'; readonly pods: ReadonlyMap<string, MirrorSeen> };
-
-export interface MirrorSeen extends MirrorPod {
-  readonly labels: Readonly<Record<string, string>>;
-}
+  | { readonly kind: 'seen'; readonly pods: ReadonlyMap<string, MirrorPod> };
 
 /** One of the user's pods on one node, according to the cluster file. */
 export interface DeclaredPod {
@@ -143,24 +141,12 @@ async function lookAtMirrors({ api, nodes, signal }: ObservePodsInput): Promise<
   if (!api) return { kind: 'none' };
   if ('why' in api) return { kind: 'silent', why: api.why };
   try {
-    const lists = await Promise.all(
-      nodes.map((node) => {
-        const query = { fieldSelector: `spec.nodeName=${node.toLowerCase()}` };
-        return api.list('/api/v1/pods', { query, signal });
-      }),
-    );
-    return { kind: 'seen', pods: new Map(lists.flat().flatMap(mirrorEntry)) };
+    const lists = await Promise.all(nodes.map((node) => listPodsOn(api, node, signal)));
+    return { kind: 'seen', pods: new Map(lists.flat().filter(isMirrorPod).map(mirrorEntry)) };
   } catch (error) {
     signal.throwIfAborted();
     return { kind: 'silent', why: oneLine(errorText(error)) };
   }
-}
-
-function mirrorEntry(pod: JsonMap): readonly (readonly [string, MirrorSeen])[] {
-  const mirror = mirrorPodOf(pod);
-  if (mirror.annotations['kubernetes.io/config.mirror'] === undefined) return [];
-  const name = podNameOf(textAt(pod, 'metadata', 'namespace'), textAt(pod, 'metadata', 'name'));
-  return [[name, { ...mirror, labels: textsAt(pod, 'metadata', 'labels') }]];
 }
 
 /** Errors and log lines of pods that do not run correctly; empty if all do, or if the node cannot be read. */

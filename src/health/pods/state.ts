@@ -4,7 +4,8 @@ import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/st
 import { count, grouped, listed, oneLine } from '../../util/text.ts';
 import { digestIn, manifestPod, nameOnNode } from '../manifest.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
-import { type DeclaredPod, fileOn, type MirrorSeen, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
+import type { MirrorPod } from './mirror-pod.ts';
+import { type DeclaredPod, fileOn, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
 import { instancesOf, type PodVerdict } from './verdict.ts';
 
@@ -395,8 +396,8 @@ type MirrorState =
   | { readonly kind: 'unknown' }
   | { readonly kind: 'missing' }
   /** The mirror pod has an older manifest than the running pod. */
-  | { readonly kind: 'stale'; readonly pod: MirrorSeen }
-  | { readonly kind: 'seen'; readonly pod: MirrorSeen };
+  | { readonly kind: 'stale'; readonly pod: MirrorPod }
+  | { readonly kind: 'seen'; readonly pod: MirrorPod };
 
 type PodProblemCode =
   | 'unreachable'

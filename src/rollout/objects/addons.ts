@@ -2,14 +2,16 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { hasSchedulableNode } from '../../health/schedulable.ts';
+import type { WorkloadObject } from '../../health/workload-rollout.ts';
 import { rolloutOf } from '../../health/workload-rollout.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
-import { conditionOf } from '../../kubernetes/objects.ts';
+import type { ConfigMap, Node } from '../../kubernetes/objects.ts';
+import { conditionOf, PATHS } from '../../kubernetes/objects.ts';
 import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
+import { withEntries } from '../../util/json.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { ObjectChange } from '../plan/types.ts';
@@ -250,8 +252,8 @@ function keyOf({ apiVersion, kind, namespace, name }: Omit<AddonObject, 'data'>)
 }
 
 async function inventory(api: ObjectApi): Promise<readonly string[]> {
-  const found = await readObject(api, objectPath(INVENTORY), objectName(INVENTORY), retryFor(10));
-  return textAt(found, 'data', 'objects').split('\n').filter(Boolean);
+  const found = await readObject<ConfigMap>(api, objectPath(INVENTORY), objectName(INVENTORY), retryFor(10));
+  return (found?.data?.['objects'] ?? '').split('\n').filter(Boolean);
 }
 
 async function note(run: AddonsRun, ...lines: readonly string[]): Promise<void> {
@@ -279,8 +281,8 @@ function ranked(objects: readonly AddonObject[]): readonly (readonly AddonObject
 const WORKLOADS = ['Deployment', 'DaemonSet', 'StatefulSet'] as const;
 
 /** Whether a node, ready or not, accepts these pods: a new cluster has no worker yet. */
-const hasNode = (workload: JsonMap | undefined, nodes: readonly JsonMap[]): boolean =>
-  hasSchedulableNode(nodes, listAt(workload, 'spec', 'template', 'spec', 'tolerations'));
+const hasNode = (workload: WorkloadObject | undefined, nodes: readonly Node[]): boolean =>
+  hasSchedulableNode(nodes, workload?.spec?.template?.spec?.tolerations ?? []);
 
 const workloadKind = (object: ClusterObject) =>
   WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');
@@ -288,20 +290,18 @@ const workloadKind = (object: ClusterObject) =>
 /** Whether CustomResourceDefinitions are established and workloads are ready. */
 async function lookAt(api: ApiClient, objects: readonly ClusterObject[], retry: RetryOptions) {
   const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
-  const nodes = needsNode ? await api.list('/api/v1/nodes') : [];
+  const nodes = needsNode ? await api.list(PATHS.nodes.all) : [];
   const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {
     const workload = workloadKind(object);
-    const now = await readObject(api, objectPath(object), objectName(object), retry);
+    const now = await readObject<WorkloadObject>(api, objectPath(object), objectName(object), retry);
     if (workload) {
       if (workload !== 'DaemonSet' && !hasNode(now, nodes)) return [];
       const state = rolloutOf(workload, now);
       // not expected to progress: a paused Deployment, or the update strategy `OnDelete`
-      if (state.kind === 'failed' && (workload !== 'Deployment' || below(now, 'spec', 'paused') === true)) return [];
+      if (state.kind === 'failed' && (workload !== 'Deployment' || now?.spec?.paused === true)) return [];
       return state.kind === 'good' ? [] : state.pending.map((what) => `${objectName(object)} ${what}`);
     }
-    return textAt(conditionOf(now, 'Established'), 'status') === 'True'
-      ? []
-      : [`${objectName(object)} is not established yet`];
+    return conditionOf(now, 'Established')?.status === 'True' ? [] : [`${objectName(object)} is not established yet`];
   });
   return checkResult(pending.flat());
 }

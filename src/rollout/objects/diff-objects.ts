@@ -8,13 +8,8 @@ import {
   retryFor,
 } from '../../clients/api-retry.ts';
 import { childPath } from '../../config/tree.ts';
-import {
-  type ClusterObject,
-  type ClusterObjects,
-  nodePath,
-  objectName,
-  objectPath,
-} from '../../render/cluster/object.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
+import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isList, isMap, type Json, type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import type { ObjectChange } from '../plan/types.ts';
@@ -46,7 +41,7 @@ export async function diffObjects(
   });
   const unregistered: string[] = [];
   const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
-    const node = await readObject(api, nodePath(marks.node), `the node ${marks.node}`, retry);
+    const node = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!node) unregistered.push(marks.node);
     const change = node && missingMarks(node, marks);
     if (!change) return [];

@@ -1,20 +1,25 @@
-import { isSuccess } from '../../clients/api-client.ts';
+import { bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, rejection, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
+import type { ApiGroup, ApiResourceList } from '../../kubernetes/objects.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import type { ApiResource, ClusterObject } from '../../render/cluster/object.ts';
+import { getOrCreate } from '../../util/cache.ts';
 import { pause } from '../../util/concurrency.ts';
-import { below, type Json, listAt, textAt } from '../../util/json.ts';
+import type { JsonMap } from '../../util/json.ts';
 
 type Find = (of: Pick<AddonObject, 'apiVersion' | 'kind'>) => Promise<ApiResource | undefined>;
 
 /** Reads a discovery document; undefined if it does not exist. */
-async function thereIs(api: ObjectApi, path: string): Promise<Json | undefined> {
+async function readDocument<T extends JsonMap>(api: ObjectApi, path: string): Promise<T | undefined> {
   const answer = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
   // a plain-text response for an unknown group or version
   if (answer.status === 404) return undefined;
-  if (isSuccess(answer)) return answer.body;
+  if (isSuccess(answer)) return bodyOf<T>(answer);
   throw rejection(answer, `return ${path}`);
 }
+
+const resourcesAt = async (api: ObjectApi, path: string) =>
+  (await readDocument<ApiResourceList>(api, path))?.resources ?? [];
 
 /**
  * The API path of a resource with the given name from `kubectl api-resources`: `/apis/networking.k8s.io/v1/ingresses`.
@@ -23,27 +28,23 @@ async function thereIs(api: ObjectApi, path: string): Promise<Json | undefined> 
 export async function collectionOf(api: ObjectApi, resource: string): Promise<string | undefined> {
   const [name = '', ...rest] = resource.split('.');
   const group = rest.join('.');
-  const versions = group ? listAt(await thereIs(api, `/apis/${group}`), 'versions') : [];
+  const versions = group ? ((await readDocument<ApiGroup>(api, `/apis/${group}`))?.versions ?? []) : [];
   // a version of a group may lack some of its resources
-  for (const path of group ? versions.map((each) => `/apis/${textAt(each, 'groupVersion')}`) : ['/api/v1']) {
-    const resources = listAt(await thereIs(api, path), 'resources');
-    if (resources.some((each) => textAt(each, 'name') === name)) return `${path}/${name}`;
+  for (const path of group ? versions.map((each) => `/apis/${each.groupVersion ?? ''}`) : ['/api/v1']) {
+    const resources = await resourcesAt(api, path);
+    if (resources.some((each) => each.name === name)) return `${path}/${name}`;
   }
   return undefined;
 }
 
 /** Looks up the API resource of a kind. Each group version is requested once. */
 export function discovery(api: ObjectApi): Find {
-  const versions = new Map<string, Promise<readonly Json[]>>();
-  const ask = async (path: string) => listAt(await thereIs(api, path), 'resources');
+  const versions = new Map<string, ReturnType<typeof resourcesAt>>();
   return async ({ apiVersion, kind }) => {
     const path = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
-    const list = versions.get(path) ?? ask(path);
-    versions.set(path, list);
-    const found = (await list).find((each) => textAt(each, 'kind') === kind && !textAt(each, 'name').includes('/'));
-    return found === undefined
-      ? undefined
-      : { plural: textAt(found, 'name'), namespaced: below(found, 'namespaced') === true };
+    const resources = await getOrCreate(versions, path, () => resourcesAt(api, path));
+    const found = resources.find((each) => each.kind === kind && !each.name?.includes('/'));
+    return found && { plural: found.name ?? '', namespaced: found.namespaced === true };
   };
 }
 

@@ -1,7 +1,8 @@
 import { childPath, type Segment } from '../../config/tree.ts';
 import { isStoredAs } from '../../kubernetes/as-stored.ts';
+import type { ApiObject } from '../../kubernetes/objects.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
-import { below, isList, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
+import { below, isList, isMap, type Json, type JsonMap, sameJson } from '../../util/json.ts';
 import { isLeftByKubeadm } from './server-side-apply.ts';
 
 /** The owners of a field and of all fields below it, from `metadata.managedFields` (kubernetes.io, "Field management"). */
@@ -18,14 +19,14 @@ const WHOLE: Owners = { own: {}, others: [] };
  * Finds the fields that a server-side apply would change, only by reading. Fields of other managers are kept. Fields that only
  * bootstrap owns and that are no longer desired are removed.
  */
-export function fieldsToChange(live: JsonMap, wanted: ClusterObject): readonly string[] {
-  const entries = listAt(live, 'metadata', 'managedFields');
-  const isOwn = (entry: Json) => textAt(entry, 'manager') === 'bootstrap' && textAt(entry, 'operation') === 'Apply';
+export function fieldsToChange(live: ApiObject, wanted: ClusterObject): readonly string[] {
+  const entries = live.metadata?.managedFields ?? [];
+  const own = entries.filter(({ manager, operation }) => manager === 'bootstrap' && operation === 'Apply');
   const owners: Owners = {
-    own: mapAt(entries.find(isOwn), 'fieldsV1'),
+    own: mapAt(own[0], 'fieldsV1'),
     others: entries
-      .filter((entry) => !isOwn(entry))
-      .map((entry) => ({ manager: textAt(entry, 'manager'), fields: mapAt(entry, 'fieldsV1') ?? {} })),
+      .filter((entry) => !own.includes(entry))
+      .map((entry) => ({ manager: entry.manager ?? '', fields: mapAt(entry, 'fieldsV1') ?? {} })),
   };
   const found = [...differences(live, wanted.data, owners, { object: objectName(wanted), keys: [] })];
   return found.map((keys) => keys.reduce<string>(childPath, '')).sort();

@@ -1,65 +1,63 @@
 import { type ApiClient, type CallOptions, isMissing, isSuccess } from '../../clients/api-client.ts';
 import { rejection } from '../../clients/api-retry.ts';
 import { canonicalAddress } from '../../kubernetes/addresses.ts';
-import { decodedAt, nameOf } from '../../kubernetes/manifest.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import type { CertificateSigningRequest, Node } from '../../kubernetes/objects.ts';
+import { decodeBase64, PATHS } from '../../kubernetes/objects.ts';
 import { compareNames, isNamed } from '../../pki/fit.ts';
 import { type Inventory, leafNode } from '../../pki/inventory.ts';
 import { PemError } from '../../pki/pem-blocks.ts';
 import { readSigningRequest } from '../../pki/signing-request.ts';
-import { type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
+import { withEntries } from '../../util/json.ts';
 
 const SIGNER = 'kubernetes.io/kubelet-serving';
-const REQUESTS = '/apis/certificates.k8s.io/v1/certificatesigningrequests';
 
 /** A pending request for a kubelet serving certificate. Kubernetes never approves them itself (pkg/controller/certificates/approver). */
-export type KubeletRequest = Awaited<ReturnType<typeof kubeletRequests>>[number];
+export interface KubeletRequest {
+  /** The requesting user: `system:node:w7`. */
+  readonly user: string;
+  /** `w7`; '' if the user is not a node. */
+  readonly node: string;
+  readonly object: CertificateSigningRequest;
+  /** Why the request must not be approved, as text that follows its name; undefined if it may be approved. */
+  readonly problem: string | undefined;
+}
 
 /**
  * The latest pending request of each kubelet. A certificate may contain only the names and addresses of the kubelet's own Node.
  * With other names it could be used to impersonate another server, even a kube-apiserver.
  */
-export async function kubeletRequests(api: Pick<ApiClient, 'list'>, inventory: Pick<Inventory, 'leaves'>) {
+export async function kubeletRequests(
+  api: Pick<ApiClient, 'list'>,
+  inventory: Pick<Inventory, 'leaves'>,
+): Promise<readonly KubeletRequest[]> {
   const query = { fieldSelector: `spec.signerName=${SIGNER}`, limit: 200 };
-  const pending = (await api.list(REQUESTS, { query })).filter(isPending);
+  const pending = (await api.list(PATHS.csrs.all, { query })).filter(isPending);
   if (!pending.length) return [];
-  const nodes = await api.list('/api/v1/nodes');
+  const nodes = await api.list(PATHS.nodes.all);
   // a kubelet that has waited too long creates a new request with another key
   const oldestFirst = pending.toSorted((a, b) => createdAt(a).localeCompare(createdAt(b)));
-  const last = new Map(oldestFirst.map((object) => [textAt(object, 'spec', 'username'), object]));
+  const last = new Map(oldestFirst.map((object) => [object.spec?.username ?? '', object]));
   return [...last]
     .sort(([a], [b]) => (a < b ? -1 : 1))
-    .map(([user, object]) => ({
-      /** The requesting user: `system:node:w7`. */
-      user,
-      /** `w7`; '' if the user is not a node. */
-      node: nodeIn(user),
-      object,
-      /** Why the request must not be approved, as text that follows its name; undefined if it may be approved. */
-      problem: problemOf(object, nodes, inventory),
-    }));
+    .map(([user, object]) => ({ user, node: nodeIn(user), object, problem: problemOf(object, nodes, inventory) }));
 }
 
 const nodeIn = (user: string): string => /^system:node:(.+)$/.exec(user)?.[1] ?? '';
-const createdAt = (object: JsonMap): string => textAt(object, 'metadata', 'creationTimestamp');
+const createdAt = (object: CertificateSigningRequest): string => object.metadata?.creationTimestamp ?? '';
 
-function isPending(object: JsonMap): boolean {
-  return (
-    textAt(object, 'spec', 'signerName') === SIGNER &&
-    !textAt(object, 'status', 'certificate') &&
-    !listAt(object, 'status', 'conditions').length
-  );
-}
+const isPending = ({ spec, status }: CertificateSigningRequest): boolean =>
+  spec?.signerName === SIGNER && !status?.certificate && !status?.conditions?.length;
 
 /** Usages that the signer accepts (pkg/apis/certificates/helpers.go: ValidateKubeletServingCSR). */
 const USAGES = ['digital signature,server auth', 'digital signature,key encipherment,server auth'];
 
-function problemOf(object: JsonMap, nodes: readonly JsonMap[], { leaves }: Pick<Inventory, 'leaves'>) {
-  const user = textAt(object, 'spec', 'username');
+function problemOf(object: CertificateSigningRequest, nodes: readonly Node[], { leaves }: Pick<Inventory, 'leaves'>) {
+  const user = object.spec?.username ?? '';
   const name = nodeIn(user);
   const node = nodes.find((each) => nameOf(each) === name);
-  if (!node || !listAt(object, 'spec', 'groups').includes('system:nodes'))
-    return `${user} is not a node of this cluster`;
-  if (!USAGES.includes([...listAt(object, 'spec', 'usages')].sort().join()))
+  if (!node || !object.spec?.groups?.includes('system:nodes')) return `${user} is not a node of this cluster`;
+  if (!USAGES.includes([...(object.spec?.usages ?? [])].sort().join()))
     return 'it requests other usages than a serving certificate';
   const others = [
     ...nodes.filter((each) => each !== node).flatMap(namesOf),
@@ -71,7 +69,7 @@ function problemOf(object: JsonMap, nodes: readonly JsonMap[], { leaves }: Pick<
     (each) => isOwn(each.toLowerCase()) && (HOST_NAME.test(each) || canonicalAddress(each) !== undefined),
   );
   try {
-    const { subject, names } = readSigningRequest(decodedAt(object, 'spec', 'request'));
+    const { subject, names } = readSigningRequest(decodeBase64(object.spec?.request));
     if (!isNamed(subject, { commonName: user, organization: 'system:nodes' })) return 'it requests a different name';
     const isHost = (each: string) => canonicalAddress(each) === undefined;
     const allowed = { dnsNames: own.filter(isHost), addresses: own.filter((each) => !isHost(each)) };
@@ -90,11 +88,8 @@ const SERVICE = /\.svc(\.|$)/;
 const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
 
 /** The names and addresses in the status of a Node. The kubelet writes them itself, so they must be verified. */
-function namesOf(node: JsonMap): readonly string[] {
-  return listAt(node, 'status', 'addresses').map((each) => {
-    const address = textAt(each, 'address');
-    return canonicalAddress(address) ?? address;
-  });
+function namesOf(node: Node): readonly string[] {
+  return (node.status?.addresses ?? []).map(({ address = '' }) => canonicalAddress(address) ?? address);
 }
 
 /** The name of a request in messages. Its real name is random. */
@@ -114,7 +109,7 @@ export async function approve(
     kind: 'CertificateSigningRequest',
     status: { conditions: [condition] },
   });
-  const path = `${REQUESTS}/${encodeURIComponent(nameOf(object))}/approval`;
+  const path = `${PATHS.csrs.named(nameOf(object))}/approval`;
   const answer = await api.request('PUT', path, { ...options, body });
   // the request was changed or deleted in the meantime
   if (isSuccess(answer) || answer.status === 409 || isMissing(answer)) return;

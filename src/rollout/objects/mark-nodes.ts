@@ -1,10 +1,11 @@
 import { isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
-import { CONTROL_PLANE_LABEL, type NodeMarks, nodePath } from '../../render/cluster/object.ts';
+import type { Node, NodeTaint } from '../../kubernetes/objects.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
+import { CONTROL_PLANE_LABEL, type NodeMarks } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, isMap, type Json, type JsonMap, listAt } from '../../util/json.ts';
 import { secondsText } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 
@@ -43,7 +44,7 @@ export async function markNodes(
   };
   const watch = watchObjects(
     api,
-    wanted.map(({ node }) => nodePath(node)),
+    wanted.map(({ node }) => PATHS.nodes.named(node)),
   );
   return waitFor(look, { seconds, signal, watch, onPending: onWaiting });
 }
@@ -59,19 +60,18 @@ export function notRegistered(nodes: readonly string[], seconds: number): Bootst
  * The labels and taints that a node lacks; undefined if it has them all. Others are never changed. The control-plane label shows
  * whether the node was set up before. The API replaces the list of taints, so `taints` contains all of them.
  */
-export function missingMarks(node: JsonMap, { once, always }: NodeMarks) {
-  const live = below(node, 'metadata', 'labels');
-  const has = isMap(live) ? live : {};
+export function missingMarks(node: Node, { once, always }: NodeMarks) {
+  const has = node.metadata?.labels ?? {};
   const isNew = !Object.hasOwn(has, CONTROL_PLANE_LABEL);
   const wanted = { ...(isNew && once.labels), ...always.labels };
   const labels = Object.fromEntries(Object.entries(wanted).filter(([key, value]) => has[key] !== value));
 
-  let taints = listAt(node, 'spec', 'taints');
+  let taints = node.spec?.taints ?? [];
   let changed = false;
   for (const { key, value, effect } of [...(isNew ? once.taints : []), ...always.taints]) {
-    const isThis = (taint: Json) => below(taint, 'key') === key && below(taint, 'effect') === effect;
+    const isThis = (taint: NodeTaint) => taint.key === key && taint.effect === effect;
     const found = taints.find(isThis);
-    if (found && (below(found, 'value') ?? '') === (value ?? '')) continue;
+    if (found && (found.value ?? '') === (value ?? '')) continue;
     changed = true;
     taints = [...taints.filter((taint) => !isThis(taint)), { key, effect, ...(value && { value }) }];
   }
@@ -87,16 +87,16 @@ export function missingMarks(node: JsonMap, { once, always }: NodeMarks) {
 async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOptions) {
   const end = retry.now() + retry.seconds * 1000;
   for (;;) {
-    const before = await readObject(api, nodePath(marks.node), `the node ${marks.node}`, retry);
+    const before = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!before) return undefined;
     const change = missingMarks(before, marks);
     if (!change) return false;
-    const version = below(before, 'metadata', 'resourceVersion');
-    const body: JsonMap = {
-      metadata: { labels: change.labels, ...(typeof version === 'string' && { resourceVersion: version }) },
+    const version = before.metadata?.resourceVersion;
+    const body: Node = {
+      metadata: { labels: change.labels, ...(version !== undefined && { resourceVersion: version }) },
       ...(change.taints && { spec: { taints: change.taints } }),
     };
-    const answer = await patchObject(api, nodePath(marks.node), body, retry);
+    const answer = await patchObject(api, PATHS.nodes.named(marks.node), body, retry);
     if (isSuccess(answer)) return true;
     if (answer.status !== 409 || retry.now() >= end) throw rejection(answer, `change the node ${marks.node}`);
   }

@@ -1,18 +1,9 @@
-import { type ApiAnswer, isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
+import { type ApiAnswer, bodyOf, isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, requestWithRetry } from '../../clients/api-retry.ts';
+import type { Status } from '../../kubernetes/objects.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import {
-  isList,
-  isMap,
-  type Json,
-  type JsonMap,
-  listAt,
-  parseJson,
-  sameJson,
-  textAt,
-  withEntries,
-} from '../../util/json.ts';
+import { isList, isMap, type Json, type JsonMap, parseJson, sameJson, withEntries } from '../../util/json.ts';
 
 /** A field that another manager has set to a different value, and that is therefore not changed. */
 export interface KeptField {
@@ -81,15 +72,13 @@ export async function applyOne(
 }
 
 /** Reads the conflicts of a server-side apply from `details.causes` of a 409 response. */
-function conflictsIn({ body }: ApiAnswer): readonly Omit<KeptField, 'object'>[] {
-  const causes = listAt(body, 'details', 'causes').filter(
-    (cause) => textAt(cause, 'reason') === 'FieldManagerConflict',
-  );
-  return causes.map((cause) => {
-    const manager = /conflict with "((?:[^"\\]|\\.)*)"/.exec(textAt(cause, 'message'))?.[1] ?? 'unknown';
-    return { field: textAt(cause, 'field'), manager };
-  });
+function conflictsIn(answer: ApiAnswer): readonly Omit<KeptField, 'object'>[] {
+  return (bodyOf<Status>(answer)?.details?.causes ?? [])
+    .filter(({ reason }) => reason === 'FieldManagerConflict')
+    .map(({ field = '', message = '' }) => ({ field, manager: CONFLICT.exec(message)?.[1] ?? 'unknown' }));
 }
+
+const CONFLICT = /conflict with "((?:[^"\\]|\\.)*)"/;
 
 function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
   const said = kind === 'Secret' ? '' : messageOf(answer);

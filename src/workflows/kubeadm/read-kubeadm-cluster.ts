@@ -8,16 +8,20 @@ import { convertKubeadm, type KubeadmInput } from '../../config/from-kubeadm/con
 import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { readTextFile } from '../../config/read-file.ts';
+import { TEMPORARY_TAINT } from '../../health/schedulable.ts';
 import { familyOf, isAddress, parseEndpoint } from '../../kubernetes/addresses.ts';
-import { nameOf, nodeAddresses, parseManifest } from '../../kubernetes/manifest.ts';
+import { nameOf, parseManifest } from '../../kubernetes/manifest.ts';
+import type { Node, Pod } from '../../kubernetes/objects.ts';
+import { nodeAddresses, nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
 import { openAgent } from '../../machines/open-agent.ts';
 import { withTransports } from '../../operation/connections.ts';
 import { loadUnchecked, type Workspace } from '../../operation/load-cluster.ts';
 import { readPkiOnNodes } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
+import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, textsAt } from '../../util/json.ts';
+import { type Json, sameJson } from '../../util/json.ts';
 import { restoreFiles } from '../apply/stored-directory.ts';
 import { readControlPlane } from './read-kubeadm-nodes.ts';
 
@@ -91,7 +95,6 @@ export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig:
   return { ...nodes, source: first.file, conversion, workers: found.workers };
 }
 
-const CONTROL_PLANE = 'node-role.kubernetes.io/control-plane';
 /** Annotations in which kubeadm stores the settings of a node (cmd/kubeadm/app/constants). */
 const SOCKET = 'kubeadm.alpha.kubernetes.io/cri-socket';
 const ADVERTISED = 'kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint';
@@ -101,34 +104,32 @@ const ADVERTISED = 'kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpo
  * @throws BootstrapError `refused` if the cluster was not created by kubeadm; otherwise like the client
  */
 async function readKubeadmObjects(api: ApiClient) {
-  const inSystem = (kind: string, name: string) => `/api/v1/namespaces/kube-system/${kind}/${name}`;
-  const apps = (kind: string, name: string) => `/apis/apps/v1/namespaces/kube-system/${kind}/${name}`;
   const configMap = async (name: string, key: string): Promise<Source> => ({
     file: `ConfigMap kube-system/${name}`,
-    text: textAt(await api.get(inSystem('configmaps', name)), 'data', key),
+    text: (await api.get(PATHS.configMaps.named('kube-system', name)))?.data?.[key] ?? '',
   });
   const [cluster, kubelet, proxy, nodes, servers, proxies, dns] = await Promise.all([
     configMap('kubeadm-config', 'ClusterConfiguration'),
     configMap('kubelet-config', 'kubelet'),
     configMap('kube-proxy', 'config.conf'),
-    api.list('/api/v1/nodes'),
-    api.list('/api/v1/namespaces/kube-system/pods', { query: { labelSelector: 'component=kube-apiserver' } }),
-    api.get(apps('daemonsets', 'kube-proxy')),
-    api.get(apps('deployments', 'coredns')),
+    api.list(PATHS.nodes.all),
+    api.list(PATHS.pods.in('kube-system'), { query: { labelSelector: 'component=kube-apiserver' } }),
+    api.get(PATHS.daemonSets.named('kube-system', 'kube-proxy')),
+    api.get(PATHS.deployments.named('kube-system', 'coredns')),
   ]);
   if (!cluster.text) {
     const message = `${api.what}: this cluster was not created by kubeadm: it has no ${cluster.file}`;
     const hint = 'write its cluster file by hand, and import its PKI with `bootstrap init --pki DIR`';
     throw new BootstrapError('refused', message, { hint });
   }
-  const isControlPlane = (node: JsonMap) => Object.hasOwn(textsAt(node, 'metadata', 'labels'), CONTROL_PLANE);
+  const isControlPlane = (node: Node) => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
   const left = [...(proxies ? [] : ['addon/kube-proxy']), ...(dns ? [] : ['addon/coredns'])];
   return {
     cluster,
     /** The other documents of kubeadm's configuration. */
     others: [
       ...nodes.filter(isControlPlane).map((node, i): Source => {
-        const server = servers.find((pod) => textAt(pod, 'spec', 'nodeName') === nameOf(node));
+        const server = servers.find((pod) => nodeNameOf(pod) === nameOf(node));
         // cluster-wide settings are only in the first document
         return { file: `Node ${nameOf(node)}`, text: nodeDocument(node, server, i === 0 ? left : undefined) };
       }),
@@ -145,12 +146,12 @@ async function readKubeadmObjects(api: ApiClient) {
  * @param server the mirror pod of its kube-apiserver
  * @param skipPhases for the first node; the others have joined
  */
-function nodeDocument(node: JsonMap, server: JsonMap | undefined, skipPhases: readonly string[] | undefined): string {
+function nodeDocument(node: Node, server: Pod | undefined, skipPhases: readonly string[] | undefined): string {
   const addresses = nodeAddresses(node, 'InternalIP');
-  const advertised = parseEndpoint(textsAt(server, 'metadata', 'annotations')[ADVERTISED] ?? '', 6443);
+  const advertised = parseEndpoint(server?.metadata?.annotations?.[ADVERTISED] ?? '', 6443);
   const { host, port } = 'error' in advertised ? { host: addresses[0] ?? '', port: 6443 } : advertised;
   const second = addresses.find((each) => isAddress(each) && isAddress(host) && familyOf(each) !== familyOf(host));
-  const criSocket = textsAt(node, 'metadata', 'annotations')[SOCKET];
+  const criSocket = node.metadata?.annotations?.[SOCKET];
   const localAPIEndpoint = { advertiseAddress: host, bindPort: port };
   const document: Json = {
     apiVersion: 'kubeadm.k8s.io/v1beta4',
@@ -167,15 +168,11 @@ function nodeDocument(node: JsonMap, server: JsonMap | undefined, skipPhases: re
 }
 
 /** The user's taints; left out if there are only the default ones. */
-function taintsOf(node: JsonMap): { readonly taints?: Json } {
-  const own = listAt(node, 'spec', 'taints').flatMap((taint) => {
-    const [key, value, effect] = [textAt(taint, 'key'), textAt(taint, 'value'), textAt(taint, 'effect')];
-    // node controllers set and remove these automatically
-    return isMap(taint) && !/^node\.(cloudprovider\.)?kubernetes\.io\//.test(key)
-      ? [{ key, ...(value && { value }), effect }]
-      : [];
-  });
+function taintsOf(node: Node): { readonly taints?: Json } {
+  const own = (node.spec?.taints ?? [])
+    .map(({ key = '', value, effect = '' }) => ({ key, ...(value && { value }), effect }))
+    .filter(({ key }) => !TEMPORARY_TAINT.test(key));
   const [first] = own;
-  const isUsual = own.length === 1 && first?.key === CONTROL_PLANE && first.effect === 'NoSchedule';
-  return isUsual && below(first, 'value') === undefined ? {} : { taints: own };
+  const isUsual = own.length === 1 && first?.key === CONTROL_PLANE_LABEL && first.effect === 'NoSchedule';
+  return isUsual && !('value' in first) ? {} : { taints: own };
 }

@@ -1,5 +1,6 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
-import { nameOf, nodeAddresses } from '../../kubernetes/manifest.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { nodeAddresses } from '../../kubernetes/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
