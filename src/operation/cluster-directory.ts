@@ -17,7 +17,7 @@ import { importPki, type PkiSource } from '../pki/import.ts';
 import { type Inventory, pkiInventory } from '../pki/inventory.ts';
 import { generateKey } from '../pki/keys.ts';
 import type { Pki } from '../pki/pki.ts';
-import { current, JOURNAL } from '../pki/rotation/journal.ts';
+import { currentRecord, JOURNAL } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { subjectsText } from '../pki/rotation/phases.ts';
 import { inMemory, openPkiStore, type PkiFile, type PkiStore, readStored, SEALED } from '../pki/store.ts';
@@ -244,7 +244,7 @@ function whatHasChanged(store: PkiStore): string {
   const journal = readJournal(store);
   if (journal) {
     const { direction, subjects } = journal;
-    return `${direction === 'back' ? 'rollback of the ' : ''}rotation of ${subjectsText(subjects)}, phase ${current(journal).phase}`;
+    return `${direction === 'back' ? 'rollback of the ' : ''}rotation of ${subjectsText(subjects)}, phase ${currentRecord(journal).phase}`;
   }
   return store.read(GENERATIONS) ? 'CAs, keys or control-plane nodes were changed' : 'first noted';
 }

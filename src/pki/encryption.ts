@@ -3,7 +3,8 @@ import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { grouped } from '../util/text.ts';
-import { current, hasReached, isNotDeployed, type Journal } from './rotation/journal.ts';
+import { currentRecord, isNotDeployed, type Journal } from './rotation/journal.ts';
+import { hasReached } from './rotation/phases.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 
 /**
@@ -107,7 +108,7 @@ export function pluginOf(provider: Provider): string | undefined {
  */
 export function writingsIn(journal: Journal): readonly (ResourceEncryption | undefined)[] {
   const { from, to } = journal.encryption ?? {};
-  const { phase } = current(journal);
+  const { phase } = currentRecord(journal);
   if (phase === 'prepare') return [from];
   if (phase === 'distrust') return [to];
   return hasReached(phase, 'encrypt') ? [to, from] : [from, to];
@@ -247,11 +248,11 @@ export async function takeUp(store: PkiStore, { provider }: ResourceEncryption):
 }
 
 /** When a rotation is rolled back, the old encryption is used again, so it is no longer retired. */
-export async function turnWriting(store: PkiStore, back: Journal): Promise<void> {
+export async function rollBackEncryption(store: PkiStore, back: Journal): Promise<void> {
   const { kept } = sidesOf(back);
   if (kept) await takeUp(store, kept);
   // nothing was written with the new encryption yet, or everything was rewritten since then
-  if (current(back).phase === 'prepare' && !isNotDeployed(back)) await retire(store, back);
+  if (currentRecord(back).phase === 'prepare' && !isNotDeployed(back)) await retire(store, back);
 }
 
 /** Makes the remaining encryption the one of the cluster file. The other key is kept: an etcd snapshot may need it. */

@@ -1,7 +1,7 @@
 import { ETCD_MANIFEST } from '../health/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/manifest.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
-import type { Subject } from '../pki/rotation/journal.ts';
+import type { Subject } from '../pki/rotation/phases.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, PKI, type PodComponent } from '../render/layout.ts';

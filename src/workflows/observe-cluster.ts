@@ -20,7 +20,7 @@ import { machinesFor } from '../operation/nodes.ts';
 import { withReader } from '../operation/reader.ts';
 import type { Run } from '../operation/run.ts';
 import { sameEndpoint } from '../pki/endpoints.ts';
-import { current } from '../pki/rotation/journal.ts';
+import { currentRecord } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { openPlainStore } from '../pki/store.ts';
 import { API_SERVER_CERTIFICATE } from '../render/layout.ts';
@@ -91,7 +91,7 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
     upgradedFrom: cluster.upgradedFrom?.text,
     rotation: journal && {
       subjects: journal.subjects,
-      phase: current(journal).phase,
+      phase: currentRecord(journal).phase,
       since: journal.records[0]?.begun ?? '',
     },
     certValidity: cluster.pki.certValidityHours * 3.6e6,

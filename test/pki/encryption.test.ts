@@ -14,7 +14,8 @@ import {
   settle,
   writingOf,
 } from '../../src/pki/encryption.ts';
-import { begun, enterPhase, type Journal, type Phase, phasesOf, rolledBack } from '../../src/pki/rotation/journal.ts';
+import { beginJournal, beginRollback, enterPhase, type Journal } from '../../src/pki/rotation/journal.ts';
+import { type Phase, phasesOf } from '../../src/pki/rotation/phases.ts';
 import { openPlainStore } from '../../src/pki/store.ts';
 import { temporaryDirectory } from '../support/pki-tools.ts';
 
@@ -29,7 +30,7 @@ const linesOf = ({ providers }: Encryption) => providersText(providers).split('\
 
 /** The providers of the API servers in each phase of a rotation. */
 async function through(from: ResourceEncryption | undefined, to: ResourceEncryption | undefined, dir: string) {
-  const first = begun(['encryption'], NOW, { ...(from && { from }), ...(to && { to }) });
+  const first = beginJournal(['encryption'], NOW, { ...(from && { from }), ...(to && { to }) });
   const phases = phasesOf(first.subjects);
   const states: [Phase, readonly string[]][] = [];
   for (const phase of phases)
@@ -85,7 +86,7 @@ test('keys are generated once, are readable only by their owner, and are kept af
 
   const from = await writingOf(SECRETBOX, store, randomBytes);
   const to = await writingOf(SECRETBOX, store, randomBytes, await makeKey(store, randomBytes));
-  const journal: Journal = enterPhase(begun(['encryption'], NOW, { from, to }), 'encrypt', NOW);
+  const journal: Journal = enterPhase(beginJournal(['encryption'], NOW, { from, to }), 'encrypt', NOW);
   await retireOthers(store, journal);
   await settle(store, journal);
   const next = await ensureEncryption([SECRETBOX], undefined, store, randomBytes);
@@ -95,7 +96,10 @@ test('keys are generated once, are readable only by their owner, and are kept af
   expect(existsSync(join(folder, `${old}.key`))).toBe(true);
 
   // after a rollback, the other one is no longer needed
-  const back = rolledBack(enterPhase(begun(['encryption'], NOW, { from: to, to: from }), 'encrypt', NOW), NOW);
+  const back = beginRollback(
+    enterPhase(beginJournal(['encryption'], NOW, { from: to, to: from }), 'encrypt', NOW),
+    NOW,
+  );
   await settle(store, back);
   expect(linesOf(await ensureEncryption([SECRETBOX], undefined, store, randomBytes))).toEqual(linesOf(next));
 });
@@ -103,7 +107,7 @@ test('keys are generated once, are readable only by their owner, and are kept af
 test('API servers can use old keys again if a snapshot needs them, until everything is rewritten', async () => {
   const store = openPlainStore(temporaryDirectory());
   const from = await writingOf(SECRETBOX, store, randomBytes);
-  await settle(store, enterPhase(begun(['encryption'], NOW, { from }), 'encrypt', NOW));
+  await settle(store, enterPhase(beginJournal(['encryption'], NOW, { from }), 'encrypt', NOW));
   const present = await ensureEncryption([], undefined, store, randomBytes);
   expect(linesOf(present)).toEqual([]);
 
@@ -119,7 +123,7 @@ test('API servers can use old keys again if a snapshot needs them, until everyth
   expect(both.settings).toEqual([SECRETBOX]);
 
   const to = await writingOf(SECRETBOX, store, randomBytes);
-  const next = begun(['encryption'], NOW, { to });
+  const next = beginJournal(['encryption'], NOW, { to });
   const last = enterPhase(next, 'distrust', NOW);
   const linesIn = async (state: Journal) => linesOf(await ensureEncryption([], state, store, randomBytes));
   expect(await linesIn(enterPhase(next, 'encrypt', NOW))).toEqual([`secrets ${to.provider} identity ${from.provider}`]);

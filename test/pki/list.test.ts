@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, test } from 'vitest';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { daysLeft, leftInWords, lifeState, renewalWindow } from '../../src/pki/life.ts';
 import { type ListedCertificate, type ListOptions, listPki } from '../../src/pki/list.ts';
-import type { Phase } from '../../src/pki/rotation/journal.ts';
+import type { Phase } from '../../src/pki/rotation/phases.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { type ClusterOptions, testCluster, threeMasters } from '../support/pki-clusters.ts';
 import { contents, DAY, ensure, temporaryDirectory } from '../support/pki-tools.ts';

@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest';
 import {
-  begun,
+  beginJournal,
+  beginRollback,
   canRollBack,
-  current,
+  currentRecord,
   enterPhase,
-  following,
   type Journal,
   lastDeployed,
   markPlaced,
@@ -12,10 +12,10 @@ import {
   markVerified,
   markWorkersDone,
   nextAction,
+  nextPhase,
   parseJournal,
-  rolledBack,
-  type Subject,
 } from '../../src/pki/rotation/journal.ts';
+import type { Subject } from '../../src/pki/rotation/phases.ts';
 
 const ALL: readonly Subject[] = ['kubernetes', 'etcd', 'front-proxy'];
 const at = (minute: number) => new Date(Date.UTC(2026, 10, 23, 12, minute));
@@ -26,7 +26,7 @@ function walk(from: Journal): readonly string[] {
   let journal = from;
   for (let minute = 1; minute < 50; minute++) {
     const move = nextAction(journal);
-    const phase = (move === 'enter' && following(journal)) || current(journal).phase;
+    const phase = (move === 'enter' && nextPhase(journal)) || currentRecord(journal).phase;
     moves.push(move === 'end' ? move : `${move} ${phase}`);
     if (move === 'end') return moves;
     if (move === 'place') journal = markPlaced(journal, at(minute));
@@ -37,13 +37,13 @@ function walk(from: Journal): readonly string[] {
 }
 
 function inPhase(phase: 'trust' | 'issue' | 'distrust', how: 'begun' | 'placed' | 'proven' = 'begun'): Journal {
-  const journal = enterPhase(begun(ALL, at(0)), phase, at(1));
+  const journal = enterPhase(beginJournal(ALL, at(0)), phase, at(1));
   if (how === 'begun') return journal;
   return how === 'placed' ? markPlaced(journal, at(2)) : markVerified(markPlaced(journal, at(2)), at(3));
 }
 
 test('each phase is installed and verified before the next one starts', () => {
-  expect(walk(begun(['etcd'], at(0)))).toEqual([
+  expect(walk(beginJournal(['etcd'], at(0)))).toEqual([
     'enter trust',
     'place trust',
     'prove trust',
@@ -65,7 +65,7 @@ test('an interrupted run continues with the remaining actions', () => {
 
 describe('a rollback', () => {
   test('undoes a partial phase with the files of the previous phase, until only the old key is left', () => {
-    expect(walk(rolledBack(inPhase('issue'), at(5)))).toEqual([
+    expect(walk(beginRollback(inPhase('issue'), at(5)))).toEqual([
       'place trust',
       'prove trust',
       'enter prepare',
@@ -76,28 +76,31 @@ describe('a rollback', () => {
   });
 
   test('installs nothing if no control-plane node was changed yet', () => {
-    expect(walk(rolledBack(begun(ALL, at(0)), at(5)))).toEqual(['end']);
+    expect(walk(beginRollback(beginJournal(ALL, at(0)), at(5)))).toEqual(['end']);
   });
 
   test('also undoes a phase that was only started, because some control-plane nodes may have its files', () => {
-    expect(current(rolledBack(inPhase('trust'), at(5)))).toEqual({ phase: 'prepare', begun: at(5).toISOString() });
+    expect(currentRecord(beginRollback(inPhase('trust'), at(5)))).toEqual({
+      phase: 'prepare',
+      begun: at(5).toISOString(),
+    });
   });
 
   test('is possible until trust in the old key is removed, and a second one changes nothing', () => {
     expect(canRollBack(inPhase('issue', 'proven'))).toBe(true);
     expect(canRollBack(inPhase('distrust'))).toBe(false);
-    const back = rolledBack(inPhase('issue'), at(5));
-    expect(rolledBack(back, at(6))).toBe(back);
+    const back = beginRollback(inPhase('issue'), at(5));
+    expect(beginRollback(back, at(6))).toBe(back);
     expect(canRollBack(back)).toBe(true);
   });
 });
 
 test('a worker completes a phase when this is recorded, and the previous phase before that', () => {
   const some = markWorkersDone(markWorkersDone(inPhase('trust', 'proven'), ['w2']), ['w1', 'w2']);
-  expect(current(some).workers).toEqual(['w1', 'w2']);
+  expect(currentRecord(some).workers).toEqual(['w1', 'w2']);
   const stored = { ...some, settings: 'digest' };
   expect(parseJournal(JSON.stringify(stored), 'rotation.json')).toEqual(stored);
-  expect(current(enterPhase(some, 'issue', at(5))).workers).toBeUndefined();
+  expect(currentRecord(enterPhase(some, 'issue', at(5))).workers).toBeUndefined();
 });
 
 test('processes get time to reload after the last change of files', () => {
@@ -106,19 +109,22 @@ test('processes get time to reload after the last change of files', () => {
 });
 
 test('before the old key is removed, a new run repeats the last phase and its verification', () => {
-  const encrypt = enterPhase(begun(['encryption'], at(0), {}), 'encrypt', at(1));
+  const encrypt = enterPhase(beginJournal(['encryption'], at(0), {}), 'encrypt', at(1));
   const done = markVerified(markPlaced(encrypt, at(2)), at(3));
   const moves = ['place encrypt', 'prove encrypt', 'enter distrust', 'place distrust', 'prove distrust', 'end'];
   expect(walk(markResumed(done, at(4)))).toEqual(moves);
-  expect(walk(markResumed(rolledBack(done, at(4)), at(5)))[0]).toBe('place trust');
+  expect(walk(markResumed(beginRollback(done, at(4)), at(5)))[0]).toBe('place trust');
   // even if some nodes already work without it, because a rollback is no longer possible
   const dropping = enterPhase(done, 'distrust', at(4));
   expect(walk(markResumed(dropping, at(5)))).toEqual(moves);
   expect(canRollBack(markResumed(dropping, at(5)))).toBe(false);
   expect(markResumed(markPlaced(dropping, at(5)), at(6))).toEqual(markPlaced(dropping, at(5)));
-  expect(walk(markResumed(enterPhase(rolledBack(done, at(4)), 'prepare', at(5)), at(6)))[0]).toBe('place trust');
+  expect(walk(markResumed(enterPhase(beginRollback(done, at(4)), 'prepare', at(5)), at(6)))[0]).toBe('place trust');
   // no key is removed next
-  const trust = markVerified(markPlaced(enterPhase(begun(['encryption'], at(0), {}), 'trust', at(1)), at(2)), at(3));
+  const trust = markVerified(
+    markPlaced(enterPhase(beginJournal(['encryption'], at(0), {}), 'trust', at(1)), at(2)),
+    at(3),
+  );
   expect(walk(markResumed(trust, at(4)))[0]).toBe('enter encrypt');
   expect(markResumed(inPhase('issue', 'proven'), at(4))).toEqual(inPhase('issue', 'proven'));
 });

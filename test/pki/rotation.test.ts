@@ -6,7 +6,8 @@ import { readCertificates } from '../../src/pki/certificate.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey, publicKeys, publicPem } from '../../src/pki/keys.ts';
 import type { Authority, Pki } from '../../src/pki/pki.ts';
-import { following, type Journal, type Phase, phasesOf, type Subject } from '../../src/pki/rotation/journal.ts';
+import { type Journal, nextPhase } from '../../src/pki/rotation/journal.ts';
+import { type Phase, phasesOf, type Subject } from '../../src/pki/rotation/phases.ts';
 import { finishRotation, prepareNew, writeJournal } from '../../src/pki/rotation/prepare.ts';
 import { openPkiStore, openPlainStore, type PkiStore } from '../../src/pki/store.ts';
 import { testCluster } from '../support/pki-clusters.ts';
@@ -214,7 +215,7 @@ test('an invalid journal is an error and not ignored', async () => {
 
 test('phases without changes are skipped in both directions', () => {
   const walk = (subjects: readonly Subject[], direction: Journal['direction'], from: Phase): readonly string[] => {
-    const next = following(journal(subjects, from, direction));
+    const next = nextPhase(journal(subjects, from, direction));
     return next ? [next, ...walk(subjects, direction, next)] : [];
   };
   expect(walk(['kubernetes', 'etcd'], 'forward', 'prepare')).toEqual(['trust', 'issue', 'distrust']);

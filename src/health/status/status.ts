@@ -1,5 +1,5 @@
 import type { LifeState } from '../../pki/life.ts';
-import type { Phase, Subject } from '../../pki/rotation/journal.ts';
+import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { Server } from '../certificates/served.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';

@@ -1,25 +1,8 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../encryption.ts';
-import type { AuthorityName } from '../pki.ts';
 import type { PkiStore } from '../store.ts';
-
-/** What a rotation replaces: CAs, the key that signs service account tokens, or the encryption of resources in etcd. */
-export type Subject = AuthorityName | 'service-account' | 'encryption';
-
-const SUBJECTS: readonly Subject[] = ['kubernetes', 'etcd', 'front-proxy', 'service-account', 'encryption'];
-
-/**
- * - `prepare`: the new keys and CA certificates are on disk, but not used.
- * - `trust`: old and new ones are trusted everywhere.
- * - `issue`: all certificates are issued by the new CA, also those of kubelets, and kube-controller-manager signs with it.
- * - `sign`: tokens are signed with the new key.
- * - `encrypt`: all resources are encrypted with the new key, including existing ones.
- * - `distrust`: only the new one is trusted. From the start of this phase, a rollback is no longer possible.
- */
-export type Phase = 'prepare' | 'trust' | 'issue' | 'sign' | 'encrypt' | 'distrust';
-
-const PHASES: readonly Phase[] = ['prepare', 'trust', 'issue', 'sign', 'encrypt', 'distrust'];
+import { type Phase, phasesOf, SUBJECTS, type Subject } from './phases.ts';
 
 /** The progress of a phase, with times in ISO 8601. */
 interface PhaseRecord {
@@ -49,32 +32,20 @@ export interface Journal {
 /** Relative to `pki/`. */
 export const JOURNAL = 'rotation.json';
 
-/** Phases that apply to only one type of subject. */
-const OWN_PHASES: ReadonlySet<Phase> = new Set(['issue', 'sign', 'encrypt']);
-
-/** The phases with changes for these subjects. */
-export function phasesOf(subjects: readonly Subject[]): readonly Phase[] {
-  const own = subjects.includes('encryption') ? 'encrypt' : subjects.includes('service-account') ? 'sign' : 'issue';
-  return PHASES.filter((phase) => phase === own || !OWN_PHASES.has(phase));
-}
+export const isRollback = ({ direction }: Journal): boolean => direction === 'back';
 
 /** The record of the current phase. */
-export function current({ records }: Journal): PhaseRecord {
+export function currentRecord({ records }: Journal): PhaseRecord {
   const record = records.at(-1);
   if (!record) throw new Error('a journal without a record');
   return record;
 }
 
 /** The next phase in the direction of the rotation; undefined after the last one. */
-export function following(journal: Journal): Phase | undefined {
+export function nextPhase(journal: Journal): Phase | undefined {
   const phases = phasesOf(journal.subjects);
-  const at = phases.indexOf(current(journal).phase);
-  return phases[journal.direction === 'forward' ? at + 1 : at - 1];
-}
-
-/** Whether `phase` is `other` or a later one. */
-export function hasReached(phase: Phase, other: Phase): boolean {
-  return PHASES.indexOf(phase) >= PHASES.indexOf(other);
+  const at = phases.indexOf(currentRecord(journal).phase);
+  return phases[isRollback(journal) ? at - 1 : at + 1];
 }
 
 /** @param file its name for messages. @throws BootstrapError if it is not a valid journal */
@@ -100,9 +71,9 @@ function isOfEarlierRelease(journal: Journal): boolean {
  * issue all certificates.
  */
 function withOneIssue(journal: Journal): Journal {
-  const last = current(journal);
+  const last = currentRecord(journal);
   const isBetween = last.phase === 'issue';
-  const phase = isBetween && journal.direction === 'back' ? 'trust' : last.phase;
+  const phase = isBetween && isRollback(journal) ? 'trust' : last.phase;
   const record = last.proven === undefined || isBetween ? { phase, begun: last.begun } : last;
   const records = [...journal.records.slice(0, -1), record];
   return {
@@ -127,7 +98,7 @@ function isJournal(value: unknown): value is Journal {
 }
 
 /** Starts a rotation whose new keys are on disk. */
-export function begun(subjects: readonly Subject[], now: Date, encryption?: Journal['encryption']): Journal {
+export function beginJournal(subjects: readonly Subject[], now: Date, encryption?: Journal['encryption']): Journal {
   const moment = now.toISOString();
   // this phase has no files for control-plane nodes
   const record: PhaseRecord = { phase: 'prepare', begun: moment, placed: moment, proven: moment };
@@ -139,10 +110,10 @@ export function begun(subjects: readonly Subject[], now: Date, encryption?: Jour
  * the next phase (`enter`), or end the rotation.
  */
 export function nextAction(journal: Journal): 'place' | 'prove' | 'enter' | 'end' {
-  const { placed, proven } = current(journal);
+  const { placed, proven } = currentRecord(journal);
   if (placed === undefined) return 'place';
   if (proven === undefined) return 'prove';
-  return following(journal) ? 'enter' : 'end';
+  return nextPhase(journal) ? 'enter' : 'end';
 }
 
 export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
@@ -156,43 +127,43 @@ export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
  */
 export function markResumed(journal: Journal, now: Date): Journal {
   if (!journal.encryption) return journal;
-  const { phase, placed: isPlaced } = current(journal);
-  const next = following(journal);
+  const { phase, placed: isPlaced } = currentRecord(journal);
+  const next = nextPhase(journal);
   if (next && removesTrust(journal, next)) return enterPhase(journal, phase, now);
   const isWritten = journal.records.some((record) => record.phase === 'encrypt');
-  const before = following({ ...journal, direction: journal.direction === 'back' ? 'forward' : 'back' });
+  const before = nextPhase({ ...journal, direction: isRollback(journal) ? 'forward' : 'back' });
   return removesTrust(journal, phase) && !isPlaced && isWritten && before ? enterPhase(journal, before, now) : journal;
 }
 
 export function markPlaced(journal: Journal, now: Date): Journal {
-  return withLast(journal, { placed: now.toISOString() });
+  return updateRecord(journal, { placed: now.toISOString() });
 }
 
 export function markVerified(journal: Journal, now: Date): Journal {
-  return withLast(journal, { proven: now.toISOString() });
+  return updateRecord(journal, { proven: now.toISOString() });
 }
 
 /** Records that these workers have also completed the current phase. */
 export function markWorkersDone(journal: Journal, workers: readonly string[]): Journal {
-  return withLast(journal, { workers: [...new Set([...(current(journal).workers ?? []), ...workers])].sort() });
+  return updateRecord(journal, {
+    workers: [...new Set([...(currentRecord(journal).workers ?? []), ...workers])].sort(),
+  });
 }
 
-function withLast(journal: Journal, more: Partial<PhaseRecord>): Journal {
-  return { ...journal, records: [...journal.records.slice(0, -1), { ...current(journal), ...more }] };
+function updateRecord(journal: Journal, more: Partial<PhaseRecord>): Journal {
+  return { ...journal, records: [...journal.records.slice(0, -1), { ...currentRecord(journal), ...more }] };
 }
 
-/**
- * Whether a rollback is possible: the old one is trusted everywhere until the first node removes its trust.
- */
+/** Whether a rollback is possible: the old one is trusted everywhere until the first node removes its trust. */
 export function canRollBack(journal: Journal): boolean {
-  return journal.direction === 'back' || !journal.records.some(({ phase }) => hasReached(phase, 'distrust'));
+  return isRollback(journal) || !journal.records.some(({ phase }) => phase === 'distrust');
 }
 
 /** Reverses the direction. The previous phase undoes a partially completed one. */
-export function rolledBack(journal: Journal, now: Date): Journal {
-  if (journal.direction === 'back') return journal;
+export function beginRollback(journal: Journal, now: Date): Journal {
+  if (isRollback(journal)) return journal;
   const back: Journal = { ...journal, direction: 'back' };
-  const before = following(back);
+  const before = nextPhase(back);
   return before ? enterPhase(back, before, now) : back;
 }
 
@@ -201,16 +172,20 @@ export function isNotDeployed({ records }: Journal): boolean {
   return records.length === 1;
 }
 
-/**
- * When files were last changed on control-plane nodes, in milliseconds since 1970. Processes can take minutes to reload them.
- */
+/** When files were last changed on control-plane nodes, in milliseconds since 1970. Processes can take minutes to reload them. */
 export function lastDeployed({ records }: Journal): number {
   return Math.max(...records.map((record) => (record.placed === undefined ? 0 : Date.parse(record.placed))));
 }
 
+/** When all control-plane nodes were last updated for a phase, in milliseconds since 1970. */
+export function placedAt({ records }: Journal, phase: Phase): number {
+  const placed = records.findLast((record) => record.phase === phase && record.placed !== undefined)?.placed;
+  return placed === undefined ? 0 : Date.parse(placed);
+}
+
 /** Whether this phase removes trust: in the old one, or in the new one during a rollback. */
-export function removesTrust({ direction }: Journal, phase: Phase): boolean {
-  return phase === 'distrust' || (direction === 'back' && phase === 'prepare');
+export function removesTrust(journal: Journal, phase: Phase): boolean {
+  return phase === 'distrust' || (isRollback(journal) && phase === 'prepare');
 }
 
 /** During a rotation, the files of a CA are not in their usual places. */

@@ -5,7 +5,8 @@ import { AUTHORITY_PATHS } from '../inventory.ts';
 import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
 import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
 import type { PkiStore, StoredFile } from '../store.ts';
-import { current, hasReached, JOURNAL, type Journal, type Phase, parseJournal } from './journal.ts';
+import { currentRecord, isRollback, JOURNAL, type Journal, parseJournal } from './journal.ts';
+import { hasReached, type Phase } from './phases.ts';
 
 /** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
 export const NEW = 'rotation/new';
@@ -16,6 +17,12 @@ export function readJournal(store: PkiStore): Journal | undefined {
   return stored && parseJournal(stored.text, store.shown(JOURNAL));
 }
 
+/** The paths of the file that a rotation removes and of the one that it keeps: the old and the new one, or the reverse in a rollback. */
+export function sidesOf(journal: Journal, path: string): Readonly<Record<'removed' | 'kept', string>> {
+  const fresh = `${NEW}/${path}`;
+  return isRollback(journal) ? { removed: fresh, kept: path } : { removed: path, kept: fresh };
+}
+
 /**
  * The store with the files of the current rotation phase; without a rotation, the store itself. All files change to the next phase
  * with one rename, that of the journal, so `render` and `apply` never mix files of two phases.
@@ -23,7 +30,7 @@ export function readJournal(store: PkiStore): Journal | undefined {
 export function withRotation(store: PkiStore): PkiStore {
   const journal = readJournal(store);
   if (!journal) return store;
-  const { phase } = current(journal);
+  const { phase } = currentRecord(journal);
   const views = new Map<string, () => StoredFile | undefined>();
   for (const subject of journal.subjects) {
     // the keys of `encryption` are in separate files, and the journal selects those of each phase
@@ -36,7 +43,7 @@ export function withRotation(store: PkiStore): PkiStore {
         views.set(file, () => store.read(`${NEW}/${file}`));
     if (phase !== 'prepare')
       views.set(isTokenKey ? 'sa.pub' : `${path}-bundle.crt`, () => ({
-        text: isTokenKey ? acceptedKeys(store, phase) : trusted(store, path, phase),
+        text: isTokenKey ? acceptedKeys(store, phase) : trustedBundle(store, path, phase),
         mode: 0o644,
       }));
   }
@@ -59,7 +66,7 @@ function storedCertificates(store: PkiStore, file: string): readonly Certificate
 }
 
 /** The trusted certificates: the old ones and the new one, in the last phase without the old one. No duplicates, stable order. */
-export function trusted(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): string {
+export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): string {
   const read = (file: string) => storedCertificates(store, file);
   const [old, fresh] = [read(`${path}.crt`), read(`${NEW}/${path}.crt`)];
   const holds = (some: readonly Certificate[], { fingerprint }: Certificate) =>

@@ -1,5 +1,59 @@
 import { listed } from '../../util/text.ts';
-import type { Phase, Subject } from './journal.ts';
+import type { AuthorityName } from '../pki.ts';
+
+/** What a rotation replaces: CAs, the key that signs service account tokens, or the encryption of resources in etcd. */
+export type Subject = AuthorityName | 'service-account' | 'encryption';
+
+export const CAS: readonly AuthorityName[] = ['kubernetes', 'etcd', 'front-proxy'];
+export const SUBJECTS: readonly Subject[] = [...CAS, 'service-account', 'encryption'];
+
+/** Only CAs can be rotated together. */
+export type RotationKind = 'cas' | 'service-account' | 'encryption';
+
+export function kindOf(subjects: readonly Subject[]): RotationKind {
+  return subjects.find((subject) => subject === 'encryption' || subject === 'service-account') ?? 'cas';
+}
+
+const PHASES = ['prepare', 'trust', 'issue', 'sign', 'encrypt', 'distrust'] as const;
+
+export type Phase = (typeof PHASES)[number];
+
+/** The phases of each kind of rotation, with the state after each. */
+const PHASE_TEXTS: Readonly<Record<RotationKind, Partial<Record<Phase, string>>>> = {
+  cas: {
+    prepare: 'new CA keys and certificates are generated; nothing uses them yet',
+    trust: 'all components trust the old and the new CA',
+    issue: 'all certificates are issued by the new CA, including those of kubelets',
+    distrust: 'only the new CA is trusted; once this phase has started, you cannot roll back',
+  },
+  'service-account': {
+    prepare: 'a new key is generated; nothing uses it yet',
+    trust: 'tokens of the old and the new key are accepted',
+    sign: 'tokens are signed with the new key; tokens of the old key are still accepted',
+    distrust: 'tokens of the old key are rejected; once this phase has started, you cannot roll back',
+  },
+  encryption: {
+    prepare: 'a new key is generated if needed; nothing uses it yet',
+    trust: 'every API server can decrypt data of the new encryption',
+    encrypt: 'all data is stored with the new encryption; existing objects were rewritten',
+    distrust: 'the old key is removed from the control-plane nodes; once this phase has started, you cannot roll back',
+  },
+};
+
+/** The phases of a rotation of these subjects, in order. */
+export function phasesOf(subjects: readonly Subject[]): readonly Phase[] {
+  return PHASES.filter((phase) => phase in PHASE_TEXTS[kindOf(subjects)]);
+}
+
+/** The state after a phase has finished. */
+export function phaseText(phase: Phase, subjects: readonly Subject[]): string {
+  return PHASE_TEXTS[kindOf(subjects)][phase] ?? '';
+}
+
+/** Whether `phase` is `other` or a later one. */
+export function hasReached(phase: Phase, other: Phase): boolean {
+  return PHASES.indexOf(phase) >= PHASES.indexOf(other);
+}
 
 /** `the CA etcd`, `the CAs kubernetes and etcd`, `the service-account key`. */
 export function subjectsText(subjects: readonly Subject[]): string {
@@ -13,31 +67,4 @@ export function commandOf(subjects: readonly Subject[]): string {
   if (subjects.includes('encryption')) return 'bootstrap encryption rotate';
   if (subjects.includes('service-account')) return 'bootstrap certs rotate-sa-key';
   return `bootstrap certs rotate-ca ${subjects.length > 2 ? 'all' : subjects.join()}`;
-}
-
-const OF_CAS: Partial<Record<Phase, string>> = {
-  prepare: 'new CA keys and certificates are generated; nothing uses them yet',
-  trust: 'all components trust the old and the new CA',
-  issue: 'all certificates are issued by the new CA, including those of kubelets',
-  distrust: 'only the new CA is trusted; once this phase has started, you cannot roll back',
-};
-
-const OF_KEY: Partial<Record<Phase, string>> = {
-  prepare: 'a new key is generated; nothing uses it yet',
-  trust: 'tokens of the old and the new key are accepted',
-  sign: 'tokens are signed with the new key; tokens of the old key are still accepted',
-  distrust: 'tokens of the old key are rejected; once this phase has started, you cannot roll back',
-};
-
-const OF_ENCRYPTION: Partial<Record<Phase, string>> = {
-  prepare: 'a new key is generated if needed; nothing uses it yet',
-  trust: 'every API server can decrypt data of the new encryption',
-  encrypt: 'all data is stored with the new encryption; existing objects were rewritten',
-  distrust: 'the old key is removed from the control-plane nodes; once this phase has started, you cannot roll back',
-};
-
-/** The state after a phase has finished. */
-export function phaseText(phase: Phase, subjects: readonly Subject[]): string {
-  if (subjects.includes('encryption')) return OF_ENCRYPTION[phase] ?? '';
-  return (subjects.includes('service-account') ? OF_KEY : OF_CAS)[phase] ?? '';
 }

@@ -9,8 +9,9 @@ import { matchesCertificate, privateKey } from '../keys.ts';
 import { unlessDamaged } from '../pem-blocks.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { issueAuthority } from '../x509.ts';
-import { current, JOURNAL, type Journal, type Subject } from './journal.ts';
-import { acceptedKeys, NEW, trusted } from './overlay.ts';
+import { currentRecord, JOURNAL, type Journal } from './journal.ts';
+import { acceptedKeys, NEW, trustedBundle } from './overlay.ts';
+import type { Subject } from './phases.ts';
 
 /** A new CA whose key is not in the cluster directory. */
 export interface GivenAuthority {
@@ -47,7 +48,7 @@ export async function prepareNew(
       if (store.read(`${path}.crt`)?.text !== other.certificate)
         await write([{ path: `${path}.crt`, content: other.certificate }]);
       // generated for a different certificate before this one was given
-      if (!fits(store, path)) await store.remove([`${path}.key`]);
+      if (!hasKeyPair(store, path)) await store.remove([`${path}.key`]);
       continue;
     }
     if (!isKeyLost && !store.read(`${entry.path}.key`)) {
@@ -62,7 +63,7 @@ export async function prepareNew(
     const there = preparedKey(store, `${entry.path}.key`);
     const key = there ?? (await sources.generateKey(inventory.algorithm));
     if (!there) await write([{ path: `${path}.key`, content: key }]);
-    else if (fits(store, path)) continue;
+    else if (hasKeyPair(store, path)) continue;
     const issuing = { now: sources.now, validity: inventory.caValidity, serial: randomBytes(16) };
     await write([{ path: `${path}.crt`, content: await issueAuthority(entry, key, issuing) }]);
   }
@@ -79,7 +80,7 @@ function preparedKey(store: PkiStore, path: string): SecretPem | undefined {
 }
 
 /** Whether a key and its certificate exist. */
-function fits(store: PkiStore, path: string): boolean {
+function hasKeyPair(store: PkiStore, path: string): boolean {
   const [key, certificate] = [store.read(`${path}.key`), store.read(`${path}.crt`)];
   if (!key || !certificate) return false;
   const pem = new SecretPem(key.text);
@@ -88,8 +89,9 @@ function fits(store: PkiStore, path: string): boolean {
 }
 
 /** Writes the journal, which activates the files of the next phase. */
-export async function writeJournal(store: PkiStore, journal: Journal): Promise<void> {
+export async function writeJournal(store: PkiStore, journal: Journal): Promise<Journal> {
   await store.write([{ path: JOURNAL, content: `${JSON.stringify(journal, undefined, 2)}\n` }]);
+  return journal;
 }
 
 /**
@@ -100,7 +102,7 @@ export async function writeJournal(store: PkiStore, journal: Journal): Promise<v
  */
 export async function finishRotation(store: PkiStore, journal: Journal): Promise<void> {
   if (journal.encryption) await settle(store, journal);
-  if (current(journal).phase === 'distrust') {
+  if (currentRecord(journal).phase === 'distrust') {
     for (const subject of journal.subjects) await replace(store, subject);
   }
   await store.remove([JOURNAL]);
@@ -119,7 +121,7 @@ async function replace(store: PkiStore, subject: Subject): Promise<void> {
   const path = AUTHORITY_PATHS[subject];
   const [key, certificate] = [store.read(`${NEW}/${path}.key`), store.read(`${NEW}/${path}.crt`)];
   if (!certificate) return;
-  const bundle = trusted(store, path, 'distrust');
+  const bundle = trustedBundle(store, path, 'distrust');
   // the bundle first, because it identifies the old certificate among the trusted ones
   if (readCertificates(bundle).length > 1) await store.write([{ path: `${path}-bundle.crt`, content: bundle }]);
   else await store.remove([`${path}-bundle.crt`]);

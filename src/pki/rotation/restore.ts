@@ -6,18 +6,9 @@ import { publicPem } from '../keys.ts';
 import { pemBlocks } from '../pem-blocks.ts';
 import type { AuthorityName } from '../pki.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
-import {
-  begun,
-  enterPhase,
-  hasReached,
-  type Journal,
-  markPlaced,
-  markVerified,
-  type Phase,
-  phasesOf,
-  rolledBack,
-} from './journal.ts';
+import { beginJournal, beginRollback, enterPhase, type Journal, markPlaced, markVerified } from './journal.ts';
 import { NEW, readJournal } from './overlay.ts';
+import { hasReached, type Phase, phasesOf } from './phases.ts';
 
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
@@ -50,7 +41,7 @@ interface Restored {
  * @param own the state of this copy, as `noteGeneration` gets it
  * @returns why it cannot be restored, if so
  */
-export function restoredJournal(store: PkiStore, own: Trust, seen: TrustOnNodes, now: Date): Restored | string {
+export function restoreJournal(store: PkiStore, own: Trust, seen: TrustOnNodes, now: Date): Restored | string {
   const pairs = [...seen.bundles].flatMap(([name, bundle]) => pairOf(store, own, name, bundle) ?? []);
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
@@ -68,9 +59,9 @@ export function restoredJournal(store: PkiStore, own: Trust, seen: TrustOnNodes,
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   const journal = past.reduce(
     (all, each) => markVerified(markPlaced(enterPhase(all, each, now), now), now),
-    begun(subjects, now),
+    beginJournal(subjects, now),
   );
-  return { journal: { ...rolledBack(journal, now), settings: '' }, files };
+  return { journal: { ...beginRollback(journal, now), settings: '' }, files };
 }
 
 function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pair | undefined {

@@ -1,13 +1,20 @@
 import { randomBytes } from 'node:crypto';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer, leasePath } from '../../health/node-client.ts';
 import { readCertificate } from '../../pki/certificate.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
+import { currentRecord } from '../../pki/rotation/journal.ts';
+import { sidesOf } from '../../pki/rotation/overlay.ts';
+import { CAS } from '../../pki/rotation/phases.ts';
 import { issueClient } from '../../pki/x509.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { errorText } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
-import type { Pem, SecretPem } from '../../util/secret.ts';
+import { type Pem, SecretPem } from '../../util/secret.ts';
+import { count } from '../../util/text.ts';
+import type { RotationContext } from './context.ts';
 import {
   ANSWER_SECONDS,
   ConnectivityError,
@@ -17,9 +24,31 @@ import {
   TEST_USER,
   withApiServer,
 } from './servers.ts';
+import { awaitPhaseChecks, poll } from './wait.ts';
+
+/** Waits until all components of the control plane can connect to each other. Workers are checked when they are updated. */
+export async function awaitConnectivity({ run, journal, rendered, connections }: RotationContext): Promise<void> {
+  const { nodeClients } = connections;
+  const isControlPlane = (node: string) => run.loaded.cluster.controlPlaneNodes.some(({ name }) => name === node);
+  const nodes = new Map([...rendered.identities.nodes].filter(([name]) => isControlPlane(name)));
+  const since = Date.parse(currentRecord(journal).placed ?? '');
+  const input = { nodeClients, pki: { ...rendered.identities, nodes }, since, signal: run.signal };
+  const leases: LeaseMemory = new Map();
+  let tried = 0;
+  const look = async () => {
+    const found = await checkConnectivity(input, leases);
+    tried = found.tried.length;
+    return found.broken;
+  };
+  const servers = [...nodeClients.values()];
+  const paths = servers.map(({ node }) => leasePath(node));
+  const watch = watchObjects(servers, paths);
+  await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 2000, watch }, look));
+  run.note(`tested ${count(tried, 'connection')} between components: all work`);
+}
 
 /** Parallel connections for each control-plane node, all through one SSH connection. */
-const AT_ONCE = 8;
+const CONNECTIONS_PER_NODE = 8;
 
 /**
  * Checks once whether each server of the control plane and its clients accept each other's certificates: kube-apiservers, etcd
@@ -28,7 +57,7 @@ const AT_ONCE = 8;
  * @returns the names of all checked connections, and why some of them do not work
  * @throws only if interrupted
  */
-export async function connectivity(input: ConnectivityInput, seen: LeaseMemory) {
+export async function checkConnectivity(input: ConnectivityInput, seen: LeaseMemory) {
   const checks = [
     ...serversOf(input).map(({ name, client, connect }): ConnectivityCheck => {
       const act = async () => {
@@ -50,7 +79,7 @@ export async function connectivity(input: ConnectivityInput, seen: LeaseMemory) 
       return [`${name}: ${problemIn(error)}`];
     }
   };
-  const broken = await mapConcurrent(checks, problemOf, AT_ONCE * Math.max(1, input.nodeClients.size));
+  const broken = await mapConcurrent(checks, problemOf, CONNECTIONS_PER_NODE * Math.max(1, input.nodeClients.size));
   return { tried: checks.map(({ name }) => name), broken: broken.flat() };
 }
 
@@ -135,6 +164,27 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
   ];
 }
 
+/** Waits until no server accepts a client certificate of a removed CA. */
+export async function awaitOldClientsRejected({ run, journal, rendered, connections }: RotationContext): Promise<void> {
+  const input = { nodeClients: connections.nodeClients, pki: rendered.identities, signal: run.signal };
+  const removed = CAS.filter((name) => journal.subjects.includes(name)).flatMap((name): readonly OldAuthority[] => {
+    const path = sidesOf(journal, AUTHORITY_PATHS[name]).removed;
+    const [certificate, key] = [run.store.read(`${path}.crt`), run.store.read(`${path}.key`)];
+    return certificate ? [{ name, certificate: certificate.text as Pem, key: key && new SecretPem(key.text) }] : [];
+  });
+  const text = ({ to, authority, seen }: OldClientCheck) =>
+    `${to}: a client certificate of the old CA ${authority} ${seen}`;
+  let results: readonly OldClientCheck[] = [];
+  const look = async () => {
+    results = await checkOldClients(input, removed);
+    return results.filter(({ outcome }) => outcome === 'trusted' || outcome === 'unknown').map(text);
+  };
+  await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 2000 }, look));
+  for (const result of results) if (result.outcome === 'unchecked') run.warn(text(result));
+  if (results.some(({ outcome }) => outcome === 'refused'))
+    run.note('all servers reject client certificates of the old CA');
+}
+
 /** A CA that must no longer be trusted. */
 export interface OldAuthority {
   readonly name: AuthorityName;
@@ -164,7 +214,7 @@ const VALIDITY_MS = 5 * 60_000;
  * @param input of the phase in which the old CA is no longer trusted
  * @throws only if interrupted
  */
-export async function oldRefused(
+export async function checkOldClients(
   input: ConnectivityInput,
   old: readonly OldAuthority[],
 ): Promise<readonly OldClientCheck[]> {

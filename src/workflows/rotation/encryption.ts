@@ -6,7 +6,6 @@ import { requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { NO_LOCKS, withChange } from '../../operation/change.ts';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import {
@@ -22,7 +21,7 @@ import {
   writingOf,
   writingsIn,
 } from '../../pki/encryption.ts';
-import { begun, enterPhase, following, type Journal, lastDeployed, removesTrust } from '../../pki/rotation/journal.ts';
+import { beginJournal, enterPhase, type Journal, lastDeployed } from '../../pki/rotation/journal.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';
@@ -32,15 +31,16 @@ import { textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
 import { encryptsItself, keepReading, providersOn, rejectUnread, storedIn, unreadBy } from '../encryption-status.ts';
-import type { RotationContext, RotationRun } from './rotate.ts';
-import { awaitPhaseChecks, polled } from './wait-for-trust.ts';
+import { withControlPlane } from './apply-phase.ts';
+import type { RotationContext, RotationRun } from './context.ts';
+import { awaitPhaseChecks, poll } from './wait.ts';
 
 /**
  * The encryption before and after a rotation: from the current state of the control-plane nodes to the cluster file, with a new
  * key.
  * @throws BootstrapError `usage` if there is nothing to do; `refused` if a change of the nodes is in progress
  */
-export async function otherEncryption(run: RotationRun): Promise<Journal['encryption']> {
+export async function prepareEncryption(run: RotationRun): Promise<Journal['encryption']> {
   const { space, loaded, store } = run;
   const { cluster } = loaded;
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
@@ -50,8 +50,7 @@ export async function otherEncryption(run: RotationRun): Promise<Journal['encryp
     const hint = 'change its keys as described in the Kubernetes documentation';
     throw new BootstrapError('refused', message, { hint });
   }
-  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const from = await withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS }, async (connections) => {
+  const from = await withControlPlane(run, rendered, [], async (connections) => {
     const present = await presentWriting(run, connections);
     await rejectUnknown(connections, cluster.encryption);
     return present;
@@ -59,7 +58,7 @@ export async function otherEncryption(run: RotationRun): Promise<Journal['encryp
   return encryptionBetween(from, cluster.encryption, store);
 }
 
-/** Like `otherEncryption`, from a known current state. Generates the new key. */
+/** Like `prepareEncryption`, from a known current state. Generates the new key. */
 export async function encryptionBetween(
   from: ResourceEncryption | undefined,
   [settings]: readonly EncryptionSettings[],
@@ -112,8 +111,8 @@ async function presentWriting(run: RotationRun, connections: Connections): Promi
  * @param lists the next provider lists of the kube-apiservers
  * @throws BootstrapError `refused`: they can decrypt it after the next `apply`; `failed` with what is lost if its key is missing
  */
-export async function rejectUnreadable(
-  { loaded: { cluster }, store, signal }: Pick<RotationRun, 'loaded' | 'store' | 'signal'>,
+async function rejectUnreadable(
+  { loaded: { cluster }, store, signal }: RotationRun,
   connections: Connections,
   lists: ProviderLists,
 ): Promise<void> {
@@ -140,7 +139,7 @@ export async function rejectUnreadable(
 /** kube-apiserver rejects a file with the same KMS plugin name twice, and each list of providers has its own section in the file. */
 function rejectTwice(encryption: NonNullable<Journal['encryption']>): void {
   const now = new Date();
-  const first = begun(['encryption'], now, encryption);
+  const first = beginJournal(['encryption'], now, encryption);
   const isTwice = (['trust', 'encrypt'] as const).some((phase) => {
     const found = providerLists(writingsIn(enterPhase(first, phase, now)));
     const lists = new Set([...found.values()].map((each) => each.join()));
@@ -155,30 +154,45 @@ function rejectTwice(encryption: NonNullable<Journal['encryption']>): void {
   throw new BootstrapError('refused', message, { hint });
 }
 
-/**
- * Ensures that all kube-apiservers use the files of this phase. If the next phase removes a provider, all objects are rewritten
- * first, and nothing may need that provider afterwards.
- */
-export async function verifyEncryptionPhase(context: RotationContext): Promise<void> {
-  const { journal, run, pki } = context;
-  const next = following(journal);
-  // restored snapshots may contain data that was encrypted with other keys
-  const isWritten = next === undefined ? alsoRead(run.store).length > 0 : removesTrust(journal, next);
-  const lists = pki.encryption?.providers ?? new Map();
-  const [plugin] = isWritten ? [...lists.values()].flatMap(([writer = IDENTITY]) => pluginOf(writer) ?? []) : [];
-  const unasked = plugin === undefined ? () => undefined : untilAsked(plugin);
-  // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
-  await awaitPhaseChecks(context, (options) =>
-    polled({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)),
+const providersOf = ({ identities }: RotationContext['rendered']): ProviderLists =>
+  identities.encryption?.providers ?? new Map();
+
+/** `rejectUnreadable` for the providers of the current phase. */
+export function findUnreadableData({ run, rendered, connections }: RotationContext): Promise<void> {
+  return run.step('looking for data that cannot be decrypted', () =>
+    rejectUnreadable(run, connections, providersOf(rendered)),
   );
+}
+
+/** Waits until all kube-apiservers use the files of this phase. @param plugin a KMS plugin whose current key they must use too */
+export async function awaitKeysLoaded(context: RotationContext, plugin?: string): Promise<void> {
+  const { run } = context;
+  const unasked = plugin === undefined ? () => undefined : trackKmsQueries(plugin);
+  // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
+  await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)));
   run.note('all API servers use the new encryption keys');
-  if (!isWritten) return;
-  for (const resource of lists.keys()) await writeAgain(context, resource);
-  await proveWritten(context, lists);
-  // otherwise they are removed in the next phase, and until then the nodes keep the rendered files
-  if (next !== undefined) return;
-  await retireOthers(run.store, journal);
-  run.note('`bootstrap apply` removes the old keys from the nodes');
+}
+
+/** Rewrites all objects with the first provider, and verifies that none needs another one. */
+export async function reencrypt(context: RotationContext): Promise<void> {
+  const lists = providersOf(context.rendered);
+  const [plugin] = [...lists.values()].flatMap(([writer = IDENTITY]) => pluginOf(writer) ?? []);
+  await awaitKeysLoaded(context, plugin);
+  for (const resource of lists.keys()) await rewriteObjects(context, resource);
+  await verifyRewritten(context, lists);
+}
+
+/** Must follow `reencrypt` in the same run (`markResumed`), which has verified that no object needs the old keys. */
+export function retireOldKeys({ run, journal }: RotationContext): Promise<void> {
+  return retireOthers(run.store, journal);
+}
+
+/** A snapshot that was restored in the last phase may contain data that was encrypted with other keys. */
+export async function verifyOldKeysUnused(context: RotationContext): Promise<void> {
+  if (!alsoRead(context.run.store).length) return awaitKeysLoaded(context);
+  await reencrypt(context);
+  await retireOldKeys(context);
+  context.run.note('`bootstrap apply` removes the old keys from the nodes');
 }
 
 /** Returns what is missing on a node according to the metrics of its kube-apiserver. */
@@ -197,7 +211,7 @@ const LOADED = /^apiserver_encryption_config_controller_last_config_info\{[^}]*\
 const READ = /^apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
 
 /** Whether a kube-apiserver uses a file, according to its metrics. @param wanted SHA-256 of the file */
-export function goesBy(metrics: string, minor: number, wanted: string): boolean {
+export function usesConfig(metrics: string, minor: number, wanted: string): boolean {
   if (minor >= REPORTS_HASH_SINCE_MINOR) return LOADED.exec(metrics)?.[1] === wanted;
   // if a new KMS plugin in the file is unhealthy, the previous file stays in use
   return !lastOf(metrics, READ)?.labels.includes('status="failure"');
@@ -211,9 +225,9 @@ function lastOf(metrics: string, moments: RegExp, having = '') {
     .sort((a, b) => b.time - a.time)[0];
 }
 
-async function notLoaded({ connections, run, journal, signal }: RotationContext, unasked: Missing) {
+async function notLoaded({ connections, run, journal }: RotationContext, unasked: Missing) {
   const { version } = run.loaded.cluster;
-  const left = Math.ceil((lastDeployed(journal) + run.settings.settle - Date.now()) / 1000);
+  const left = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
   const pending = connections.controlPlane.map(async ({ name, bundle }) => {
     const file = bundle.files.find(({ path }) => path === ENCRYPTION_CONFIG);
     if (!file) return [];
@@ -221,10 +235,10 @@ async function notLoaded({ connections, run, journal, signal }: RotationContext,
       return [`${name}: its API server reloads the file automatically; ${left} s left`];
     try {
       const api = await connections.nodeClients.get(name)?.api();
-      const text = api ? await encryptionMetrics(api, signal) : '';
+      const text = api ? await encryptionMetrics(api, run.signal) : '';
       // call it even if the file is not loaded yet, since it compares with the first sample
       const missing = unasked(name, text);
-      if (!goesBy(text, version.minor, sha256(file.content)))
+      if (!usesConfig(text, version.minor, sha256(file.content)))
         return [`${name}: its API server reloads the file every minute, and only if its KMS plugins are healthy`];
       return missing === undefined ? [] : [`${name}: ${missing}`];
     } catch (error) {
@@ -242,7 +256,7 @@ const ASKED = /^apiserver_envelope_encryption_key_id_hash_status_last_timestamp_
  * to date and does not rewrite them (apiserver, encryptionconfig/config.go: rotateDEKOnKeyIDChange). So each must have queried it
  * again since the first check, and all must report the same key.
  */
-export function untilAsked(plugin: string): Missing {
+export function trackKmsQueries(plugin: string): Missing {
   const first = new Map<string, number>();
   const keys = new Map<string, string | undefined>();
   return (node, metrics) => {
@@ -262,7 +276,8 @@ export function untilAsked(plugin: string): Missing {
  * Sends an unchanged update for each object. The kube-apiserver rewrites it only if it is not encrypted by the first provider
  * (apiserver, storage/etcd3/store.go: GuaranteedUpdate, "stale"). So an interrupted run can simply be repeated.
  */
-async function writeAgain({ connections, run, signal }: RotationContext, resource: string): Promise<void> {
+async function rewriteObjects({ connections, run }: RotationContext, resource: string): Promise<void> {
+  const { signal } = run;
   const api = await readyApi(connections);
   const collection = await collectionOf(api, resource);
   if (collection === undefined) {
@@ -298,11 +313,11 @@ async function writeAgain({ connections, run, signal }: RotationContext, resourc
 }
 
 /** @throws BootstrapError `failed` if something is not encrypted by the first provider */
-async function proveWritten({ connections, run, signal }: RotationContext, lists: ProviderLists): Promise<void> {
+async function verifyRewritten({ connections, run }: RotationContext, lists: ProviderLists): Promise<void> {
   const { cluster } = run.loaded;
   // an external etcd cannot be queried: rely on the successful updates
   if (cluster.etcd.kind === 'external') return;
-  const stored = await storedIn(connections, cluster, lists, signal);
+  const stored = await storedIn(connections, cluster, lists, run.signal);
   const others = stored
     .filter(({ isPresent }) => !isPresent)
     .map(({ objects, resource, provider }) => `${objects.length} ${resource} with ${provider}`);

@@ -3,7 +3,7 @@ import { fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { controllerOf } from '../../kubernetes/objects.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { count, listed } from '../../util/text.ts';
-import type { RotationFinding } from './survey.ts';
+import type { RotationFinding } from './findings.ts';
 import { ROOT_CA } from './trust-findings.ts';
 
 /**

@@ -1,11 +1,11 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { askKubelet, type KubeletLook, REFUSED } from '../../clients/kubelet-client.ts';
-import type { Workload } from '../../health/workload-rollout.ts';
 import { decodedAt, fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { commonNameOf } from '../../pki/certificate.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { isoSeconds } from '../../util/text.ts';
+import { type RotationFinding, sortFindings } from './findings.ts';
 import { POD_UPDATE_MS, podFindings } from './pod-findings.ts';
 import { type CaPair, certificatesOf, comesFrom, isActiveNamespace, ROOT_CA, trustFindings } from './trust-findings.ts';
 
@@ -32,7 +32,7 @@ export interface SurveyInput {
  */
 export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly RotationFinding[]> {
   const found = await look(input);
-  return sorted(whoTrusts(input, found, await othersOf(input, found)));
+  return sortFindings(whoTrusts(input, found, await othersOf(input, found)));
 }
 
 /**
@@ -47,10 +47,10 @@ export async function surveyBeforeDistrust(
   const found = await look(input);
   const kubelets = await othersOf(input, found);
   const trust = whoTrusts(input, found, kubelets);
-  if (!kubernetes) return sorted(trust);
+  if (!kubernetes) return sortFindings(trust);
   const requests = await list(input, '/apis/certificates.k8s.io/v1/certificatesigningrequests', 200);
   const issued = lastIssued(requests, kubernetes, now);
-  return sorted([
+  return sortFindings([
     ...trust,
     ...kubeletCertificateFindings(foreign(input, kubelets), signing, renewedNodes(issued), now),
     ...requestFindings(issued),
@@ -138,47 +138,6 @@ function whoTrusts(input: SurveyInput, found: Found, kubelets: readonly KubeletL
     ...kubelets.flatMap(({ node }) => (leftBehind.includes(node) ? [leftBehindFinding(node)] : [])),
     ...podFindings(pods, replicaSets, new Set(tokenSecrets.map(fullName)), trustedSince + POD_UPDATE_MS),
   ];
-}
-
-/** In the order of the output. */
-const KINDS = [
-  'kube-root-ca.crt',
-  'cluster-info',
-  'extension-apiserver-authentication',
-  'token-secret',
-  'webhook',
-  'api-service',
-  'crd',
-  'kubelet',
-  'certificate-request',
-  'pods',
-] as const;
-
-/** Something that a rotation cannot update itself and that would or might lose its connection. */
-export interface RotationFinding {
-  readonly kind: (typeof KINDS)[number];
-  /** `ConfigMap default/kube-root-ca.crt`, `Node worker1`. */
-  readonly object: string;
-  /** Follows the name of the object: `trusts only the old CA`. */
-  readonly what: string;
-  /** What to do about it. Commands are in backquotes. */
-  readonly remedy: string;
-  /** `blocks`: it would stop working if the rotation continued. `tells`: information for the user. */
-  readonly severity: 'blocks' | 'tells';
-  /** The workload whose restart resolves it. */
-  readonly workload?: Workload;
-}
-
-/** Sorts by kind, then by object. */
-export function sorted(findings: readonly RotationFinding[]): readonly RotationFinding[] {
-  const rank = ({ kind }: RotationFinding) => KINDS.indexOf(kind);
-  const text = ({ object, what }: RotationFinding) => `${object} ${what}`;
-  return [...findings].sort((a, b) => rank(a) - rank(b) || (text(a) < text(b) ? -1 : text(a) > text(b) ? 1 : 0));
-}
-
-export function workloadsOf(findings: readonly RotationFinding[]): readonly Workload[] {
-  const all = findings.flatMap(({ workload }) => workload ?? []);
-  return [...new Map(all.map((each) => [`${each.kind} ${each.namespace}/${each.name}`, each])).values()];
 }
 
 const KUBELET_SIGNER = 'kubernetes.io/kube-apiserver-client-kubelet';

@@ -7,8 +7,9 @@ import { BootstrapError } from '../../util/errors.ts';
 import { below, type JsonMap, listAt, parseJson, textAt } from '../../util/json.ts';
 import { type Pem, Secret } from '../../util/secret.ts';
 import { count, isoSeconds, listed } from '../../util/text.ts';
+import { type RotationFinding, sortFindings } from './findings.ts';
 import { byOwner, restartCommand } from './pod-findings.ts';
-import { list, type RotationFinding, type SurveyInput, sorted } from './survey.ts';
+import { list, type SurveyInput } from './survey.ts';
 
 /**
  * Finds tokens of the old key that are still in use: in Secrets, and in pods that may not have received a new one yet. Tokens
@@ -28,7 +29,7 @@ export async function surveyTokens(
     list(input, '/api/v1/pods', 100),
     list(input, '/apis/apps/v1/replicasets', 200),
   ]);
-  return sorted([
+  return sortFindings([
     ...secretTokenFindings(secrets, new Set(publicKeys(oldKey).map(keyIdOf))),
     ...podTokenFindings(pods, replicaSets, signingSince, input.now),
   ]);
@@ -127,7 +128,7 @@ export async function mintToken(api: ObjectApi, options: CallOptions = {}): Prom
  * Whether a kube-apiserver accepts a token.
  * @throws ProbeError if it does not respond; BootstrapError `failed` if the review fails, without its message
  */
-export async function tokenAccepted(api: ObjectApi, token: SecretToken, options: CallOptions = {}): Promise<boolean> {
+export async function isTokenAccepted(api: ObjectApi, token: SecretToken, options: CallOptions = {}): Promise<boolean> {
   const path = '/apis/authentication.k8s.io/v1/tokenreviews';
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'TokenReview', spec: { token: token.reveal() } };
   const answer = await api.request('POST', path, { ...options, body, fresh: true });
@@ -138,7 +139,7 @@ export async function tokenAccepted(api: ObjectApi, token: SecretToken, options:
 }
 
 /** A copy of a valid token, signed with another key. If a server rejects it, it rejects the key, because nothing else differs. */
-export function resigned(token: SecretToken, key: KeyObject, publicKey: KeyObject): SecretToken {
+export function resignToken(token: SecretToken, key: KeyObject, publicKey: KeyObject): SecretToken {
   const [, claims = ''] = token.reveal().split('.');
   const digest = signatureDigest(key) ?? 'sha256';
   // RFC 7518 section 3.1: RS256, ES256, ES384 or ES512, as in kube-apiserver (pkg/serviceaccount/jwt.go)

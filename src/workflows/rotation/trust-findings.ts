@@ -4,7 +4,8 @@ import { pemBlocks, unlessDamaged } from '../../pki/pem-blocks.ts';
 import { type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
-import type { Found, RotationFinding } from './survey.ts';
+import type { RotationFinding } from './findings.ts';
+import type { Found } from './survey.ts';
 
 export const ROOT_CA = 'kube-root-ca.crt';
 

@@ -1,14 +1,12 @@
-import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
-import { pendingIfSilent } from '../../clients/api-retry.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { BootstrapError } from '../../util/errors.ts';
 import { type JsonMap, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
-import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
-import type { RotationContext } from './rotate.ts';
+import type { WaitOptions } from '../../util/wait.ts';
 import { isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
+import { poll } from './wait.ts';
 
 /**
  * Waits until kube-root-ca.crt contains exactly these CAs in every namespace. The leading kube-controller-manager writes it, and
@@ -18,7 +16,7 @@ import { isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
  */
 export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly string[]> {
   const [path, fieldSelector] = ['/api/v1/configmaps', `metadata.name=${ROOT_CA}`];
-  return polled({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
+  return poll({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
     const [namespaces, configMaps] = await Promise.all([
       api.list('/api/v1/namespaces', call),
       api.list(path, { ...call, query: { fieldSelector } }),
@@ -43,10 +41,10 @@ export const AUTHENTICATION_PATH = `/api/v1/namespaces/kube-system/configmaps/${
 export function waitForAuthentication(
   api: ApiClient,
   wanted: DesiredAuthentication,
-  how: 'at-least' | 'exactly',
   options: WaitOptions,
+  how: 'at-least' | 'exactly' = 'at-least',
 ): Promise<readonly string[]> {
-  return polled({ ...options, watch: watchObjects(api, [AUTHENTICATION_PATH]) }, async (call) =>
+  return poll({ ...options, watch: watchObjects(api, [AUTHENTICATION_PATH]) }, async (call) =>
     unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, how),
   );
 }
@@ -80,29 +78,5 @@ export async function forgetOldAuthentication(
   const call = { signal: options.signal };
   if (!unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, 'exactly').length) return [];
   await api.delete(AUTHENTICATION_PATH, call);
-  return waitForAuthentication(api, wanted, 'exactly', options);
-}
-
-/** Repeats a check until nothing is pending. A kube-apiserver that does not respond counts as pending. */
-export function polled(
-  options: WaitOptions,
-  look: (call: CallOptions) => Promise<readonly string[]>,
-): Promise<readonly string[]> {
-  const { signal } = options;
-  return waitFor(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
-}
-
-/** Waits and shows the progress. Fails if something is still pending at the end. */
-export async function awaitPhaseChecks(
-  { run, signal }: RotationContext,
-  wait: (options: WaitOptions) => Promise<readonly string[]>,
-): Promise<void> {
-  const onPending = ([first = '', ...more]: readonly string[]) =>
-    run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
-  const pending = await wait({ seconds: run.settings.times.proofSeconds, signal, onPending });
-  run.waiting('');
-  if (!pending.length) return;
-  const message = ['the control-plane nodes have the files of this phase, but checks still fail:', ...pending];
-  const hint = 'fix this, then run the same command again: it continues with these checks';
-  throw new BootstrapError('failed', message.join('\n  '), { hint });
+  return waitForAuthentication(api, wanted, options, 'exactly');
 }

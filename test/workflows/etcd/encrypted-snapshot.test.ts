@@ -9,7 +9,7 @@ import type { Cluster, EncryptionSettings } from '../../../src/config/cluster.ts
 import { snapshotWrittenWith } from '../../../src/health/stored-encryption.ts';
 import { ensureEncryption, keyNameOf, readAlso, retireOthers, writingOf } from '../../../src/pki/encryption.ts';
 import type { Pki } from '../../../src/pki/pki.ts';
-import { begun } from '../../../src/pki/rotation/journal.ts';
+import { beginJournal } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { unreadable } from '../../../src/workflows/encryption-status.ts';
 import { readSnapshotFile } from '../../../src/workflows/etcd/restore.ts';
@@ -139,14 +139,14 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
       const snapshot = await readSnapshotFile(file, file);
       const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const unread = async () => {
-        const encryption = await ensureEncryption([], begun(['encryption'], new Date(), {}), store, randomBytes);
+        const encryption = await ensureEncryption([], beginJournal(['encryption'], new Date(), {}), store, randomBytes);
         const rendered = { bundles: [], identities: { encryption } as unknown as Pki };
         return unreadable(cluster, rendered, snapshot, [encryption.providers]);
       };
       await expect(unread()).rejects.toThrow(
         'the snapshot contains encrypted deployments, and their API group is unknown',
       );
-      await retireOthers(store, begun(['encryption'], new Date(), { from }));
+      await retireOthers(store, beginJournal(['encryption'], new Date(), { from }));
       expect(await unread()).toEqual([{ provider: from.provider, resources: ['deployments.apps'] }]);
     }));
 });

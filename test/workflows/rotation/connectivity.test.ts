@@ -1,7 +1,7 @@
 import { setMaxListeners } from 'node:events';
 import { beforeAll, describe, expect, test, vi } from 'vitest';
 import type { Pki } from '../../../src/pki/pki.ts';
-import { connectivity, type OldAuthority, oldRefused } from '../../../src/workflows/rotation/connectivity.ts';
+import { checkConnectivity, checkOldClients, type OldAuthority } from '../../../src/workflows/rotation/connectivity.ts';
 import type { ControlPlaneNodeClient } from '../../../src/workflows/rotation/servers.ts';
 import { madeAuthority } from './authorities.ts';
 import { type Authorities, authorities, LEASES, pkiOf, standIn } from './control-plane.ts';
@@ -44,7 +44,7 @@ async function controlPlane(pki: Pki, ...trusted: readonly Authorities[]) {
 }
 
 const prove = (nodeClients: ReadonlyMap<string, ControlPlaneNodeClient>, pki: Pki, since = 0) =>
-  connectivity({ nodeClients, pki, since, signal }, new Map());
+  checkConnectivity({ nodeClients, pki, since, signal }, new Map());
 
 describe('every component', () => {
   test('can connect, and every server is checked once', async () => {
@@ -104,7 +104,7 @@ describe('every component', () => {
   test('must have renewed its Lease since the files were installed', async () => {
     const { all, nodeClients } = await controlPlane(before, old, fresh);
     const seen = new Map<string, string>();
-    const look = () => connectivity({ nodeClients, pki: before, since: NOW - 1000, signal }, seen);
+    const look = () => checkConnectivity({ nodeClients, pki: before, since: NOW - 1000, signal }, seen);
     expect((await look()).broken).toHaveLength(4);
     // independent of the clocks: if a Lease is renewed during the wait, its holder is connected
     for (const { leases } of all) for (const path of leases.keys()) leases.set(path, `${RECENT.slice(0, -1)}1Z`);
@@ -120,7 +120,7 @@ describe('a client certificate of an old CA', () => {
   test('is rejected by all servers once the old CA is no longer trusted', async () => {
     const pki = await gone();
     const { nodeClients } = await controlPlane(pki, fresh);
-    const results = await oldRefused({ nodeClients, pki, signal }, olds());
+    const results = await checkOldClients({ nodeClients, pki, signal }, olds());
     expect(results.map(({ authority, to, outcome }) => `${authority} ${to} ${outcome}`).sort()).toEqual([
       'etcd etcd of cp1 refused',
       'etcd etcd of cp2 refused',
@@ -136,7 +136,7 @@ describe('a client certificate of an old CA', () => {
   test('is reported if it is still accepted', async () => {
     const pki = await gone();
     const { nodeClients } = await controlPlane(pki, fresh, old);
-    const results = await oldRefused({ nodeClients, pki, signal }, olds());
+    const results = await checkOldClients({ nodeClients, pki, signal }, olds());
     expect(new Set(results.map(({ outcome }) => outcome))).toEqual(new Set(['trusted']));
     expect(results.find(({ to }) => to === 'apiserver of cp1')?.seen).toBe('is accepted as bootstrap:probe');
   });
@@ -144,7 +144,7 @@ describe('a client certificate of an old CA', () => {
   test('proves nothing if a valid one is rejected too', async () => {
     const pki = await gone();
     const { nodeClients } = await controlPlane(pki, await authorities());
-    const results = await oldRefused({ nodeClients, pki, signal }, olds());
+    const results = await checkOldClients({ nodeClients, pki, signal }, olds());
     expect(new Set(results.map(({ outcome }) => outcome))).toEqual(new Set(['unknown']));
   });
 
@@ -154,9 +154,9 @@ describe('a client certificate of an old CA', () => {
     const { certificate, key } = await madeAuthority();
     const without: OldAuthority = { name: 'kubernetes', certificate, key: undefined };
     const input = { nodeClients, pki, signal };
-    expect((await oldRefused(input, [without])).map(({ outcome }) => outcome)).toEqual(['unchecked']);
+    expect((await checkOldClients(input, [without])).map(({ outcome }) => outcome)).toEqual(['unchecked']);
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 2000 * 86_400_000 });
-    const late = await oldRefused(input, [{ ...without, key }]).finally(() => vi.useRealTimers());
+    const late = await checkOldClients(input, [{ ...without, key }]).finally(() => vi.useRealTimers());
     expect(late.map(({ outcome }) => outcome)).toEqual(['unchecked']);
   });
 });

@@ -11,17 +11,19 @@ import {
   settle,
   writingOf,
 } from '../../../src/pki/encryption.ts';
-import { begun, enterPhase } from '../../../src/pki/rotation/journal.ts';
+import { beginJournal, enterPhase } from '../../../src/pki/rotation/journal.ts';
 import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { keepReading, rejectUnread } from '../../../src/workflows/encryption-status.ts';
+import { beginRotation } from '../../../src/workflows/rotation/begin.ts';
+import type { RotationRun } from '../../../src/workflows/rotation/context.ts';
 import {
   encryptionBetween,
   encryptionMetrics,
-  goesBy,
-  untilAsked,
+  trackKmsQueries,
+  usesConfig,
 } from '../../../src/workflows/rotation/encryption.ts';
-import { beginRotation, type RotationRun, turnBack } from '../../../src/workflows/rotation/rotate.ts';
+import { recordRollback } from '../../../src/workflows/rotation/rotate.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
 import { testAuthority } from '../../support/probe-pki.ts';
 import { httpsServer } from '../../support/probe-servers.ts';
@@ -42,25 +44,25 @@ async function rotating(phase: 'trust' | 'encrypt') {
     randomBytes,
     await makeKey(store, randomBytes),
   );
-  const journal = enterPhase(begun(['encryption'], NOW, { from, to }), phase, NOW);
+  const journal = enterPhase(beginJournal(['encryption'], NOW, { from, to }), phase, NOW);
   await writeJournal(store, journal);
   const run = {
     store,
     loaded: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [], encryption: [] } },
     settings: { subjects: ['encryption'] },
   } as unknown as RotationRun;
-  const takeBack = async () => turnBack(run, await beginRotation(run, { rollback: true }));
-  return { store, from, to, journal, takeBack };
+  const rollBack = async () => recordRollback(run, await beginRotation(run, { rollback: true }));
+  return { store, from, to, journal, rollBack };
 }
 
 test('a rotation that is rolled back does not mark a key as removed that is in use again', async () => {
-  const { store, from, journal, takeBack } = await rotating('encrypt');
+  const { store, from, journal, rollBack } = await rotating('encrypt');
   const givenUp = async () => [...(await ensureEncryption([SECRETBOX], undefined, store, randomBytes)).retired];
   await retireOthers(store, journal);
   expect(await givenUp()).toEqual([from.provider]);
   // the second time as after an interrupted run: many objects are still encrypted with the new key
   for (let i = 0; i < 2; i++) {
-    const back = await takeBack();
+    const back = await rollBack();
     expect(back.records.at(-1)?.phase).toBe('trust');
     expect(await givenUp()).toEqual([]);
     await settle(store, back);
@@ -68,8 +70,8 @@ test('a rotation that is rolled back does not mark a key as removed that is in u
 });
 
 test('a new key that has not encrypted anything can be removed as soon as the rotation is rolled back', async () => {
-  const { store, to, takeBack } = await rotating('trust');
-  await takeBack();
+  const { store, to, rollBack } = await rotating('trust');
+  await rollBack();
   const { retired } = await ensureEncryption([SECRETBOX], undefined, store, randomBytes);
   expect([...retired]).toEqual([to.provider]);
 });
@@ -123,7 +125,7 @@ test('the file of an API server never contains a KMS plugin twice, whatever chan
 });
 
 test('objects are rewritten only after every API server has queried the new key of a KMS plugin', () => {
-  const missing = untilAsked('vault');
+  const missing = trackKmsQueries('vault');
   const asked = (time: string, key: string, plugin = 'vault') =>
     `apiserver_envelope_encryption_key_id_hash_status_last_timestamp_seconds{apiserver_id_hash="sha256:0",key_id_hash="sha256:${key}",provider_name="${plugin}"} ${time}\n`;
   const before = asked('1.766393e+09', 'old');
@@ -146,14 +148,18 @@ test('objects are rewritten only after every API server has queried the new key 
 test('API servers since 1.34 report their file; older ones must not have failed to load it last', () => {
   const info =
     'apiserver_encryption_config_controller_last_config_info{apiserver_id_hash="sha256:0",hash="sha256:abc"} 1\n';
-  expect([goesBy(info, 34, 'abc'), goesBy(info, 34, 'def'), goesBy('', 34, 'abc')]).toEqual([true, false, false]);
+  expect([usesConfig(info, 34, 'abc'), usesConfig(info, 34, 'def'), usesConfig('', 34, 'abc')]).toEqual([
+    true,
+    false,
+    false,
+  ]);
   const read = (status: string, time: string) =>
     `apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds{apiserver_id_hash="sha256:0",status="${status}"} ${time}\n`;
   const [failed, later, earlier] = [read('failure', '1.766393e+09'), '1.766393060e+09', '1.766392e+09'];
-  expect(goesBy('', 33, 'abc')).toBe(true);
-  expect(goesBy(failed, 33, 'abc')).toBe(false);
-  expect(goesBy(failed + read('success', earlier), 33, 'abc')).toBe(false);
-  expect(goesBy(failed + read('success', later), 33, 'abc')).toBe(true);
+  expect(usesConfig('', 33, 'abc')).toBe(true);
+  expect(usesConfig(failed, 33, 'abc')).toBe(false);
+  expect(usesConfig(failed + read('success', earlier), 33, 'abc')).toBe(false);
+  expect(usesConfig(failed + read('success', later), 33, 'abc')).toBe(true);
 });
 
 test('a rotation works with any number of API server metrics', async () => {
@@ -167,5 +173,5 @@ test('a rotation works with any number of API server metrics', async () => {
   });
   const api = openApi({ reach, identity: '10.0.0.11', ca: authority.ca, cert: client.certificate, key: client.key });
   onTestFinished(() => api.close());
-  expect(goesBy(await encryptionMetrics(api), 36, hash)).toBe(true);
+  expect(usesConfig(await encryptionMetrics(api), 36, hash)).toBe(true);
 });

@@ -1,156 +1,34 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import { afterAll, beforeEach, describe, expect, test, vi } from 'vitest';
-import { startRun } from '../../../src/operation/run.ts';
-import { begun, type Journal, type Subject } from '../../../src/pki/rotation/journal.ts';
-import { openPlainStore } from '../../../src/pki/store.ts';
-import { BootstrapError } from '../../../src/util/errors.ts';
-import { type RotationRun, rollBackRotation, rotate } from '../../../src/workflows/rotation/rotate.ts';
-import { temporaryDirectory } from '../../support/pki-tools.ts';
+import { expect, test } from 'vitest';
+import { beginJournal, type Journal } from '../../../src/pki/rotation/journal.ts';
+import { type Phase, phasesOf, type Subject } from '../../../src/pki/rotation/phases.ts';
+import { stepsOf } from '../../../src/workflows/rotation/phases.ts';
 
-/** The recorded actions and unreachable nodes; this test uses no machines. */
-const seen = vi.hoisted(() => {
-  // other files of this worker may have loaded the modules that are mocked here (`isolate: false`)
-  vi.resetModules();
-  return { done: [] as string[], away: new Set<string>(), dies: '', rejects: false };
-});
-afterAll(() => void vi.resetModules());
-
-vi.mock(import('../../../src/operation/cluster-directory.ts'), () => ({
-  renderClusterDirectory: async () => ({ warnings: [], identities: { nodes: new Map() } }) as never,
-}));
-vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
-  settingsDigest: () => '',
-  requirePhaseFiles: async () => void seen.done.push('compared with the phase'),
-}));
-vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
-  ...(await original()),
-  readGenerationRecords: async () => ({ witnesses: new Map() }) as never,
-  findStaleDirectory: () => undefined,
-}));
-vi.mock(import('../../../src/operation/connections.ts'), () => ({
-  apisOf: () => [],
-  withConnections: async (_run, { machines = new Set() }, work) => {
-    const workers = [...machines].filter((name) => name.startsWith('w'));
-    const unreachable = new Map(
-      workers
-        .filter((name) => seen.away.has(name))
-        .map((name) => [name, new BootstrapError('unreachable', 'no route')]),
-    );
-    const there = workers.filter((name) => !seen.away.has(name)).map((name) => ({ name }));
-    return work({ controlPlane: [], workers: there, nodeClients: new Map(), observer: {}, unreachable } as never);
-  },
-}));
-vi.mock(import('../../../src/workflows/apply/apply.ts'), () => ({
-  ROTATE: [],
-  applyRendered: async (_run, { chosen }) => {
-    const who = [...chosen].join(' ');
-    if (seen.rejects) throw new BootstrapError('refused', 'the control plane is down');
-    if (seen.dies === `${seen.done.length}`) throw new Error('killed');
-    seen.done.push(`brought to ${who}`);
-    return { unreached: new Map() } as never;
-  },
-}));
-vi.mock(import('../../../src/workflows/rotation/after-phase.ts'), () => ({
-  actAfter: async (_context, phase) => void seen.done.push(`${phase} proven`),
-}));
-vi.mock(import('../../../src/workflows/rotation/before-phase.ts'), () => ({
-  checkBeforePhase: async () => undefined,
-  rejectOtherChanges: async () => undefined,
-}));
-
-beforeEach(() => {
-  Object.assign(seen, { done: [], away: new Set(), dies: '', rejects: false });
-});
-
-function started(subjects: readonly Subject[]) {
-  const dir = temporaryDirectory();
-  const told: string[] = [];
-  const { signal } = new AbortController();
-  const run = {
-    ...startRun('bootstrap certs rotate', {
-      signal,
-      onEvent: (event) => void (event.kind === 'warning' && told.push(`${event.text}; ${event.hint}`)),
-    }),
-    loaded: {
-      cluster: {
-        version: {},
-        etcd: { kind: 'external' },
-        controlPlaneNodes: [{ name: 'cp1' }],
-        workers: [{ name: 'w1' }, { name: 'w2' }],
-      },
-    },
-    store: openPlainStore(dir),
-    settings: { subjects },
-    warnOnce: () => undefined,
-  } as unknown as RotationRun;
-  const file = join(dir, 'pki/rotation.json');
-  const now = () => (existsSync(file) ? (JSON.parse(readFileSync(file, 'utf8')) as Journal) : undefined);
-  return { run, told, now, from: begun(subjects, new Date()) };
+/** The names of the steps of a phase in the order in which they run, with `|` where its files are installed. */
+function steps(subject: Subject, direction: Journal['direction'], phase: Phase): string {
+  const { pause, before = [], verify } = stepsOf({ ...beginJournal([subject], new Date()), direction }, phase);
+  return [...(pause ? [pause] : []), ...before, { name: '|' }, ...verify].map(({ name }) => name).join(' ');
 }
 
-describe('a rotation', () => {
-  test('applies and checks each phase on the control-plane nodes, and then on the workers', async () => {
-    const { run, from, now } = started(['kubernetes', 'etcd']);
-    expect(await rotate(run, from)).toMatchObject({ pause: undefined });
-    expect(seen.done).toEqual(
-      ['trust', 'issue', 'distrust'].flatMap((phase) => ['brought to cp1', `${phase} proven`, 'brought to w1 w2']),
-    );
-    expect(now()).toBeUndefined();
-  });
+const SUBJECTS = ['kubernetes', 'service-account', 'encryption'] as const;
 
-  test('of something that workers do not have does not change them', async () => {
-    const { run, from } = started(['etcd']);
-    await rotate(run, from);
-    expect(seen.done.filter((what) => what.includes('w1'))).toEqual([]);
-  });
+test.each(SUBJECTS)(
+  'a rotation of %s has steps for each of its phases, and starts only in a healthy cluster',
+  (subject) => {
+    const journal = beginJournal([subject], new Date());
+    const phases = phasesOf([subject]).slice(1);
+    expect(phases.map((phase) => stepsOf(journal, phase).phase)).toEqual(phases);
+    expect(steps(subject, 'forward', 'trust')).toMatch(/^rejectIfUnhealthy \|/);
+  },
+);
 
-  test('reports an unreachable worker and how to update it later', async () => {
-    const { run, from, told } = started(['kubernetes']);
-    seen.away.add('w2');
-    await rotate(run, from);
-    expect(seen.done).toContain('brought to w1');
-    expect(told[0]).toBe('w2 was not updated: no route; the same command updates it once it is reachable');
-    expect(told.at(-1)).toContain('`bootstrap apply` updates it');
-  });
-
-  test('that was interrupted before the last phase reached the workers updates them and finishes', async () => {
-    const { run, from, now } = started(['kubernetes']);
-    seen.dies = '8';
-    await expect(rotate(run, from)).rejects.toThrow('killed');
-    const left = now();
-    expect(left?.records.at(-1)).toMatchObject({ phase: 'distrust', proven: expect.any(String) });
-    seen.dies = '';
-    if (left) await rotate(run, left);
-    expect(seen.done.slice(8)).toEqual(['compared with the phase', 'brought to w1 w2']);
-    expect(now()).toBeUndefined();
-  });
+test.each(SUBJECTS)('a rollback of %s removes the new one with the checks that would remove the old one', (subject) => {
+  expect(steps(subject, 'back', 'prepare')).toBe(steps(subject, 'forward', 'distrust'));
 });
 
-describe('a rollback', () => {
-  async function paused() {
-    const { run, from, now } = started(['front-proxy']);
-    const { journal } = await rotate({ ...run, settings: { ...run.settings, pauseBefore: 'distrust' } }, from);
-    return { run, journal, now };
-  }
-
-  test('that is rejected is not recorded, so the rotation can continue', async () => {
-    const { run, journal, now } = await paused();
-    seen.rejects = true;
-    await expect(rollBackRotation(run, journal)).rejects.toThrow('the control plane is down');
-    expect(now()).toEqual(journal);
-    seen.rejects = false;
-    expect(await rotate(run, journal)).toMatchObject({ journal: { direction: 'forward' }, pause: undefined });
-  });
-
-  test('that is interrupted is recorded, and is resumed', async () => {
-    const { run, journal, now } = await paused();
-    seen.dies = `${seen.done.length}`;
-    await expect(rollBackRotation(run, journal)).rejects.toThrow('killed');
-    const left = now();
-    expect(left?.direction).toBe('back');
-    seen.dies = '';
-    if (left) await rollBackRotation(run, left);
-    expect(now()).toBeUndefined();
-  });
+test('a rollback uses the old one again without checks before, and rewrites encrypted objects', () => {
+  expect(SUBJECTS.map((subject) => steps(subject, 'back', 'trust'))).toEqual([
+    '| awaitPublishedCas awaitConnectivity',
+    '| awaitConnectivity verifyNewTokens',
+    '| reencrypt',
+  ]);
 });

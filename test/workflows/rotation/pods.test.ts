@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { JsonMap } from '../../../src/util/json.ts';
+import { sortFindings, workloadsOf } from '../../../src/workflows/rotation/findings.ts';
 import { podFindings } from '../../../src/workflows/rotation/pod-findings.ts';
-import { sorted, workloadsOf } from '../../../src/workflows/rotation/survey.ts';
 
 const LINE = Date.parse('2026-11-23T10:02:00Z');
 const BEFORE = '2026-11-23T10:01:59Z';
@@ -54,7 +54,8 @@ const replicaSet: JsonMap = {
   },
 };
 
-const look = (...pods: readonly JsonMap[]) => sorted(podFindings(pods, [replicaSet], new Set(['apps/legacy']), LINE));
+const look = (...pods: readonly JsonMap[]) =>
+  sortFindings(podFindings(pods, [replicaSet], new Set(['apps/legacy']), LINE));
 
 describe('pods that may trust only the old CA', () => {
   test('are not reported while they terminate after a restart', () => {

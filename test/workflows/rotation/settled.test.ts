@@ -59,12 +59,12 @@ test('an API server that does not respond for a moment is retried', async () => 
 test('the ConfigMap for aggregated API servers must contain at least, or exactly, these CAs', async () => {
   const server = await listsServer();
   const wanted = { 'client-ca-file': fresh.certificate, 'requestheader-client-ca-file': proxy.certificate };
-  expect(await waitForAuthentication(server.api, wanted, 'at-least', waiting(undefined, 0))).toEqual([
+  expect(await waitForAuthentication(server.api, wanted, waiting(undefined, 0))).toEqual([
     'extension-apiserver-authentication does not exist',
   ]);
   server.put(AUTHENTICATION_PATH, authentication(both));
-  expect(await waitForAuthentication(server.api, wanted, 'at-least', waiting())).toEqual([]);
-  expect(await waitForAuthentication(server.api, wanted, 'exactly', waiting(undefined, 0))).toEqual([
+  expect(await waitForAuthentication(server.api, wanted, waiting())).toEqual([]);
+  expect(await waitForAuthentication(server.api, wanted, waiting(undefined, 0), 'exactly')).toEqual([
     'client-ca-file of extension-apiserver-authentication still contains another CA',
   ]);
 });

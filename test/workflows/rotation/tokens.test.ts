@@ -6,12 +6,12 @@ import type { ObjectApi } from '../../../src/clients/api-retry.ts';
 import { generateKey, privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import {
+  isTokenAccepted,
   keyIdOf,
   mintToken,
   SecretToken,
   signedWith,
   surveyTokens,
-  tokenAccepted,
 } from '../../../src/workflows/rotation/tokens.ts';
 import { listsServer, object } from '../../support/api-lists.ts';
 import { base64 } from './authorities.ts';
@@ -64,11 +64,11 @@ HQIDAQAB
     });
     const token = await mintToken(api(201, { status: { token: 'a.b.c' } }));
     expect(token.reveal()).toBe('a.b.c');
-    expect(await tokenAccepted(api(201, { status: { authenticated: true } }), token)).toBe(true);
-    expect(await tokenAccepted(api(201, { status: { error: 'invalid' } }), token)).toBe(false);
+    expect(await isTokenAccepted(api(201, { status: { authenticated: true } }), token)).toBe(true);
+    expect(await isTokenAccepted(api(201, { status: { error: 'invalid' } }), token)).toBe(false);
     expect(sent[1]?.body).toMatchObject({ spec: { token: 'a.b.c' } });
     const quoting = api(422, { reason: 'Invalid', message: 'spec.token: a.b.c' });
-    await expect(tokenAccepted(quoting, token)).rejects.toThrow(
+    await expect(isTokenAccepted(quoting, token)).rejects.toThrow(
       /^the apiserver of cp1 does not review a token \(422 Invalid\)$/,
     );
     await expect(mintToken(api(403, { reason: 'Forbidden' }))).rejects.toThrow(/403 Forbidden/);

@@ -6,31 +6,26 @@ import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import { PemError } from '../../../pki/pem-blocks.ts';
+import { beginRollback, canRollBack, currentRecord, type Journal } from '../../../pki/rotation/journal.ts';
+import { readJournal } from '../../../pki/rotation/overlay.ts';
 import {
-  canRollBack,
-  current,
-  type Journal,
+  CAS,
+  commandOf,
+  kindOf,
   type Phase,
   phasesOf,
-  rolledBack,
+  phaseText,
   type Subject,
-} from '../../../pki/rotation/journal.ts';
-import { readJournal } from '../../../pki/rotation/overlay.ts';
-import { commandOf, phaseText, subjectsText } from '../../../pki/rotation/phases.ts';
+  subjectsText,
+} from '../../../pki/rotation/phases.ts';
 import type { GivenAuthority } from '../../../pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 import type { JsonMap } from '../../../util/json.ts';
 import { didYouMean } from '../../../util/text.ts';
-import {
-  beginRotation,
-  type Outcome,
-  type RotationRun,
-  type RotationSettings,
-  restoreRotation,
-  rollBackRotation,
-  rotate,
-} from '../../../workflows/rotation/rotate.ts';
+import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
+import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
+import { type Outcome, rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
 import { processIo, type TextOptions } from '../../io.ts';
 import { parseTime } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
@@ -47,7 +42,7 @@ import { workspace } from '../../workspace.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return rotation(options, (cluster, journal) => {
-    const ofCas = journal?.subjects.every((subject) => CAS.includes(subject)) ? journal.subjects : undefined;
+    const ofCas = journal && kindOf(journal.subjects) === 'cas' ? journal.subjects : undefined;
     if (which !== undefined) return chosenAuthorities(which, cluster.etcd.kind === 'local');
     if (ofCas) return ofCas;
     throw new BootstrapError('usage', 'no CA given', {
@@ -101,7 +96,7 @@ async function rotation(options: RotationOptions, chosen: Chosen): Promise<numbe
     };
     const journal = await beginRotation(rotation, options);
     if (!options.apply) return show(journal);
-    if (!options.quiet) io.note(rotationText(options.rollback ? rolledBack(journal, new Date()) : journal, io));
+    if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
     const outcome = await (options.rollback ? rollBackRotation : rotate)(rotation, journal);
     io.result(outcomeData(outcome), () => outcomeText(outcome, io));
@@ -152,9 +147,9 @@ interface RotationOptions extends RolloutOptions {
 /**
  * Servers check their files every minute, etcd at each handshake. client-go checks every five minutes, but reads the
  * client certificate again for each new connection (client-go, transport/transport.go). Each phase restarts processes
- * that use older certificates or CAs. Milliseconds.
+ * that use older certificates or CAs.
  */
-const SETTLE: Readonly<Record<Subject, number>> = {
+const SETTLE_MS: Readonly<Record<Subject, number>> = {
   kubernetes: 90_000,
   'front-proxy': 90_000,
   etcd: 5000,
@@ -168,7 +163,7 @@ function settleTime({ checksKubelets, version }: Cluster, subjects: readonly Sub
   const looksLate =
     checksKubelets && subjects.includes('kubernetes') && minorFacts(version.minor).clientsReloadAuthorities;
   const late = looksLate ? reloadSeconds('kube-apiserver', 'kubelet-certificate-authority') * 1000 : 0;
-  return Math.max(late, ...subjects.map((subject) => SETTLE[subject]));
+  return Math.max(late, ...subjects.map((subject) => SETTLE_MS[subject]));
 }
 
 /** @throws BootstrapError `usage` */
@@ -176,8 +171,8 @@ function rotationSettings(cluster: Cluster, subjects: readonly Subject[], option
   return {
     subjects,
     pauseBefore: pausePhase(subjects, options.pauseBefore),
-    settle: options.settle === undefined ? settleTime(cluster, subjects) : parseTime('--settle', options.settle),
-    tokensLast: parseTime('--tokens-last', options.tokensLast ?? '24h'),
+    settleMs: options.settle === undefined ? settleTime(cluster, subjects) : parseTime('--settle', options.settle),
+    tokensLastMs: parseTime('--tokens-last', options.tokensLast ?? '24h'),
     acceptLosses: options.acceptLosses === true,
     restartWorkloads: options.restartWorkloads === true,
     given: (options.newCa ?? []).map((text) => given(text, subjects)),
@@ -197,8 +192,6 @@ function pausePhase(subjects: readonly Subject[], text: string | undefined): Pha
     hint: didYouMean(text, phases) ?? `phases: ${phases.join(', ')}`,
   });
 }
-
-const CAS: readonly Subject[] = ['kubernetes', 'etcd', 'front-proxy'];
 
 /** @param hasOwnEtcd false for an external etcd, whose CA bootstrap does not have. @throws BootstrapError `usage` */
 function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject[] {
@@ -235,7 +228,7 @@ function given(text: string, subjects: readonly Subject[]): GivenAuthority {
 /** The progress of a rotation and the next commands. */
 export function rotationText(journal: Journal, { color, clusterFlags = '' }: TextOptions): string {
   const { subjects, direction, records } = journal;
-  const now = current(journal);
+  const now = currentRecord(journal);
   const phases = phasesOf(subjects);
   const at = phases.indexOf(now.phase);
   const width = Math.max(...phases.map((phase) => phase.length));
@@ -257,7 +250,7 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
 }
 
 function state(journal: Journal): string {
-  const { phase, placed, proven } = current(journal);
+  const { phase, placed, proven } = currentRecord(journal);
   const text = phaseText(phase, journal.subjects);
   if (proven !== undefined) return text;
   return placed === undefined ? `in progress: ${text}` : `on all control-plane nodes, not verified yet: ${text}`;
@@ -275,7 +268,7 @@ export function rotationData(journal: Journal | undefined): JsonMap {
     rotation: {
       subjects,
       direction,
-      phase: current(journal).phase,
+      phase: currentRecord(journal).phase,
       phases: phasesOf(subjects),
       mayTurnBack: canRollBack(journal),
       records: records.map((record) => ({ ...record })),

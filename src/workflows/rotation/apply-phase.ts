@@ -1,0 +1,118 @@
+import { allNodes, type ClusterNode } from '../../config/cluster.ts';
+import { NO_LOCKS, withChange } from '../../operation/change.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { Connections } from '../../operation/connections.ts';
+import { allPlans, nodeChanges } from '../../rollout/plan/has-changes.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { applyRendered, ROTATE } from '../apply/apply.ts';
+import { planApply } from '../apply/plan.ts';
+import type { RotationContext, RotationRun } from './context.ts';
+import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
+
+/** Opens the cluster for a rotation. All control-plane nodes must be reachable; workers need not be. */
+export function withControlPlane<T>(
+  run: RotationRun,
+  rendered: RenderedDirectory,
+  workers: readonly string[],
+  work: (connections: Connections) => Promise<T>,
+): Promise<T> {
+  const { cluster } = run.loaded;
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
+  const machines = new Set([...needed, ...workers]);
+  return withChange(run, { space: run.space, cluster, rendered, needed, machines, locks: NO_LOCKS }, work);
+}
+
+/**
+ * Installs the files of the current phase on these nodes.
+ * @returns nodes that became unreachable, with the reason
+ */
+export async function applyPhase(
+  { run, rendered, connections }: RotationContext,
+  nodes: readonly Pick<ClusterNode, 'name'>[],
+): Promise<ReadonlyMap<string, BootstrapError>> {
+  const chosen = new Set(nodes.map(({ name }) => name));
+  const { space, loaded, settings, show } = run;
+  const { unreached } = await applyRendered(
+    run,
+    {
+      space,
+      loaded,
+      chosen,
+      times: settings.times,
+      show,
+      tasks: ROTATE,
+      onlyFiles: true,
+      publishesTrust: true,
+      // the user has confirmed all phases at the beginning
+      confirm: async () => undefined,
+      check: ({ mode }) => {
+        if (mode === 'rolling') return;
+        throw new BootstrapError('refused', 'the control plane is down: a rotation needs a healthy one', {
+          hint: '`bootstrap status` shows the problem; `bootstrap apply` starts it with the files of this phase',
+        });
+      },
+    },
+    connections,
+    async () => ({
+      rendered,
+      connections: await withPhaseFiles(connections, chosen, settings.subjects),
+      endpoints: undefined,
+    }),
+  );
+  return unreached;
+}
+
+/** What `apply` would change on these nodes with the files of the current phase. @param onlyFiles what a phase would change instead */
+async function planPhase(
+  { run, rendered, connections: all, journal }: RotationContext,
+  nodes: readonly ClusterNode[],
+  onlyFiles = false,
+) {
+  const chosen = new Set(nodes.map(({ name }) => name));
+  const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
+  const request = { space: run.space, loaded: { ...run.loaded, addons: () => undefined }, chosen, onlyFiles };
+  return planApply({ ...run, warn: () => {} }, request, { rendered, connections, endpoints: undefined }, []);
+}
+
+/**
+ * A rotation may only start in a healthy cluster without other pending changes. Then any later problem is caused by the rotation,
+ * and its phases change nothing else.
+ * @throws BootstrapError `refused` with the reasons
+ */
+export async function rejectIfUnhealthy(context: RotationContext): Promise<void> {
+  const { cluster } = context.run.loaded;
+  // the nodes have the files of the version that prepared the rotation
+  const onlyFiles = !hasSettingsDigest(context.journal);
+  const { plan, controlPlane, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
+  const changing = allPlans(plan)
+    .filter((each) => !onlyFiles && nodeChanges(each))
+    .map(({ node }) => node);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+  const { readyApis, etcd } = controlPlane?.planned.survey.situation ?? {};
+  const notReady = nodes.filter((node) => !readyApis?.has(node));
+  const on = (found: readonly string[], what: string) => (found.length ? [`${found.join(', ')}: ${what}`] : []);
+  const wrong = [
+    ...on(changing, 'differs from the cluster file; `bootstrap plan` shows the changes'),
+    ...on(notReady, 'the apiserver is not ready'),
+    ...on(etcd ? nodes.filter((node) => !etcd.healthy.has(node)) : [], 'the etcd member is not healthy'),
+    ...obstacles,
+  ];
+  if (!wrong.length) return;
+  throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...wrong].join('\n  '), {
+    hint: changing.length ? 'run `bootstrap apply` first' : '`bootstrap status` shows more',
+  });
+}
+
+/**
+ * If the cluster file has changed since the rotation began, the next phases could apply changes that the user has not reviewed.
+ * @throws BootstrapError `refused` if it has changed, and the nodes do not have the files of the current phase
+ */
+export async function rejectOtherChanges(context: RotationContext): Promise<void> {
+  const { run, connections, journal } = context;
+  const { cluster } = run.loaded;
+  if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
+  await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
+  const { plan } = await planPhase(context, cluster.controlPlaneNodes);
+  const changing = plan.nodes.filter(nodeChanges).map(({ node }) => node);
+  if (changing.length) throw otherChanges(changing);
+}

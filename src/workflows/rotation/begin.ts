@@ -1,0 +1,163 @@
+import { randomBytes } from 'node:crypto';
+import { isDeepStrictEqual } from 'node:util';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import {
+  findStaleDirectory,
+  readGenerationRecords,
+  rejectStaleDirectory,
+  trustBundlesOn,
+} from '../../health/generations.ts';
+import { renderClusterDirectory, rosterOf } from '../../operation/cluster-directory.ts';
+import { withConnections } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
+import { settingsOf } from '../../pki/encryption.ts';
+import { GENERATIONS, generationsText } from '../../pki/generation.ts';
+import { pkiInventory } from '../../pki/inventory.ts';
+import { generateKey } from '../../pki/keys.ts';
+import {
+  beginJournal,
+  canRollBack,
+  currentRecord,
+  isNotDeployed,
+  isRollback,
+  type Journal,
+} from '../../pki/rotation/journal.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
+import { prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
+import { restoreJournal } from '../../pki/rotation/restore.ts';
+import { podUrl } from '../../render/view/kubelet.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import type { RotationRun } from './context.ts';
+import { prepareEncryption } from './encryption.ts';
+import { settingsDigest } from './phase-files.ts';
+
+/**
+ * Starts a rotation, or returns the current one. With `rollback`, checks that it can be reversed. Changes no machine.
+ * @throws BootstrapError `refused` if another rotation is in progress, or a client would lose access
+ */
+export async function beginRotation(
+  run: RotationRun,
+  { rollback = false }: { readonly rollback?: boolean },
+): Promise<Journal> {
+  const { store, loaded, settings } = run;
+  const journal = readJournal(store);
+  rejectOtherRotation(journal, settings.subjects, rollback);
+  rejectUnsupportedRotation(loaded.cluster, settings.subjects, journal !== undefined);
+  if (rollback) return requireReversible(journal);
+  return journal && !isOutdated(journal, loaded.cluster) ? journal : prepareJournal(run);
+}
+
+/** Whether the cluster file has changed before any file of this rotation was applied. */
+function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
+  const { to } = journal.encryption ?? {};
+  const isSame = isDeepStrictEqual(to && settingsOf(to), wanted && { kms: undefined, ...wanted });
+  return journal.encryption !== undefined && isNotDeployed(journal) && !isSame;
+}
+
+/** Only one rotation at a time, because each changes what the components trust. */
+function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Subject[], rollback: boolean): void {
+  if (!journal) return;
+  const same =
+    journal.subjects.length === subjects.length && subjects.every((subject) => journal.subjects.includes(subject));
+  if (!same) {
+    const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase ${currentRecord(journal).phase})`;
+    const hint = `finish it first: ${commandOf(journal.subjects)} --apply`;
+    throw new BootstrapError('refused', message, { hint });
+  }
+  if (isRollback(journal) && !rollback)
+    throw new BootstrapError('refused', `the rotation of ${subjectsText(subjects)} is being rolled back`, {
+      hint: `finish that first: ${commandOf(subjects)} --rollback --apply`,
+    });
+}
+
+/** Generates the new keys and certificates, then the journal, which marks the rotation as in progress. */
+async function prepareJournal(run: RotationRun): Promise<Journal> {
+  const { loaded, store, settings } = run;
+  const inventory = pkiInventory(loaded.cluster);
+  if (!store.read('ca.crt')) {
+    const message = `${store.directory} does not contain a PKI yet`;
+    throw new BootstrapError('usage', message, { hint: '`bootstrap init` creates it' });
+  }
+  const { subjects, given, isKeyLost } = settings;
+  const sources = { now: new Date(), randomBytes, generateKey };
+  const encryption = subjects.includes('encryption') ? await prepareEncryption(run) : undefined;
+  for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
+    run.note(`created ${store.shown(path)}`);
+  return writeJournal(store, {
+    ...beginJournal(subjects, new Date(), encryption),
+    settings: settingsDigest(loaded.cluster, subjects),
+  });
+}
+
+/** @throws BootstrapError if no rotation can be rolled back */
+function requireReversible(journal: Journal | undefined): Journal {
+  if (!journal) throw new BootstrapError('usage', 'no rotation is in progress: there is nothing to roll back');
+  if (!canRollBack(journal)) {
+    const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';
+    const hint = `continue: ${commandOf(journal.subjects)} --apply; to replace the new one, start another rotation afterwards`;
+    throw new BootstrapError('refused', message, { hint });
+  }
+  return journal;
+}
+
+/**
+ * Kubelets that get pods by URL verify that server with the cluster CA. Rotations do not update the server yet, so these kubelets
+ * would no longer get any pods.
+ * @param isInProgress the cluster file has enabled this since the rotation began
+ * @throws BootstrapError `refused`
+ */
+function rejectUnsupportedRotation(cluster: Cluster, subjects: readonly Subject[], isInProgress: boolean): void {
+  if (!cluster.controlPlaneNodes.length) {
+    const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
+    const hint = 'for a new CA, remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`';
+    throw new BootstrapError('refused', message, { hint });
+  }
+  if (!subjects.includes('kubernetes')) return;
+  const byUrl = allNodes(cluster)
+    .filter((node) => podUrl(cluster, node))
+    .map(({ name }) => name);
+  if (!byUrl.length) return;
+  const message = `the CA kubernetes cannot be replaced in this cluster yet:
+  ${byUrl.join(', ')}: the kubelet gets static pods from a URL, whose server uses this CA`;
+  const hint = isInProgress
+    ? 'remove that from the cluster file until the rotation is finished'
+    : 'the CAs etcd and front-proxy and the service-account key can be replaced';
+  throw new BootstrapError('refused', message, { hint });
+}
+
+/**
+ * Restores the journal of a rotation from the control-plane nodes, if the cluster directory that had it is lost and this is an older copy.
+ * No node is changed.
+ * @throws BootstrapError `refused` if that is not possible
+ */
+export async function restoreRotation(
+  run: Run,
+  { space, loaded, store }: Pick<RotationRun, 'space' | 'loaded' | 'store'>,
+): Promise<Journal> {
+  const { cluster } = loaded;
+  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
+  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
+  return withConnections(run, { space, cluster, rendered, needed }, async ({ controlPlane }) => {
+    const { witnesses } = await readGenerationRecords(controlPlane);
+    const outdated = findStaleDirectory(rendered.trust, [...witnesses.values()]);
+    if (outdated?.kind !== 'behind') {
+      rejectStaleDirectory(outdated);
+      throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
+    }
+    const [newest] = [...witnesses].sort(([, a], [, b]) => b.generations.length - a.generations.length);
+    const generations = newest?.[1].generations ?? [];
+    const bundles = newest ? await trustBundlesOn(newest[0]) : new Map();
+    const own = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
+    const restored = restoreJournal(store, own, { generations, bundles }, new Date());
+    if (typeof restored === 'string')
+      throw new BootstrapError('refused', `the rotation cannot be restored from the nodes: ${restored}`, {
+        hint: 'look for a newer copy of cluster.yaml and pki/',
+      });
+    await store.write(restored.files);
+    await writeJournal(store, restored.journal);
+    // last: until then, this copy counts as stale and must not change anything
+    await store.write([{ path: GENERATIONS, content: generationsText(generations) }]);
+    return restored.journal;
+  });
+}

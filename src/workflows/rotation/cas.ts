@@ -1,0 +1,169 @@
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { parseDuration } from '../../kubernetes/duration.ts';
+import { readyApi } from '../../operation/connections.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import type { AuthorityName } from '../../pki/pki.ts';
+import { isRollback, type Journal, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
+import { sidesOf } from '../../pki/rotation/overlay.ts';
+import type { Phase } from '../../pki/rotation/phases.ts';
+import { argValue } from '../../render/flag-use.ts';
+import type { Pem } from '../../util/secret.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
+import { type RotationContext, workersBehind } from './context.ts';
+import { type RotationFinding, rejectBlocking, resolveFindings } from './findings.ts';
+import { POD_UPDATE_MS } from './pod-findings.ts';
+import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
+import type { CaPair } from './trust-findings.ts';
+import { awaitPhaseChecks, waitUntil } from './wait.ts';
+import { forgetOldAuthentication, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
+
+/** Ensures that all clients trust the new CA before servers use it. */
+export function checkBeforeIssue(context: RotationContext): Promise<void> {
+  return checkClients(context, 'issue', surveyBeforeIssue);
+}
+
+/** Also ensures that no client still has a certificate of the old CA. */
+export function checkBeforeDistrust(context: RotationContext): Promise<void> {
+  const { run, connections, journal } = context;
+  const { cluster } = run.loaded;
+  return checkClients(context, isRollback(journal) ? 'prepare' : 'distrust', async (input) => {
+    const identities = await Promise.all(
+      connections.controlPlane.map(async ({ name, agent }) => [name, await agent.kubeletIdentity()] as const),
+    );
+    const findings = await surveyBeforeDistrust({
+      ...input,
+      signing: { since: placedAt(journal, 'issue'), duration: signingDuration(cluster) },
+      kubeletIdentities: new Map(identities),
+    });
+    if (!isRollback(journal)) return [...findings, ...(await servingFindings(context))];
+    // certificate lifetimes can only identify those of the CA that signed last
+    const ours = allNodes(cluster).map(({ name }) => nodeObject(name));
+    return findings.filter(({ kind, object }) => kind !== 'kubelet' || ours.includes(object));
+  });
+}
+
+type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
+
+/**
+ * Milliseconds after which pods that reload the CA have done so: the kubelet's update delay, plus the interval of client-go,
+ * which is five minutes.
+ */
+const POD_RELOAD_MS = POD_UPDATE_MS + 5 * 60_000;
+
+/**
+ * Waits until all processes have had enough time to reload the last changed files.
+ * @throws BootstrapError `refused` with every client that would lose access in the next phase
+ */
+async function checkClients(context: RotationContext, next: Phase, survey: Survey): Promise<void> {
+  const { run, journal } = context;
+  const trustedSince = bothTrustedSince(journal);
+  const look = () => surveyUntilStable(context, survey);
+  // report blockers before the wait, not after it
+  const accepted = await resolveFindings(context, next, look, trustedSince + POD_UPDATE_MS);
+  await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
+  if (accepted.some(({ kind }) => kind === 'pods'))
+    await waitUntil(run, trustedSince + POD_RELOAD_MS, 'pods reload the CA if they can');
+  rejectBlocking(context, next, await look());
+}
+
+/** Objects that the control plane updates automatically after a CA change. */
+const TRANSIENT = new Set<RotationFinding['kind']>([
+  'kube-root-ca.crt',
+  'extension-apiserver-authentication',
+  'token-secret',
+]);
+/** Timeout in seconds for these updates: kube-apiservers check every minute. */
+const TRANSIENT_SECONDS = 90;
+
+/** Repeats a survey until only problems remain that waiting does not resolve, or the timeout is reached. */
+async function surveyUntilStable(context: RotationContext, survey: Survey) {
+  const { run } = context;
+  let findings: readonly RotationFinding[] = [];
+  const look = async () => {
+    const input = await surveyInput(context);
+    findings = input.kubernetes || input.frontProxy ? await survey(input) : [];
+    const pending = findings.filter(({ kind, severity }) => severity === 'blocks' && TRANSIENT.has(kind));
+    return checkResult(pending.map(({ object, what }) => `${object}: ${what}`));
+  };
+  const onPending = ([first = '']: readonly string[]) =>
+    run.waiting(`waiting up to ${TRANSIENT_SECONDS} s for the control plane to update it: ${first}`);
+  await waitFor(look, { seconds: TRANSIENT_SECONDS, pauseMs: 5000, signal: run.signal, onPending });
+  run.waiting('');
+  return findings;
+}
+
+async function surveyInput(context: RotationContext): Promise<SurveyInput> {
+  const { run, connections, journal } = context;
+  const { cluster } = run.loaded;
+  const behind = workersBehind(cluster, journal);
+  return {
+    api: await readyApi(connections),
+    kubernetes: caPair(context, 'kubernetes'),
+    frontProxy: caPair(context, 'front-proxy'),
+    // pods older than the rotation trust the old CA, which is kept
+    trustedSince: isRollback(journal) ? 0 : bothTrustedSince(journal),
+    takenAlong: allNodes(cluster).flatMap(({ name }) => (behind.includes(name) ? [] : [name])),
+    leftBehind: behind,
+    now: Date.now(),
+    signal: run.signal,
+  };
+}
+
+/** Undefined if this CA is not rotated. */
+function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair | undefined {
+  if (!journal.subjects.includes(name)) return undefined;
+  const { removed, kept } = sidesOf(journal, `${AUTHORITY_PATHS[name]}.crt`);
+  const read = (file: string) => (run.store.read(file)?.text ?? '') as Pem;
+  return { old: read(removed), fresh: read(kept) };
+}
+
+/** Kubelets that request their serving certificates may still use one from the old CA. */
+async function servingFindings(context: RotationContext): Promise<readonly RotationFinding[]> {
+  const { cluster } = context.run.loaded;
+  const pair = caPair(context, 'kubernetes');
+  if (!cluster.checksKubelets || !pair) return [];
+  const own = new Set(allNodes(cluster).map(({ name }) => name));
+  const uncertified = await findMissingServingCertificates(context.connections, pair.fresh, context.run.signal);
+  return [...uncertified].flatMap(([node, why]) => {
+    if (own.has(node)) return [];
+    const what = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
+    const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';
+    return kubeletFinding(node, what, `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`);
+  });
+}
+
+/** Milliseconds: the default of --cluster-signing-duration of kube-controller-manager. */
+const YEAR_MS = 8760 * 3_600_000;
+
+function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
+  const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
+  const durations = given.map((text) => parseDuration(text ?? '') ?? YEAR_MS);
+  return Math.min(...durations);
+}
+
+/** Since when every namespace has both CAs, in milliseconds since 1970. */
+function bothTrustedSince({ records }: Journal): number {
+  const trust = records.find(({ phase, proven }) => phase === 'trust' && proven !== undefined);
+  return trust?.proven === undefined ? 0 : Date.parse(trust.proven);
+}
+
+/** Waits until pods and aggregated API servers can read the trusted CAs in the API. */
+export async function awaitPublishedCas(
+  { run, journal, rendered, connections }: RotationContext,
+  wait = waitForAuthentication,
+): Promise<void> {
+  const bundle = (name: AuthorityName) =>
+    journal.subjects.includes(name) ? rendered.identities.authorities.get(name)?.bundle : undefined;
+  const [clients, frontProxy] = [bundle('kubernetes'), bundle('front-proxy')];
+  if (clients === undefined && frontProxy === undefined) return;
+  const api = await readyApi(connections);
+  if (clients !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, clients, options));
+  const wanted = { 'client-ca-file': clients, 'requestheader-client-ca-file': frontProxy };
+  await awaitPhaseChecks(run, (options) => wait(api, wanted, options));
+}
+
+/** Like `awaitPublishedCas`, and removes the old CA from the API. */
+export function awaitOldCaUnpublished(context: RotationContext): Promise<void> {
+  return awaitPublishedCas(context, forgetOldAuthentication);
+}

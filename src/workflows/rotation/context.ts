@@ -1,0 +1,52 @@
+import type { Cluster } from '../../config/cluster.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { Connections } from '../../operation/connections.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
+import { currentRecord, isNotDeployed, type Journal } from '../../pki/rotation/journal.ts';
+import type { Phase, Subject } from '../../pki/rotation/phases.ts';
+import type { GivenAuthority } from '../../pki/rotation/prepare.ts';
+import type { PkiStore } from '../../pki/store.ts';
+import type { ApplyRequest } from '../apply/apply.ts';
+
+export interface RotationSettings {
+  readonly subjects: readonly Subject[];
+  readonly pauseBefore: Phase | undefined;
+  /** Time for processes to reload changed files. */
+  readonly settleMs: number;
+  /** How long tokens signed with the old key must remain valid. */
+  readonly tokensLastMs: number;
+  readonly acceptLosses: boolean;
+  readonly restartWorkloads: boolean;
+  readonly given: readonly GivenAuthority[];
+  /** Create new CAs although the keys of the old ones are not in the cluster directory. */
+  readonly isKeyLost: boolean;
+  readonly times: RolloutTimes;
+}
+
+/** A run that carries out a rotation. The caller must hold the lock of the cluster directory. */
+export interface RotationRun extends Run, Pick<ApplyRequest, 'space' | 'loaded' | 'show'> {
+  /** Without the rotation's overlay. */
+  readonly store: PkiStore;
+  readonly settings: RotationSettings;
+}
+
+/** What the steps of a phase use. */
+export interface RotationContext {
+  readonly run: RotationRun;
+  readonly journal: Journal;
+  /** The files and certificates of the current phase. */
+  readonly rendered: RenderedDirectory;
+  /** To all control-plane nodes, with these certificates. */
+  readonly connections: Connections;
+}
+
+/** Workers that a rotation affects: they use only the cluster CA. */
+export const workersOf = ({ workers }: Cluster, { subjects }: Journal): readonly string[] =>
+  subjects.includes('kubernetes') ? workers.map(({ name }) => name) : [];
+
+/** Workers that were not updated in the current phase yet. */
+export function workersBehind(cluster: Cluster, journal: Journal): readonly string[] {
+  if (isNotDeployed(journal)) return [];
+  const done = currentRecord(journal).workers ?? [];
+  return workersOf(cluster, journal).filter((name) => !done.includes(name));
+}

@@ -1,0 +1,75 @@
+import { isRollback, type Journal, removesTrust } from '../../pki/rotation/journal.ts';
+import { kindOf, type Phase, type RotationKind } from '../../pki/rotation/phases.ts';
+import { rejectIfUnhealthy } from './apply-phase.ts';
+import { awaitOldCaUnpublished, awaitPublishedCas, checkBeforeDistrust, checkBeforeIssue } from './cas.ts';
+import { awaitConnectivity, awaitOldClientsRejected } from './connectivity.ts';
+import type { RotationContext } from './context.ts';
+import { awaitKeysLoaded, findUnreadableData, reencrypt, retireOldKeys, verifyOldKeysUnused } from './encryption.ts';
+import { checkOldTokens, pauseForOldTokens, verifyNewTokens, verifyOldTokensRejected } from './service-account.ts';
+
+/** @throws BootstrapError if the rotation cannot continue */
+type Step = (context: RotationContext) => Promise<void>;
+
+/** What a phase does besides installing its files. An interrupted run repeats the steps that it has not finished. */
+interface PhaseSteps {
+  readonly phase: Phase;
+  /** Why the phase cannot start for a long time; undefined if it can. */
+  readonly pause?: (context: RotationContext) => string | undefined;
+  /** Ensures that no client loses access. Runs while the nodes still have the files of the previous phase. */
+  readonly before?: readonly Step[];
+  /** Runs when all control-plane nodes have the files of the phase, before the workers get them. */
+  readonly verify: readonly Step[];
+}
+
+interface Rotation {
+  /** Runs whenever the cluster is opened for a phase. */
+  readonly always?: Step;
+  /** After `prepare`, which changes no node: trust the new one, use it, stop trusting the old one. */
+  readonly phases: readonly [trust: PhaseSteps, use: PhaseSteps, distrust: PhaseSteps];
+}
+
+const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
+  cas: {
+    phases: [
+      { phase: 'trust', before: [rejectIfUnhealthy], verify: [awaitPublishedCas, awaitConnectivity] },
+      { phase: 'issue', before: [checkBeforeIssue], verify: [awaitPublishedCas, awaitConnectivity] },
+      {
+        phase: 'distrust',
+        before: [checkBeforeDistrust],
+        verify: [awaitOldCaUnpublished, awaitConnectivity, awaitOldClientsRejected],
+      },
+    ],
+  },
+  'service-account': {
+    phases: [
+      { phase: 'trust', before: [rejectIfUnhealthy], verify: [awaitConnectivity, verifyNewTokens] },
+      { phase: 'sign', verify: [awaitConnectivity, verifyNewTokens] },
+      {
+        phase: 'distrust',
+        pause: pauseForOldTokens,
+        before: [checkOldTokens],
+        verify: [awaitConnectivity, verifyNewTokens, verifyOldTokensRejected],
+      },
+    ],
+  },
+  encryption: {
+    always: findUnreadableData,
+    phases: [
+      { phase: 'trust', before: [rejectIfUnhealthy], verify: [awaitKeysLoaded] },
+      { phase: 'encrypt', verify: [reencrypt] },
+      { phase: 'distrust', before: [retireOldKeys], verify: [verifyOldKeysUnused] },
+    ],
+  },
+};
+
+/**
+ * The steps of a phase. A rollback is a rotation to the old one, which is still trusted everywhere: with the files of `trust` it is
+ * used again, and with those of `prepare` the new one is distrusted. In these steps, "old" always means the one that is removed.
+ */
+export function stepsOf(journal: Journal, phase: Phase): PhaseSteps & Pick<Rotation, 'always'> {
+  const { phases, ...common } = ROTATIONS[kindOf(journal.subjects)];
+  const [trust, use, distrust] = phases;
+  if (removesTrust(journal, phase)) return { ...common, ...distrust };
+  if (isRollback(journal)) return { ...common, phase, verify: use.verify };
+  return { ...common, ...(phase === use.phase ? use : trust) };
+}

@@ -1,0 +1,70 @@
+import { createPublicKey } from 'node:crypto';
+import { readyApi } from '../../operation/connections.ts';
+import { privateKey, publicPem } from '../../pki/keys.ts';
+import { isRollback, type Journal, placedAt } from '../../pki/rotation/journal.ts';
+import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { SecretPem } from '../../util/secret.ts';
+import type { RotationContext } from './context.ts';
+import { resolveFindings } from './findings.ts';
+import { isTokenAccepted, mintToken, resignToken, surveyTokens } from './tokens.ts';
+
+const REPEAT = { hint: 'run the same command again: it repeats this check' };
+
+/** Since when the old key no longer signs tokens, in milliseconds since 1970; undefined if it never did, so no token needs it. */
+function unusedSince(journal: Journal): number | undefined {
+  if (!isRollback(journal)) return placedAt(journal, 'sign');
+  return journal.records.some(({ phase }) => phase === 'sign') ? placedAt(journal, 'trust') : undefined;
+}
+
+/** Tokens of the old key may be in use in unknown places. */
+export function pauseForOldTokens({ run, journal }: RotationContext): string | undefined {
+  const since = unusedSince(journal);
+  const end = since === undefined ? 0 : since + run.settings.tokensLastMs;
+  if (end <= Date.now()) return undefined;
+  const moment = new Date(end).toISOString().slice(0, 16).replace('T', ' ');
+  return `Tokens of the old key must remain valid until ${moment} UTC (--tokens-last): run the same command after that.`;
+}
+
+/** @throws BootstrapError `refused` with the Secrets and pods that have tokens of the old key */
+export async function checkOldTokens(context: RotationContext): Promise<void> {
+  const { run, connections, journal } = context;
+  const since = unusedSince(journal);
+  if (since === undefined) return;
+  const key = run.store.read('sa.key');
+  const oldKey = isRollback(journal) ? freshTokenKey(run.store) : key && publicPem(new SecretPem(key.text));
+  if (!oldKey) return;
+  const api = await readyApi(connections);
+  const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
+  await resolveFindings(context, 'distrust', look, since);
+}
+
+/** Verifies that every kube-apiserver accepts new tokens of all others. */
+export async function verifyNewTokens({ connections, run: { signal } }: RotationContext): Promise<void> {
+  const rejecting: string[] = [];
+  for (const [signedBy, nodeClient] of connections.nodeClients) {
+    const token = await mintToken(await nodeClient.api(), { signal });
+    for (const [node, other] of connections.nodeClients) {
+      if (!(await isTokenAccepted(await other.api(), token, { signal })))
+        rejecting.push(`the apiserver of ${node} rejects a new token of the apiserver of ${signedBy}`);
+    }
+  }
+  if (rejecting.length) throw new BootstrapError('failed', rejecting.join('\n'), REPEAT);
+}
+
+/** @throws BootstrapError `failed` with the servers that still accept tokens of the removed key */
+export async function verifyOldTokensRejected({ run, journal, connections }: RotationContext): Promise<void> {
+  const { signal } = run;
+  const stored = run.store.read(sidesOf(journal, 'sa.key').removed);
+  if (!stored) return;
+  const key = privateKey(new SecretPem(stored.text));
+  const trusting: string[] = [];
+  for (const [node, nodeClient] of connections.nodeClients) {
+    const api = await nodeClient.api();
+    const old = resignToken(await mintToken(api, { signal }), key, createPublicKey(key));
+    if (await isTokenAccepted(api, old, { signal })) trusting.push(node);
+  }
+  const message = `the apiserver of ${trusting.join(', ')} still accepts tokens of the old key`;
+  if (trusting.length) throw new BootstrapError('failed', message, REPEAT);
+  run.note('all API servers reject tokens of the old key');
+}

@@ -1,0 +1,42 @@
+import type { CallOptions } from '../../clients/api-client.ts';
+import { pendingIfSilent } from '../../clients/api-retry.ts';
+import { pause } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
+import type { RotationRun } from './context.ts';
+
+/** Repeats a check until nothing is pending. A kube-apiserver that does not respond counts as pending. */
+export function poll(
+  options: WaitOptions,
+  look: (call: CallOptions) => Promise<readonly string[]>,
+): Promise<readonly string[]> {
+  const { signal } = options;
+  return waitFor(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
+}
+
+/** Waits and shows the progress. Fails if something is still pending at the end. */
+export async function awaitPhaseChecks(
+  run: RotationRun,
+  wait: (options: WaitOptions) => Promise<readonly string[]>,
+): Promise<void> {
+  const onPending = ([first = '', ...more]: readonly string[]) =>
+    run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
+  const pending = await wait({ seconds: run.settings.times.proofSeconds, signal: run.signal, onPending });
+  run.waiting('');
+  if (!pending.length) return;
+  const message = ['the control-plane nodes have the files of this phase, but checks still fail:', ...pending];
+  const hint = 'fix this, then run the same command again: it continues with these checks';
+  throw new BootstrapError('failed', message.join('\n  '), { hint });
+}
+
+/** @param end milliseconds since 1970. @param why the reason for the wait */
+export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {
+  if (end <= Date.now()) return;
+  run.note(`waiting until ${new Date(end).toISOString().slice(11, 19)} UTC: ${why}`);
+  while (Date.now() < end) {
+    if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
+    run.waiting(`${Math.ceil((end - Date.now()) / 1000)} s left`);
+    await pause(Math.min(1000, end - Date.now()), run.signal);
+  }
+  run.waiting('');
+}
