@@ -1,13 +1,50 @@
 import { createHash } from 'node:crypto';
 import type { Reach } from '../machines/transport.ts';
-import { below, isMap, type Json, type JsonMap, listAt, parseJson } from '../util/json.ts';
+import { below, isMap, type Json, type JsonMap, listAt, parseJson, textAt } from '../util/json.ts';
 import type { ApiOptions, CallOptions } from './api-client.ts';
 import { type HttpClient, linesOf, openHttp } from './https-client.ts';
 import { ProbeError } from './probe-error.ts';
 
-export type EndpointStatus = Awaited<ReturnType<typeof endpointStatus>>;
-export type EtcdMember = Awaited<ReturnType<typeof etcdMembers>>[number];
-export type EtcdAlarm = Awaited<ReturnType<typeof etcdAlarms>>[number];
+/** The status that a member reports. IDs are uint64 in decimal; sizes are bytes. */
+export interface EndpointStatus {
+  readonly clusterId: string;
+  readonly memberId: string;
+  /** `0` = no leader. */
+  readonly leaderId: string;
+  readonly isLearner: boolean;
+  /** The last committed and the last applied entry of the log, as known to the member. */
+  readonly raftIndex: number;
+  readonly raftAppliedIndex: number;
+  readonly raftTerm: number;
+  /** Revision of the store: increases by one with each write. */
+  readonly revision: number;
+  readonly dbSize: number;
+  readonly dbSizeInUse: number;
+  /** Maximum for `dbSize`; undefined before etcd 3.6. */
+  readonly dbSizeQuota: number | undefined;
+  readonly version: string;
+  /** The minor version of the data format, `3.6.0`, which is the cluster version. '' before etcd 3.6. */
+  readonly storageVersion: string;
+  /** `etcdctl downgrade enable` was run, and the downgrade is not complete. */
+  readonly isDowngrading: boolean;
+  /** Such as `etcdserver: no leader`, or an alarm: `memberID:… alarm:NOSPACE`. */
+  readonly errors: readonly string[];
+}
+
+export interface EtcdMember {
+  readonly id: string;
+  /** '' for a member that was added and has never started. */
+  readonly name: string;
+  readonly peerUrls: readonly string[];
+  readonly clientUrls: readonly string[];
+  readonly isLearner: boolean;
+}
+
+export interface EtcdAlarm {
+  readonly memberId: string;
+  /** `NOSPACE`, `CORRUPT`. */
+  readonly alarm: string;
+}
 
 export interface EtcdOptions {
   readonly what: string;
@@ -28,34 +65,24 @@ export function openEtcd({ what, reach, tls }: EtcdOptions): HttpClient {
   return openHttp({ what, reach, tls: client });
 }
 
-/**
- * The status that a member reports. Ids are uint64 in decimal; sizes are bytes.
- * @throws ProbeError, like all functions here
- */
-export async function endpointStatus(etcd: HttpClient, options?: CallOptions) {
+/** @throws ProbeError, like all functions here */
+export async function endpointStatus(etcd: HttpClient, options?: CallOptions): Promise<EndpointStatus> {
   const answer = await call(etcd, 'maintenance/status', {}, options);
   const status = {
     clusterId: id(below(answer, 'header', 'cluster_id')),
     memberId: id(below(answer, 'header', 'member_id')),
-    /** `0` = no leader. */
     leaderId: id(below(answer, 'leader')),
     isLearner: below(answer, 'isLearner') === true,
-    /** The last committed and the last applied entry of the log, as known to the member. */
     raftIndex: number(below(answer, 'raftIndex')),
     raftAppliedIndex: number(below(answer, 'raftAppliedIndex')),
     raftTerm: number(below(answer, 'raftTerm')),
-    /** Revision of the store: increases by one with each write. */
     revision: number(below(answer, 'header', 'revision')),
     dbSize: number(below(answer, 'dbSize')),
     dbSizeInUse: number(below(answer, 'dbSizeInUse')),
-    /** Maximum for `dbSize`; undefined before etcd 3.6. */
     dbSizeQuota: number(below(answer, 'dbSizeQuota')) || undefined,
-    version: String(below(answer, 'version') ?? ''),
-    /** The minor version of the data format, `3.6.0`, which is the cluster version. '' before etcd 3.6. */
-    storageVersion: String(below(answer, 'storageVersion') ?? ''),
-    /** `etcdctl downgrade enable` was run, and the downgrade is not complete. */
+    version: textAt(answer, 'version'),
+    storageVersion: textAt(answer, 'storageVersion'),
     isDowngrading: below(answer, 'downgradeInfo', 'enabled') === true,
-    /** Such as `etcdserver: no leader`, or an alarm: `memberID:… alarm:NOSPACE`. */
     errors: strings(answer, 'errors'),
   };
   if (status.memberId === '0') throw new ProbeError(etcd.what, 'answer', 'its response does not come from etcd');
@@ -69,22 +96,22 @@ export async function endpointStatus(etcd: HttpClient, options?: CallOptions) {
  */
 export async function etcdMembers(etcd: HttpClient, how: 'linearizable' | 'local', options?: CallOptions) {
   const answer = await call(etcd, 'cluster/member/list', { linearizable: how === 'linearizable' }, options);
-  return listAt(answer, 'members').map((member) => ({
-    id: id(below(member, 'ID')),
-    /** '' for a member that was added and has never started. */
-    name: String(below(member, 'name') ?? ''),
-    peerUrls: strings(member, 'peerURLs'),
-    clientUrls: strings(member, 'clientURLs'),
-    isLearner: below(member, 'isLearner') === true,
-  }));
+  return listAt(answer, 'members').map(
+    (member): EtcdMember => ({
+      id: id(below(member, 'ID')),
+      name: textAt(member, 'name'),
+      peerUrls: strings(member, 'peerURLs'),
+      clientUrls: strings(member, 'clientURLs'),
+      isLearner: below(member, 'isLearner') === true,
+    }),
+  );
 }
 
 /** Alarms of all members. Needs a quorum. */
-export async function etcdAlarms(etcd: HttpClient, options?: CallOptions) {
+export async function etcdAlarms(etcd: HttpClient, options?: CallOptions): Promise<readonly EtcdAlarm[]> {
   const answer = await call(etcd, 'maintenance/alarm', { action: 'GET' }, options);
   return listAt(answer, 'alarms').map((one) => ({
     memberId: id(below(one, 'memberID')),
-    /** `NOSPACE`, `CORRUPT`. */
     alarm: String(below(one, 'alarm') ?? 'NONE'),
   }));
 }
@@ -127,8 +154,8 @@ export async function contentOf(etcd: HttpClient, key: string, options?: CallOpt
 async function keyValues(etcd: HttpClient, range: JsonMap, options?: CallOptions) {
   const answer = await call(etcd, 'kv/range', range, options);
   return listAt(answer, 'kvs').map((each) => ({
-    key: String(below(each, 'key') ?? ''),
-    value: String(below(each, 'value') ?? ''),
+    key: textAt(each, 'key'),
+    value: textAt(each, 'value'),
   }));
 }
 
@@ -206,7 +233,7 @@ export async function disarm(etcd: HttpClient, { memberId, alarm }: EtcdAlarm, o
   await call(etcd, 'maintenance/alarm', { action: 'DEACTIVATE', memberID: memberId, alarm }, options);
 }
 
-const DIGEST = 32;
+const DIGEST_BYTES = 32;
 
 /**
  * Reads a snapshot of a member's store, followed by its SHA-256 (api/v3rpc, maintenance.go: Snapshot), which is verified.
@@ -229,7 +256,7 @@ export async function readSnapshot(
       if (typeof blob !== 'string') throw failed(etcd, SNAPSHOT, below(message, 'error') ?? message);
       const piece = Buffer.from(blob, 'base64');
       const all = Buffer.concat([last, piece]);
-      const end = Math.max(0, all.length - DIGEST);
+      const end = Math.max(0, all.length - DIGEST_BYTES);
       hash.update(all.subarray(0, end));
       last = all.subarray(end);
       await take(piece);

@@ -93,7 +93,16 @@ interface EtcdEndpoint extends ServerEndpoint {
 }
 
 /** The addresses of a node's processes. Undefined if a process does not run or serve there, or for one of the `reasons`. */
-export type NodeEndpoints = ReturnType<typeof nodeEndpoints>;
+export interface NodeEndpoints {
+  readonly apiServer: ServerEndpoint | undefined;
+  readonly etcd: EtcdEndpoint | undefined;
+  /** The address for other members, over TLS. */
+  readonly etcdPeer: Endpoint | undefined;
+  readonly controllerManager: Endpoint | undefined;
+  readonly scheduler: Endpoint | undefined;
+  /** Why an address is unknown although there is a manifest. */
+  readonly reasons: ReadonlyMap<PodComponent, string>;
+}
 
 /** `undefined` = it does not serve; a string = why the address is unknown. */
 type Found<T> = T | string | undefined;
@@ -102,7 +111,7 @@ type Found<T> = T | string | undefined;
  * Reads the addresses of processes from the static pod manifests of a node: rendered ones, or those on the node, from any
  * source. Manifests are identified by file name.
  */
-export function nodeEndpoints(manifests: readonly ManifestText[]) {
+export function nodeEndpoints(manifests: readonly ManifestText[]): NodeEndpoints {
   const reasons = new Map<PodComponent, string>();
   const look = <T extends Endpoint>(component: PodComponent, find: (process: Process) => Found<T>): T | undefined => {
     const manifest = manifestFor(manifests, component);
@@ -116,11 +125,9 @@ export function nodeEndpoints(manifests: readonly ManifestText[]) {
   return {
     apiServer: look('kube-apiserver', apiServerEndpoint),
     etcd: look('etcd', etcdEndpoint),
-    /** The address for other members, over TLS. */
     etcdPeer: look('etcd', peerEndpoint),
     controllerManager: look('kube-controller-manager', (process) => secureEndpoint(process, PORTS.controllerManager)),
     scheduler: look('kube-scheduler', (process) => secureEndpoint(process, PORTS.scheduler)),
-    /** Why an address is unknown although there is a manifest. */
     reasons,
   };
 }

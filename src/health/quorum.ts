@@ -4,7 +4,32 @@ import { reportsTimeout } from '../util/timeouts.ts';
 import type { MemberReport } from './etcd-report.ts';
 
 /** An etcd member according to the cluster and to its own status. */
-export type EtcdMemberView = ReturnType<typeof memberView> & { readonly leader: boolean };
+export interface EtcdMemberView extends Omit<EtcdMember, 'isLearner'> {
+  /** It counts for the quorum; learners do not. */
+  readonly voter: boolean;
+  readonly learner: boolean;
+  readonly leader: boolean;
+  /** It responds, has a leader and, unless it is a learner, serves reads through the quorum. */
+  readonly healthy: boolean;
+  /**
+   * It is certainly not part of a quorum: no process listens there, or it reports that it has no leader. A member that is
+   * neither healthy nor out may be healthy but unreachable for us.
+   */
+  readonly out: boolean;
+  readonly problem: string | undefined;
+  readonly alarms: readonly string[];
+  /** The node on which it runs, or is expected to run. */
+  readonly endpointNode: string | undefined;
+  /** Number of entries between the newest one of all members and the last one that this member has applied. */
+  readonly lag: number | undefined;
+  /** See `EndpointStatus`; undefined if it did not respond. */
+  readonly dbSize: number | undefined;
+  readonly dbSizeInUse: number | undefined;
+  readonly dbSizeQuota: number | undefined;
+  readonly version: string | undefined;
+  readonly storageVersion: string | undefined;
+  readonly isDowngrading: boolean;
+}
 
 export interface EtcdView {
   /** By name; empty if no member could report the list. */
@@ -31,8 +56,7 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
   const reports = [...unsorted].sort((a, b) => (a.node < b.node ? -1 : 1));
   const best = authority(reports);
   const list = best?.members ?? [];
-  const highest = Math.max(0, ...reports.map(({ status }) => status?.raftIndex ?? 0));
-  const views = list.map((member) => memberView(member, reportOf(member, reports), highest, reports));
+  const views = list.map((member) => memberView(member, reports));
   const voters = views.filter(({ voter }) => voter);
   const needed = list.length ? quorumOf(voters.length) : 0;
   const healthyVoters = voters.filter(({ healthy }) => healthy).length;
@@ -69,30 +93,19 @@ function reportOf(member: EtcdMember, reports: readonly MemberReport[]): MemberR
   );
 }
 
-function memberView(
-  member: EtcdMember,
-  report: MemberReport | undefined,
-  highest: number,
-  reports: readonly MemberReport[],
-) {
+function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<EtcdMemberView, 'leader'> {
+  const highest = Math.max(0, ...reports.map(({ status }) => status?.raftIndex ?? 0));
+  const report = reportOf(member, reports);
   const status = report?.status;
   const follows = status !== undefined && status.leaderId !== '0';
   const alarms = reports.flatMap((one) => one.alarms.filter(({ memberId }) => memberId === member.id));
   return {
-    /** '' for a member that was added and has never started. */
     name: member.name,
     id: member.id,
-    /** It counts for the quorum; learners do not. */
     voter: !member.isLearner,
     learner: member.isLearner,
-    /** It responds, has a leader and, unless it is a learner, serves reads through the quorum. */
     healthy: follows && (member.isLearner || report?.serves === true),
-    /**
-     * It is certainly not part of a quorum: no process listens there, or it reports that it has no leader. A member that is
-     * neither healthy nor out may be healthy but unreachable for us.
-     */
     out: member.name === '' || report?.isDead === true || (status !== undefined && !follows),
-    /** Number of entries between the newest one of all members and the last one that this member has applied. */
     lag: status && Math.max(0, highest - status.raftAppliedIndex),
     dbSize: status?.dbSize,
     dbSizeInUse: status?.dbSizeInUse,
@@ -101,7 +114,6 @@ function memberView(
     storageVersion: status?.storageVersion,
     isDowngrading: status?.isDowngrading === true,
     alarms: [...new Set(alarms.map(({ alarm }) => alarm))],
-    /** The node on which it runs, or is expected to run. */
     endpointNode: report?.node,
     problem: member.name === '' ? 'it has never started' : report ? report.problem : 'it was not checked',
     peerUrls: member.peerUrls,
@@ -140,7 +152,9 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
  * snapshot (DefaultSnapshotCatchUpEntries). Members are not queried at exactly the same time, so a busy cluster with some
  * thousand entries per second always shows a lag of some hundred.
  */
-const MAX_LAG = 1000;
+export const MAX_LAG = 1000;
+
+const NO_LEADER = 'etcd has no leader with a quorum';
 
 interface TakeDownOptions {
   readonly maxLag?: number;
@@ -178,13 +192,13 @@ function healthyDown(
   const left = others.filter(({ healthy }) => healthy).length;
   const isOutageMeant = acceptOutage && voters.length < 3;
   return [
-    ...others.filter(({ healthy }) => !healthy).map(unwell),
+    ...others.filter(({ healthy }) => !healthy).map(unhealthyReason),
     ...members.filter(({ learner }) => learner).map((one) => `${memberLabel(one)} is still a learner`),
     ...members
       .filter(({ lag }) => lag !== undefined && lag > maxLag)
       .map((one) => `${memberLabel(one)} is ${one.lag} entries behind (maximum: ${maxLag})`),
     ...members.flatMap((one) => one.alarms.map((alarm) => `${memberLabel(one)} has raised the alarm ${alarm}`)),
-    ...(view.leader === undefined ? ['etcd has no leader with a quorum'] : []),
+    ...(view.leader === undefined ? [NO_LEADER] : []),
     ...view.disagreements,
     ...(left < needed && !isOutageMeant
       ? [`without ${memberLabel(member)} there are ${left} healthy members, but ${needed} are needed`]
@@ -199,7 +213,7 @@ function unhealthyDown({ members, needed }: EtcdView, member: EtcdMemberView): r
   const perhaps = voters.filter(({ healthy, out }) => healthy || !out).length;
   if (left >= needed || perhaps < needed) return [];
   return [
-    `${unwell(member)}; it may still be part of the quorum, because only ${left} of ${needed} needed members are known to be healthy`,
+    `${unhealthyReason(member)}; it may still be part of the quorum, because only ${left} of ${needed} needed members are known to be healthy`,
   ];
 }
 
@@ -211,9 +225,9 @@ function unhealthyDown({ members, needed }: EtcdView, member: EtcdMemberView): r
 export function reasonsNotToAdd(view: EtcdView, peerUrls: readonly string[]): readonly string[] {
   const others = view.members.filter((one) => !one.peerUrls.some((url) => peerUrls.includes(url)));
   return [
-    ...others.filter(({ voter, healthy }) => voter && !healthy).map(unwell),
+    ...others.filter(({ voter, healthy }) => voter && !healthy).map(unhealthyReason),
     ...others.filter(({ learner }) => learner).map((one) => `${memberLabel(one)} is still a learner`),
-    ...(view.leader === undefined ? ['etcd has no leader with a quorum'] : []),
+    ...(view.leader === undefined ? [NO_LEADER] : []),
     ...view.disagreements,
   ];
 }
@@ -224,7 +238,7 @@ export function reasonsNotToRemove({ members, leader }: EtcdView, id: string): r
   const up = voters.filter(({ healthy }) => healthy).length;
   const needed = quorumOf(voters.length);
   return [
-    ...(leader === undefined ? ['etcd has no leader with a quorum'] : []),
+    ...(leader === undefined ? [NO_LEADER] : []),
     ...(up < needed ? [`only ${up} of the ${voters.length} other members are healthy, but ${needed} are needed`] : []),
   ];
 }
@@ -233,7 +247,7 @@ function memberLabel({ name, peerUrls, id }: EtcdMemberView): string {
   return `etcd member ${name || peerUrls[0] || id}`;
 }
 
-function unwell(member: EtcdMemberView): string {
+function unhealthyReason(member: EtcdMemberView): string {
   return `${memberLabel(member)} is not healthy${member.problem ? `: ${member.problem}` : ''}`;
 }
 

@@ -9,7 +9,16 @@ import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { rolloutOf } from '../workload-rollout.ts';
 
-export type ObservedClients = Awaited<ReturnType<typeof findApiClients>>;
+export interface ObservedClients {
+  /** All nodes except control-plane nodes, oldest first. */
+  readonly workers: readonly WorkerSeen[];
+  /** Number of workers that were not checked because there are too many. */
+  readonly unasked: number;
+  /** Objects that tell machines and pods where the API is: `ConfigMap kube-public/cluster-info`. */
+  readonly objects: readonly { readonly object: string; readonly server: HostPort }[];
+  /** Pods of kube-proxy may use a different endpoint than its ConfigMap, because they have not restarted yet. */
+  readonly isProxyLagging: boolean;
+}
 
 export interface WorkerSeen {
   readonly node: string;
@@ -41,7 +50,7 @@ export const PROXY_CONFIG = 'ConfigMap kube-system/kube-proxy';
  * The API endpoints that clients use, as far as the API shows them. Kubeconfigs of users are unknown.
  * @throws ProbeError if the API does not return the objects
  */
-export async function findApiClients(api: ApiClient, input: ClientsInput) {
+export async function findApiClients(api: ApiClient, input: ClientsInput): Promise<ObservedClients> {
   const { controlPlane, hasProxy, most = Number.POSITIVE_INFINITY, now, signal } = input;
   const [nodes, clusterInfo, proxyConfig, proxy] = await Promise.all([
     api.list(PATHS.nodes.all, { signal, seconds: 30 }),
@@ -55,16 +64,12 @@ export async function findApiClients(api: ApiClient, input: ClientsInput) {
     return server ? [{ object, server }] : [];
   };
   return {
-    /** All nodes except control-plane nodes, oldest first. */
     workers: await mapConcurrent(workers.slice(0, most), (node) => workerSeen(api, node, now, signal)),
-    /** Number of workers that were not checked because there are too many. */
     unasked: Math.max(0, workers.length - most),
-    /** Objects that tell machines and pods where the API is: `ConfigMap kube-public/cluster-info`. */
     objects: [
       ...sends(CLUSTER_INFO, clusterInfo?.data?.['kubeconfig'] ?? ''),
       ...sends(PROXY_CONFIG, proxyConfig?.data?.['kubeconfig.conf'] ?? ''),
     ],
-    /** Pods of kube-proxy may use a different endpoint than its ConfigMap, because they have not restarted yet. */
     isProxyLagging: proxy !== undefined && isLagging(proxy),
   };
 }

@@ -21,8 +21,37 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { KUBE_PROXY, NOTED_ENDPOINT, type ObservedClients } from './clients.ts';
 
-export type EndpointReport = ReturnType<typeof endpointReport>;
-export type FormerUse = EndpointReport['former'][number];
+/** Old API endpoints and their clients. Endpoints are `host:port`. */
+export interface EndpointReport {
+  readonly current: string;
+  readonly former: readonly FormerUse[];
+  /** Workers whose endpoint is unknown; each may use any of them. */
+  readonly unseen: readonly { readonly node: string; readonly why: string }[];
+  /** Number of workers that were not checked because there are too many. */
+  readonly unasked: number;
+  /** No API server responds, so no clients are known. */
+  readonly isBlind: boolean;
+  /** Names that will be removed from the certificates of these control-plane nodes; no known client uses them. */
+  readonly gone: readonly { readonly name: string; readonly controlPlane: readonly string[] }[];
+  /** Workers whose kubelet cannot connect to the API. */
+  readonly lost: readonly string[];
+  /** Workers whose endpoint is missing in the certificate of an API server: they lose access when their kubelet restarts. */
+  readonly cutOff: readonly {
+    readonly node: string;
+    readonly endpoint: string;
+    readonly controlPlane: readonly string[];
+  }[];
+}
+
+/** A type, not an interface, so that it can be printed as data. */
+export type FormerUse = {
+  readonly endpoint: string;
+  /** ISO 8601. */
+  readonly until: string;
+  readonly workers: readonly string[];
+  /** API objects that contain it, or whose pods use it: `ConfigMap kube-public/cluster-info`. */
+  readonly objects: readonly string[];
+};
 
 export interface EndpointsSeen {
   /** The reachable ones by name. `hosts`: its own name and addresses, which lead to no other control-plane node. */
@@ -63,39 +92,31 @@ function behind(controlPlane: EndpointsSeen['controlPlane'], host: string): read
   return (owners.length ? owners : [...controlPlane]).map(([name]) => name);
 }
 
-/**
- * Old API endpoints and their clients. Endpoints are `host:port`.
- * @param wanted the names for the certificate of each control-plane node; omit it if nothing will change
- */
+/** @param wanted the names for the certificate of each control-plane node; omit it if nothing will change */
 export function endpointReport(
   known: Endpoints,
   { controlPlane, clients }: EndpointsSeen,
   wanted: ReadonlyMap<string, readonly string[]> = new Map(),
-) {
+): EndpointReport {
   const { workers = [], objects = [], unasked = 0, isProxyLagging = false } = clients ?? {};
   const lagging = isProxyLagging ? [KUBE_PROXY] : [];
   const former = keptEndpoints(known).map((place) => {
     const isThis = (server: HostPort) => sameEndpoint(server, place);
     return {
       endpoint: formatHostPort(place),
-      /** ISO 8601. */
       until: place.until,
       workers: workers.filter(({ servers }) => servers.some(isThis)).map(({ node }) => node),
-      /** API objects that contain it, or whose pods use it: `ConfigMap kube-public/cluster-info`. */
       objects: [...objects.filter(({ server }) => isThis(server)).map(({ object }) => object), ...lagging],
     };
   });
   return {
     current: formatHostPort(known.current),
     former,
-    /** Workers whose endpoint is unknown; each may use any of them. */
     unseen: workers.flatMap(({ node, servers, problem }) =>
       servers.length || problem === undefined ? [] : [{ node, why: problem }],
     ),
     unasked,
-    /** No API server responds, so no clients are known. */
     isBlind: !clients,
-    /** Names that will be removed from the certificates of these control-plane nodes; no known client uses them. */
     gone: [...new Set([...controlPlane.values()].flatMap(({ names }) => names))].flatMap((name) => {
       const losing = [...controlPlane].filter(([node, { names }]) => {
         const next = wanted.get(node);
@@ -103,9 +124,7 @@ export function endpointReport(
       });
       return losing.length ? [{ name, controlPlane: losing.map(([node]) => node) }] : [];
     }),
-    /** Workers whose kubelet cannot connect to the API. */
     lost: workers.filter(({ problem }) => problem === CUT_OFF).map(({ node }) => node),
-    /** Workers whose endpoint is missing in the certificate of an API server: they lose access when their kubelet restarts. */
     cutOff: workers.flatMap(({ node, servers }) =>
       servers.flatMap((server) => {
         const lacking = behind(controlPlane, server.host).filter((name) => {

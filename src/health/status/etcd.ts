@@ -1,13 +1,10 @@
 import { bytesInWords, listed, oneLine } from '../../util/text.ts';
 import { reportsTimeout, slowHint } from '../../util/timeouts.ts';
 import { withoutNodeName } from '../../util/wait.ts';
-import { type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
+import { type EtcdMemberView, etcdView, MAX_LAG, quorumOf } from '../quorum.ts';
 import type { Verdict } from './components.ts';
 import type { ClusterObservation, EtcdObservation } from './observe.ts';
 import { type EtcdStatus, type MemberStatus, type Problem, problem } from './status.ts';
-
-/** Raft entries; a healthy member applies thousands per second. */
-const LAG_LIMIT = 1000;
 
 /** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
 export function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
@@ -27,7 +24,7 @@ export function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | unde
   if (!member.healthy)
     return not('failing', `its member is unhealthy${member.problem ? `: ${oneLine(member.problem, 120)}` : ''}`);
   if (member.learner || !member.voter) return not('starting', 'its member is still a learner');
-  if (member.lag !== undefined && member.lag > LAG_LIMIT) {
+  if (member.lag !== undefined && member.lag > MAX_LAG) {
     return not('starting', `its member is ${member.lag} entries behind`);
   }
   return { state: 'ok', detail: '', cause: 'none' };
