@@ -7,7 +7,7 @@ import type { AuthorityName, KeyPair, Pki } from '../pki/pki.ts';
 import { advertiseAddress, apiPlace, bindAddress, securePort } from '../render/view/common.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { secondsText } from '../util/text.ts';
-import { type Health, readyz } from './component-health.ts';
+import { type Health, notOk, readyz } from './component-health.ts';
 import { isFor, namesOf } from './endpoints/report.ts';
 
 /** An address at which an API server can be reached directly from this machine. */
@@ -143,7 +143,7 @@ export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSigna
 /** Does not fail if aborted: then the result is no longer needed. */
 async function look(api: ApiClient, signal: AbortSignal): Promise<Health> {
   return readyz(api, { seconds: CHECK_SECONDS, signal }).catch((error: unknown) => {
-    if (signal.aborted) return { ok: false, failing: [], seen: 'interrupted' };
+    if (signal.aborted) return notOk('interrupted');
     throw error;
   });
 }

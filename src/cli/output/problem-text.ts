@@ -1,16 +1,14 @@
+import type { ClusterProblem } from '../../health/problem.ts';
 import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { severityLines, wrap } from './format.ts';
 
-interface ShownProblem {
+interface ShownProblem extends Omit<ClusterProblem, 'severity'> {
   /** Undefined if all problems are equally severe. */
-  readonly severity?: 'error' | 'warning';
-  /** Undefined for a problem of the entire cluster. */
-  readonly node?: string | undefined;
-  /** The component or pod with the problem; undefined for a problem of the node. */
-  readonly subject: string | undefined;
-  readonly what: string;
-  readonly todo: string;
+  readonly severity?: ClusterProblem['severity'];
+  /** Its subject; a problem of a node has neither. */
+  readonly component?: string | undefined;
+  readonly pod?: string | undefined;
 }
 
 /** Maximum number of different problems in the text; -o json has all. */
@@ -22,12 +20,12 @@ const NODES = '\0';
 export function problemLines(problems: readonly ShownProblem[], io: TextOptions): readonly string[] {
   const groups = new Map<string, ShownProblem & { readonly nodes: readonly string[] }>();
   for (const problem of problems) {
-    const { severity, node, subject, what } = problem;
-    const general = node === undefined ? problem.todo : withoutNode(problem.todo, node);
-    const key = [severity, node === undefined, subject, what, general].join('\n');
+    const { severity, node, component, pod, what } = problem;
+    const general = node === undefined ? problem.hint : withoutNode(problem.hint, node);
+    const key = [severity, node === undefined, component ?? pod, what, general].join('\n');
     const before = groups.get(key);
     const nodes = [...(before?.nodes ?? []), ...(node === undefined ? [] : [node])];
-    groups.set(key, { ...problem, todo: before ? general : problem.todo, nodes });
+    groups.set(key, { ...problem, hint: before ? general : problem.hint, nodes });
   }
   const all = [...groups.values()];
   const width = Math.max(...all.map(({ severity = '  ' }) => severity.length)) + 2;
@@ -37,10 +35,10 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
     ...all.slice(0, MOST).flatMap((group) => {
       const { severity, what, nodes } = group;
       const text = `${whoHas(group)}${what}`;
-      const todo = `what to do: ${group.todo.replaceAll(NODES, nodeOptions(nodes))}`;
+      const hint = `what to do: ${group.hint.replaceAll(NODES, nodeOptions(nodes))}`;
       return [
         ...(severity ? severityLines(severity, text, io, width) : wrap(text, io.columns, '  ', width)),
-        ...wrap(todo, io, ' '.repeat(width)).map(io.color.dim),
+        ...wrap(hint, io, ' '.repeat(width)).map(io.color.dim),
       ];
     }),
     ...(hidden ? [`and ${hidden} more (-o json lists all)`] : []),
@@ -48,8 +46,8 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
 }
 
 /** `cp3 etcd: `, `etcd on cp1 and cp2: `, `cp1, cp2 and cp3: `, `etcd: `, ''. */
-function whoHas({ severity, subject, nodes }: ShownProblem & { readonly nodes: readonly string[] }): string {
-  const names = listed(nodes, 4);
+function whoHas({ severity, component, pod, nodes }: ShownProblem & { readonly nodes: readonly string[] }): string {
+  const [names, subject] = [listed(nodes, 4), component ?? pod];
   const isPlace = subject !== undefined && (nodes.length > 1 || !severity);
   const who = isPlace ? `${subject} on ${names}` : [names, subject].filter(Boolean).join(' ');
   return who && `${who}: `;

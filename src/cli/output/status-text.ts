@@ -39,12 +39,7 @@ export function statusText(status: Status, io: TextOptions): string {
     ...endpointLines(status.endpoints, workers, io),
     ...(status.schedulable === false ? lines(withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags), 'pods') : []),
     ...status.unseen.flatMap((line) => lines(line, 'not checked')),
-    ...(status.problems.length
-      ? problemLines(
-          status.problems.map(({ component: subject, hint: todo, ...problem }) => ({ ...problem, subject, todo })),
-          io,
-        )
-      : [none]),
+    ...(status.problems.length ? problemLines(status.problems, io) : [none]),
   ].join('\n');
 }
 

@@ -26,12 +26,9 @@ export async function reachApi(
   pki: ApiIdentity,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const failure = await goThere(place, forward, pki, signal, async (api) => {
-    // any response is enough: being ready is checked elsewhere
-    await api.request('GET', '/readyz', { seconds: 10, signal });
-    return undefined;
-  });
-  return failure?.seen;
+  // any response is enough: being ready is checked elsewhere
+  const respond = (api: ApiClient) => api.request('GET', '/readyz', { seconds: 10, signal }).then(() => undefined);
+  return (await goThere(place, forward, pki, signal, respond))?.seen;
 }
 
 /** A client of the API at an address, connected from that machine. The caller must close it. */

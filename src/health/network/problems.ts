@@ -17,6 +17,8 @@ import { count, listed, oneLine } from '../../util/text.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { mirrorPodOf } from '../pods/mirror-pod.ts';
 import { lastMessage } from '../pods/problems.ts';
+import { STARTING_REASONS } from '../pods/verdict.ts';
+import type { ClusterProblem } from '../problem.ts';
 import { hasSchedulableNode } from '../schedulable.ts';
 import {
   checkNetwork,
@@ -28,13 +30,8 @@ import {
 } from './probe.ts';
 
 /** Why pods cannot use the cluster: the layer at fault, what its component reports, and the fix. */
-export interface NetworkProblem {
-  readonly severity: 'error' | 'warning';
+export interface NetworkProblem extends ClusterProblem {
   readonly code: 'pod-network' | 'service-network' | 'cluster-dns';
-  /** Undefined if it concerns the whole cluster. */
-  readonly node: string | undefined;
-  readonly what: string;
-  readonly hint: string;
   /** It may disappear without a change: containers are starting. */
   readonly isStarting: boolean;
 }
@@ -255,15 +252,13 @@ function isUp(pod: Pod): boolean {
 /** kube-proxy logs this as an error with its default configuration. */
 const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
 
-const STARTING = ['', 'ContainerCreating', 'PodInitializing'];
-
 async function errorOf({ api, signal }: NetworkInput, pod: Pod): Promise<PodError | undefined> {
   const { restarts } = mirrorPodOf(pod);
   if (isUp(pod)) return undefined;
   const containers = [...(pod.status?.initContainerStatuses ?? []), ...(pod.status?.containerStatuses ?? [])];
   const waiting = containers
     .flatMap(({ state }) => state?.waiting ?? [])
-    .find(({ reason = '' }) => ![...STARTING, 'CrashLoopBackOff'].includes(reason));
+    .find(({ reason }) => reason && !STARTING_REASONS.has(reason) && reason !== 'CrashLoopBackOff');
   if (waiting) {
     const message = runtimeWords(waiting.message ?? '');
     return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false };

@@ -4,6 +4,7 @@ import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/st
 import { count, grouped, listed, oneLine } from '../../util/text.ts';
 import { digestIn, manifestPod, nameOnNode } from '../manifest.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
+import type { ClusterProblem } from '../problem.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 import { type DeclaredPod, fileOn, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
@@ -69,7 +70,7 @@ function unreachable(declared: readonly DeclaredPod[], seen: NodeState, all: Obs
   const { node, contact } = seen;
   const { why, hint = 'its pods continue to run; try again later' } =
     contact.kind === 'unreachable' ? contact : { why: 'only the API was queried', hint: undefined };
-  const problem: Problem = { code: 'unreachable', what: `cannot connect: ${oneLine(why)}`, todo: hint };
+  const problem: Problem = { code: 'unreachable', what: `cannot connect: ${oneLine(why)}`, hint: hint };
   const pods = declared.map((pod): Compared => {
     const run = runOf(pod.podName, seen);
     const mirror = mirrorOf(pod.podName, run, node, all.mirrors);
@@ -88,7 +89,7 @@ function unreachable(declared: readonly DeclaredPod[], seen: NodeState, all: Obs
 }
 
 const apply = (node: string) => `\`bootstrap apply --node ${node}\``;
-const notApplied = (what: string, node: string): Problem => ({ code: 'not-applied', what, todo: apply(node) });
+const notApplied = (what: string, node: string): Problem => ({ code: 'not-applied', what, hint: apply(node) });
 const journal = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
 
 interface Source {
@@ -115,7 +116,7 @@ function compareDeclaredPod(declared: DeclaredPod, seen: ReachedNode, all: Obser
   const twice: readonly Problem[] = others.length
     ? others.map((path) => otherFile(path, seen.node))
     : sources.has('file') && sources.has('http')
-      ? [{ code: 'two-sources', what: 'runs twice, from a file and from the URL', todo: apply(seen.node) }]
+      ? [{ code: 'two-sources', what: 'runs twice, from a file and from the URL', hint: apply(seen.node) }]
       : [];
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
   const problems = [...sourceProblem(declared, source, seen.node), ...twice];
@@ -163,12 +164,11 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
   }
   if (state !== 'edited' && state !== 'missing') return [];
   const what = `its file on the node was ${state === 'edited' ? 'changed' : 'removed'} manually`;
-  return [{ code: 'edited', what, todo: `${apply(node)} restores it; to keep the change, edit the cluster file` }];
+  return [{ code: 'edited', what, hint: `${apply(node)} restores it; to keep the change, edit the cluster file` }];
 }
 
 function otherFile(path: string, node: string): Problem {
-  const what = `another file declares it too: ${path}`;
-  return { code: 'two-sources', what, todo: `remove it on ${node}` };
+  return { code: 'two-sources', what: `another file declares it too: ${path}`, hint: `remove it on ${node}` };
 }
 
 /** Pods and manifests on a node that the cluster file does not declare. */
@@ -188,16 +188,16 @@ function compareOtherPods(
     const { path, pod, digest, containers } = file;
     if (pod === undefined) {
       const what = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
-      return { pod, problems: [{ code: 'undeclared', what, todo: `remove it on ${node}` }] };
+      return { pod, problems: [{ code: 'undeclared', what, hint: `remove it on ${node}` }] };
     }
     // of several files with the same pod, the kubelet uses the last one
     if (taken.has(pod) || files.findLast((each) => each.pod === pod) !== file)
       return { pod, problems: [otherFile(path, node)] };
     const isOurs = fileOn(seen, path).applied !== undefined;
     const what = `is not in the cluster file: unmanaged file ${path}`;
-    const todo = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
+    const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
     const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
-    const problems = [isOurs ? removed : ({ code: 'undeclared', what, todo } as const)];
+    const problems = [isOurs ? removed : ({ code: 'undeclared', what, hint } as const)];
     return compared({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen, all);
   });
   for (const { pod } of files) if (pod !== undefined) taken.add(pod);
@@ -222,8 +222,8 @@ function compareOtherPods(
         return compared({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen, all);
       const isServed = all.published?.get(node)?.has(pod) === true && polls(seen);
       const what = 'runs from a URL, but is not in the cluster file';
-      const todo = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
-      const problems = [isServed ? removed : ({ code: 'undeclared', what, todo } as const)];
+      const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
+      const problems = [isServed ? removed : ({ code: 'undeclared', what, hint } as const)];
       const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
       return compared({ pod, source, run, problems }, seen, all);
     });
@@ -271,7 +271,7 @@ function runProblem(
   const isStopped = active !== 'active' && active !== 'unknown';
   const reason = isStopped ? `: the kubelet is ${active}` : '';
   // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
-  const todo = isStopped
+  const hint = isStopped
     ? `\`systemctl status kubelet\` on ${node} shows why; start it there`
     : mirrors === 'silent' && run.state !== 'absent'
       ? 'a kubelet removes pods only after it has connected to the API once; restore that first'
@@ -280,29 +280,29 @@ function runProblem(
         : `the kubelet needs up to 20 s; after that ${journal(node)}`;
   if (!isGiven)
     return run.pod?.ready && run.state !== 'absent'
-      ? { code: 'still-running', what: `still runs${reason}`, todo }
+      ? { code: 'still-running', what: `still runs${reason}`, hint }
       : undefined;
   const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
   const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
   if (run.state === 'absent')
-    return { code: 'not-running', what: `does not run${reason || quoted(error)}`, todo: error ? journal(node) : todo };
+    return { code: 'not-running', what: `does not run${reason || quoted(error)}`, hint: error ? journal(node) : hint };
   if (run.isOld) {
     const [wanted = 'unknown', is = 'unknown'] = [digest, digestIn(run.pod?.annotations)].map((each) =>
       each?.slice(0, 8),
     );
-    return { code: 'older', what: `runs revision ${is}, but should run ${wanted}${reason}`, todo };
+    return { code: 'older', what: `runs revision ${is}, but should run ${wanted}${reason}`, hint };
   }
   if (run.state === 'exited') {
     const container = run.lacking.find(({ state }) => state === 'exited');
     const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
     const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
-    return { code: 'not-running', what, todo: `see \`bootstrap pods logs ${podName} --node ${node}\`` };
+    return { code: 'not-running', what, hint: `see \`bootstrap pods logs ${podName} --node ${node}\`` };
   }
   if (run.state !== 'waiting' && run.state !== 'down') return undefined;
   const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
   const what =
     run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
-  return { code: 'not-running', what: `${what}${quoted(error)}`, todo: journal(node) };
+  return { code: 'not-running', what: `${what}${quoted(error)}`, hint: journal(node) };
 }
 
 function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
@@ -328,13 +328,13 @@ function mirrorProblem(
   if (run.isYoung) return undefined;
   if (mirror.kind === 'missing') {
     const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node));
-    return { code: 'no-mirror', what: `runs, but has no mirror pod${error && `: "${error}"`}`, todo: journal(node) };
+    return { code: 'no-mirror', what: `runs, but has no mirror pod${error && `: "${error}"`}`, hint: journal(node) };
   }
   if (mirror.kind === 'stale') {
     // the mirror pod is kept until the old pod has terminated
     if (mirror.pod.isDeleted) return undefined;
     const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
-    return { code: 'stale-mirror', what, todo: `the kubelet updates it within a minute; after that ${journal(node)}` };
+    return { code: 'stale-mirror', what, hint: `the kubelet updates it within a minute; after that ${journal(node)}` };
   }
   if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
   const { waitingReason, waitingMessage, phase } = mirror.pod;
@@ -344,8 +344,8 @@ function mirrorProblem(
     : run.state === 'running'
       ? ': its containers run, but a readiness probe fails'
       : '';
-  const todo = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
-  return { code: 'not-ready', what: `is not Ready${why}`, todo };
+  const hint = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
+  return { code: 'not-ready', what: `is not Ready${why}`, hint };
 }
 
 /** The state of the user's pods, and the differences from the cluster file. */
@@ -412,12 +412,10 @@ type PodProblemCode =
   | 'stale-mirror'
   | 'undeclared';
 
-export interface PodProblem {
+/** `what` follows the name of the pod: `runs an older manifest than the one in its file`. All are equally severe. */
+export interface PodProblem extends Omit<ClusterProblem, 'severity'> {
   readonly code: PodProblemCode;
   readonly node: string;
   /** Undefined for a problem of the node. */
   readonly pod: string | undefined;
-  /** Text that follows the name of the pod: `runs an older manifest than the one in its file`. */
-  readonly what: string;
-  readonly todo: string;
 }

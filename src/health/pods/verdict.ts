@@ -18,7 +18,7 @@ const CREATION_MS = 60_000;
 const READINESS_MS = 4 * 60_000;
 
 /** Temporary reasons for waiting. All others (CrashLoopBackOff, ErrImagePull, …) are errors. */
-const PASSING = new Set(['ContainerCreating', 'PodInitializing']);
+export const STARTING_REASONS = new Set(['ContainerCreating', 'PodInitializing']);
 
 export interface PodVerdict {
   readonly state: PodState;
@@ -117,15 +117,16 @@ function judgeMirror({ name, digest }: Omit<DesiredPod, 'component'>, { mirrors,
   const mirror = mirrors?.get(name);
   const count = crashed(crashes?.get(name) ?? 0);
   if (!mirror) return { ...UNKNOWN, ...count, state: mirrors ? 'absent' : 'unknown' };
-  const { waitingReason, phase, ready, startedAt } = mirror;
-  const isOld = digestIn(mirror.annotations) !== digest;
-  const state = ((): PodState => {
-    if (waitingReason !== undefined && !PASSING.has(waitingReason)) return 'waiting';
-    if (phase === 'Failed' || phase === 'Succeeded') return 'exited';
-    if (ready) return 'running';
-    return isWithin(READINESS_MS, startedAt, now) === false ? 'waiting' : 'starting';
-  })();
+  const [state, isOld] = [mirrorState(mirror, now), digestIn(mirror.annotations) !== digest];
   return { ...UNKNOWN, ...(state === 'running' && !isOld ? {} : count), state, isOld };
+}
+
+/** @param now milliseconds since the epoch by the node's clock; without it, no time limit applies */
+export function mirrorState({ waitingReason, phase, ready, startedAt }: MirrorPod, now?: number): PodState {
+  if (waitingReason !== undefined && !STARTING_REASONS.has(waitingReason)) return 'waiting';
+  if (phase === 'Failed' || phase === 'Succeeded') return 'exited';
+  if (ready) return 'running';
+  return isWithin(READINESS_MS, startedAt, now) === false ? 'waiting' : 'starting';
 }
 
 function judgeRuntime(

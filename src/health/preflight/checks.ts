@@ -12,13 +12,11 @@ import { cgroupDriver, FLEX_VOLUME_HINT, needsWritableUsr, refusesSwap } from '.
 import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
 import { below } from '../../util/json.ts';
 import { grouped, listed } from '../../util/text.ts';
+import type { ClusterProblem } from '../problem.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause trouble later. */
-export interface PreflightFinding {
+export interface PreflightFinding extends ClusterProblem {
   readonly node: string;
-  readonly severity: 'error' | 'warning';
-  readonly what: string;
-  readonly hint: string;
   /** How `preflight --fix` fixes it; undefined if it does not. */
   readonly fix: 'swap' | 'settings' | 'runtime' | undefined;
 }
@@ -37,7 +35,8 @@ const PROCESSORS = 2;
 const DISK_KIB = 5 * GIB;
 /** etcd's recommendation for the 99th percentile, in microseconds (etcd.io/docs, "What does the etcd warning…"). */
 const FSYNC_MICROSECONDS = 10_000;
-const CLOCK_WARNING_MS = 1000;
+/** etcd warns above this limit: "the clock difference against peer … is too high" (rafthttp, probing_status.go). */
+export const CLOCK_WARNING_MS = 1000;
 /** Certificates are valid from five minutes before they are issued (src/pki/x509.ts), minus some time for the transfer. */
 export const CLOCK_LIMIT_MS = 4 * 60_000;
 /** Disk space in bytes for revisions, and for etcd in its first minutes. */
@@ -58,9 +57,9 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
       const say: Say = (severity, what, hint, fix) => void own.push({ node: node.name, severity, what, hint, fix });
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
-      const said = { ...machine, opening, say, error, warn };
+      const context = { ...machine, opening, say, error, warn };
       for (const check of [checkPrograms, checkKernel, checkConflictsAndNetwork, checkFirewalls, checkHardware])
-        check(said);
+        check(context);
       return own;
     }),
     ...findDuplicates(
@@ -146,15 +145,15 @@ const opensFirewalld = (machine: Machine): boolean =>
   machine.cluster.packages?.openFirewalld === true &&
   machine.all('firewall').some(([name]) => name === 'firewalld');
 
-function checkPrograms(said: CheckContext): void {
-  const { cluster, node, value, say, error } = said;
+function checkPrograms(context: CheckContext): void {
+  const { cluster, node, value, say, error } = context;
   const { criSocket, installUnit } = node.kubelet;
   const [containerd, why] = [value('runtime'), value('runtime', 1)];
   const [unit, version] = [value('kubelet'), value('kubelet', 2)];
   const isContainerd = criSocket.includes('containerd');
-  checkContainerd(said);
-  for (const [file, problem] of said.all('containerd-invalid'))
-    said.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
+  checkContainerd(context);
+  for (const [file, problem] of context.all('containerd-invalid'))
+    context.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
   // spec.packages replaces it by the version that it sets
   const wanted = (isContainerd && cluster.packages?.containerdVersion) || '';
   const unsupported = unsupportedContainerd(
@@ -162,7 +161,7 @@ function checkPrograms(said: CheckContext): void {
     cluster.version,
     cluster.bundle !== undefined,
   );
-  if (unsupported) said.warn(unsupported.what, unsupported.hint);
+  if (unsupported) context.warn(unsupported.what, unsupported.hint);
   if (why && (containerd || !isContainerd || why.includes('unknown service')))
     error(`no container runtime responds at ${criSocket}: ${why}`, 'install or start it there, and enable the CRI');
   else if (why && !cluster.packages)
@@ -187,9 +186,9 @@ function checkPrograms(said: CheckContext): void {
 }
 
 /** Settings that do not suit the kubelet or the pod network; installing packages adapts them as well. */
-function checkContainerd(said: CheckContext): void {
-  const { cluster, node, has, all, value, say, error } = said;
-  if (!has('containerd') || willInstallPackages(said)) return;
+function checkContainerd(context: CheckContext): void {
+  const { cluster, node, has, all, value, say, error } = context;
+  if (!has('containerd') || willInstallPackages(context)) return;
   const [file = '', access, cri, systemdCgroup, finds, plugins, runtime = 'runc'] = all('containerd')[0] ?? [];
   const needsPlugins = cluster.networking.plugin === 'flannel';
   const isSystemd = cgroupDriver(node) !== 'cgroupfs';
@@ -231,10 +230,10 @@ function checkContainerd(said: CheckContext): void {
     );
 }
 
-function checkKernel(said: CheckContext): void {
-  const { cluster, node, value, has, say, error, warn } = said;
+function checkKernel(context: CheckContext): void {
+  const { cluster, node, value, has, say, error, warn } = context;
   const { plugin, podSubnets, serviceSubnets } = cluster.networking;
-  if (has('swap') && refusesSwap(node) && willInstallPackages(said))
+  if (has('swap') && refusesSwap(node) && willInstallPackages(context))
     warn(
       'swap will be disabled permanently, because the kubelet does not start with it',
       'to keep it, set spec.kubelet.config.failSwapOn to false',
@@ -246,11 +245,11 @@ function checkKernel(said: CheckContext): void {
       'swap',
     );
   // most pod networks configure both, as does the kubelet's unit for flannel, and the package installation
-  const seesTo = plugin === 'flannel' || willInstallPackages(said);
+  const seesTo = plugin === 'flannel' || willInstallPackages(context);
   if (value('forward') === '0' && !seesTo)
     warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
   const [release, dnf] = [value('no-bridge-filter'), value('no-bridge-filter', 1)];
-  if (release && (plugin === 'flannel' || !cluster.proxy.disabled) && !(dnf && willInstallPackages(said)))
+  if (release && (plugin === 'flannel' || !cluster.proxy.disabled) && !(dnf && willInstallPackages(context)))
     error(
       `its kernel has no module br_netfilter, which Services need`,
       dnf
@@ -280,7 +279,7 @@ function checkKernel(said: CheckContext): void {
       'create a file with different name servers, and set spec.kubelet.config.resolvConf to its path',
     );
   const isPermitted = cluster.packages?.permissiveSelinux;
-  if (has('selinux') && isPermitted && willInstallPackages(said))
+  if (has('selinux') && isPermitted && willInstallPackages(context))
     warn(
       'SELinux will be switched to permissive mode permanently',
       'to keep it, remove spec.packages.permissiveSelinux',
@@ -335,8 +334,8 @@ function checkConflictsAndNetwork({ cluster, node, value, has, all, say, error, 
 }
 
 /** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
-function checkFirewalls(said: CheckContext): void {
-  const { cluster, node, all, warn } = said;
+function checkFirewalls(context: CheckContext): void {
+  const { cluster, node, all, warn } = context;
   const { podSubnets } = cluster.networking;
   const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
   const ports = 'allow the ports in docs/network.md';
@@ -354,7 +353,7 @@ function checkFirewalls(said: CheckContext): void {
     const sources = blocked.map((subnet) => `--add-source=${subnet}`).join(' ');
     const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
     const opens = cluster.packages?.openFirewalld;
-    if (opensFirewalld(said))
+    if (opensFirewalld(context))
       warn(
         `firewalld will trust the pods, and open ${listed(
           inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, '')),

@@ -1,17 +1,35 @@
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
+import { reportsTimeout } from '../../util/timeouts.ts';
+import { withoutNodeName } from '../../util/wait.ts';
 import type { Health } from '../component-health.ts';
 import { digestIn } from '../manifest.ts';
 import type { NodeState } from '../node-state.ts';
 import type { MirrorPod } from '../pods/mirror-pod.ts';
 import { lastMessage } from '../pods/problems.ts';
-import { judgePod } from '../pods/verdict.ts';
-import { etcdVerdict } from './etcd.ts';
+import { mirrorState } from '../pods/verdict.ts';
+import { MAX_LAG } from '../quorum.ts';
 import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';
 
+/** `starting`: in progress, without errors. `unknown`: could not be checked. */
+export type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
+
+/** Why a component is unhealthy, as far as it matters for the solution. */
+type Cause = 'none' | 'no-manifest' | 'older-manifest' | 'image' | 'no-space' | 'unhealthy' | 'unchecked';
+
+export interface Verdict {
+  readonly state: State;
+  /** Human-readable; '' if there is nothing to add. */
+  readonly detail: string;
+  readonly cause: Cause;
+}
+
 const OK: Verdict = { state: 'ok', detail: '', cause: 'none' };
+const starting = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'starting', detail, cause });
+const failing = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'failing', detail, cause });
+const unknown = (detail: string): Verdict => ({ state: 'unknown', detail, cause: 'unchecked' });
 
 /** The state of all components of a node. `now`: milliseconds since the epoch, by this machine's clock. */
 export function componentsOf(node: NodeState, etcd: EtcdObservation, now: number): readonly ComponentStatus[] {
@@ -32,20 +50,15 @@ function kubeletVerdict({ contact, health, logs }: NodeState): Verdict {
   const asked = health.kubelet;
   const own = healthVerdict(asked);
   if (contact.kind === 'api' && own) return own;
-  if (contact.kind !== 'reached') return { state: 'unknown', detail: '', cause: 'not-seen' };
+  if (contact.kind !== 'reached') return unknown('');
   const { active } = contact.facts.kubelet;
   if (active === 'absent') return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'no-manifest' };
-  if (active === 'activating' || active === 'reloading') {
-    return { state: 'starting', detail: `kubelet.service is ${active}`, cause: 'not-well' };
-  }
-  if (active !== 'active' && active !== 'unknown') {
-    const said = withLog(`kubelet.service is ${oneLine(active, 40)}`, logs.get('kubelet'));
-    return { state: 'failing', detail: said, cause: 'not-well' };
-  }
-  if (asked && !asked.ok)
-    return { state: 'failing', detail: withLog(said(asked), logs.get('kubelet')), cause: 'not-well' };
+  if (active === 'activating' || active === 'reloading') return starting(`kubelet.service is ${active}`);
+  if (active !== 'active' && active !== 'unknown')
+    return failing(withLog(`kubelet.service is ${oneLine(active, 40)}`, logs.get('kubelet')));
+  if (asked && !asked.ok) return failing(withLog(healthText(asked), logs.get('kubelet')));
   if (active === 'active' || asked) return OK;
-  return { state: 'unknown', detail: 'systemd does not report its state', cause: 'not-seen' };
+  return unknown('systemd does not report its state');
 }
 
 /** Combines the component's own health check with the state of its pod in the API. */
@@ -57,47 +70,45 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
   // if the manifest was not read, the running pod counts as current
   const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
   const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
-  const said = pod && podVerdict(pod, digest, log, nodeTime(node, now));
+  const reported = pod && podVerdict(pod, digest, log, nodeTime(node, now));
   if (contact.kind === 'api' && node.health.kubelet?.ok)
-    return said ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'not-well' };
+    return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
   if (contact.kind !== 'reached') {
     // the API reports pods of a dead machine as ready for a while
     if (own?.state === 'ok') return own;
-    return said?.state === 'failing' ? said : { state: 'unknown', detail: '', cause: 'not-seen' };
+    return reported?.state === 'failing' ? reported : unknown('');
   }
   const files = ['yaml', 'yml', 'json'].map((extension) => `${component}.${extension}`);
   if (!contact.facts.manifests.some((name) => files.includes(name))) {
     const still = own?.state === 'ok' ? ', but it still responds' : '';
     return { state: 'absent', detail: `${MANIFESTS}/${component}.yaml is missing${still}`, cause: 'no-manifest' };
   }
-  const fresh = node.pods !== undefined && canReport(node.health['kube-apiserver']);
+  const isApiCurrent = node.pods !== undefined && canReport(node.health['kube-apiserver']);
   if (own?.state === 'ok') {
-    if (!fresh) return own;
-    if (said) return said;
-    const detail = 'responds, but the kubelet has not reported its pod to the API';
-    return { state: 'starting', detail, cause: 'not-well' };
+    if (!isApiCurrent) return own;
+    return reported ?? starting('responds, but the kubelet has not reported its pod to the API');
   }
   const trouble = node.trouble.get(component);
   // if the container has run before, the API and its log have more information
-  if (trouble !== undefined && (!fresh || said?.state !== 'failing' || said.cause === 'image'))
-    return { state: 'failing', detail: trouble, cause: /^\w*Image/.test(trouble) ? 'image' : 'not-well' };
+  if (trouble !== undefined && (!isApiCurrent || reported?.state !== 'failing' || reported.cause === 'image'))
+    return failing(trouble, /^\w*Image/.test(trouble) ? 'image' : 'unhealthy');
   if (own) {
-    if (said?.state === 'failing') return said;
-    if (fresh && said && said.state !== 'ok') return { ...said, detail: `${said.detail}; ${own.detail}` };
-    if (fresh && !said)
-      return { state: 'starting', detail: `the kubelet has not started its pod; ${own.detail}`, cause: 'not-well' };
+    if (reported?.state === 'failing') return reported;
+    if (isApiCurrent && reported && reported.state !== 'ok')
+      return { ...reported, detail: `${reported.detail}; ${own.detail}` };
+    if (isApiCurrent && !reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
     return own.state === 'failing' && isBusy(contact.facts)
       ? { ...own, state: 'starting' }
       : { ...own, detail: withLog(own.detail, log) };
   }
-  if (fresh) return said ?? { state: 'starting', detail: 'the kubelet has not started its pod', cause: 'not-well' };
-  return { state: 'unknown', detail: 'neither it nor an API server responds', cause: 'not-seen' };
+  if (isApiCurrent) return reported ?? starting('the kubelet has not started its pod');
+  return unknown('neither it nor an API server responds');
 }
 
 /** Undefined if the health endpoint was not checked. */
 function healthVerdict(health: Health | undefined): Verdict | undefined {
   if (!health) return undefined;
-  return health.ok ? OK : { state: 'failing', detail: said(health), cause: 'not-well' };
+  return health.ok ? OK : failing(healthText(health));
 }
 
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
@@ -105,8 +116,8 @@ function canReport(apiserver: Health | undefined): boolean {
   return !apiserver || apiserver.ok || (apiserver.failing.length > 0 && !apiserver.failing.includes('etcd'));
 }
 
-function said({ failing, seen }: Health): string {
-  return failing.length ? `not ready: ${listed(failing.map((name) => oneLine(name, 60)))}` : oneLine(seen, 120);
+function healthText({ failing: checks, seen }: Health): string {
+  return checks.length ? `not ready: ${listed(checks.map((name) => oneLine(name, 60)))}` : oneLine(seen, 120);
 }
 
 function withLog(text: string, log: string | undefined): string {
@@ -130,12 +141,9 @@ function nodeTime({ contact }: NodeState, now: number): number {
  * @param now by the node's clock, milliseconds since the epoch
  */
 function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now: number): Verdict {
-  const name = 'it';
-  const { state, isOld } = judgePod({ name, digest: wanted, containers: [] }, { mirrors: new Map([[name, pod]]), now });
-  if (isOld) {
-    const detail = 'the kubelet still runs an older manifest than the one on the node';
-    return { state: 'starting', detail, cause: 'older-manifest' };
-  }
+  if (digestIn(pod.annotations) !== wanted)
+    return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
+  const state = mirrorState(pod, now);
   if (state === 'running') return OK;
   const { waitingReason: reason, phase, restarts } = pod;
   const isPlain = !restarts && state !== 'exited' && (state === 'starting' || reason === undefined);
@@ -145,7 +153,7 @@ function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now
   return {
     state: state === 'starting' ? 'starting' : 'failing',
     detail: isPlain ? what : crashed(what, pod, log),
-    cause: /Image/.test(reason ?? '') ? 'image' : 'not-well',
+    cause: /Image/.test(reason ?? '') ? 'image' : 'unhealthy',
   };
 }
 
@@ -160,15 +168,20 @@ function crashed(what: string, pod: MirrorPod, log: string): string {
   return `${head}${restarts ? ` (${count(restarts, 'restart')})` : ''}${message ? `: "${message}"` : ''}`;
 }
 
-/** `starting`: in progress, without errors. `unknown`: could not be checked. */
-export type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
-
-/** Why a component is unhealthy, as far as it matters for the solution. */
-type Cause = 'none' | 'no-manifest' | 'older-manifest' | 'image' | 'no-space' | 'not-well' | 'not-seen';
-
-export interface Verdict {
-  readonly state: State;
-  /** Human-readable; '' if there is nothing to add. */
-  readonly detail: string;
-  readonly cause: Cause;
+/** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
+function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
+  if (etcd.kind === 'silent') {
+    const own = etcd.why.split('; ').find((reason) => reason.startsWith(`${node}: `)) ?? '';
+    if (!reportsTimeout(own)) return failing('no etcd member responds');
+    return failing(`its member is slow or hangs: ${oneLine(withoutNodeName(node, own), 120)}`);
+  }
+  if (etcd.kind !== 'seen') return undefined;
+  const member = etcd.view.members.find(({ name }) => name === node);
+  if (!member) return failing('it is not a member of the etcd cluster');
+  const { alarms, healthy, problem, learner, voter, lag = 0 } = member;
+  const cause = alarms.includes('NOSPACE') ? 'no-space' : 'unhealthy';
+  if (alarms.length) return failing(`alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`, cause);
+  if (!healthy) return failing(`its member is unhealthy${problem ? `: ${oneLine(problem, 120)}` : ''}`);
+  if (learner || !voter) return starting('its member is still a learner');
+  return lag > MAX_LAG ? starting(`its member is ${lag} entries behind`) : OK;
 }

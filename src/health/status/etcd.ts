@@ -1,34 +1,8 @@
 import { bytesInWords, listed, oneLine } from '../../util/text.ts';
 import { reportsTimeout, slowHint } from '../../util/timeouts.ts';
-import { withoutNodeName } from '../../util/wait.ts';
-import { type EtcdMemberView, etcdView, MAX_LAG, quorumOf } from '../quorum.ts';
-import type { Verdict } from './components.ts';
-import type { ClusterObservation, EtcdObservation } from './observe.ts';
+import { type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
+import type { ClusterObservation } from './observe.ts';
 import { type EtcdStatus, type MemberStatus, type Problem, problem } from './status.ts';
-
-/** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
-export function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
-  if (etcd.kind === 'external' || etcd.kind === 'none' || etcd.kind === 'pods') return undefined;
-  const not = (state: Verdict['state'], detail: string): Verdict => ({ state, detail, cause: 'not-well' });
-  if (etcd.kind === 'silent') {
-    const own = etcd.why.split('; ').find((reason) => reason.startsWith(`${node}: `)) ?? '';
-    if (!reportsTimeout(own)) return not('failing', 'no etcd member responds');
-    return not('failing', `its member is slow or hangs: ${oneLine(withoutNodeName(node, own), 120)}`);
-  }
-  const member = etcd.view.members.find(({ name }) => name === node);
-  if (!member) return not('failing', 'it is not a member of the etcd cluster');
-  if (member.alarms.length) {
-    const detail = `alarm ${listed(member.alarms.map((alarm) => oneLine(alarm, 40)))}`;
-    return { state: 'failing', detail, cause: member.alarms.includes('NOSPACE') ? 'no-space' : 'not-well' };
-  }
-  if (!member.healthy)
-    return not('failing', `its member is unhealthy${member.problem ? `: ${oneLine(member.problem, 120)}` : ''}`);
-  if (member.learner || !member.voter) return not('starting', 'its member is still a learner');
-  if (member.lag !== undefined && member.lag > MAX_LAG) {
-    return not('starting', `its member is ${member.lag} entries behind`);
-  }
-  return { state: 'ok', detail: '', cause: 'none' };
-}
 
 /** The members, and how many of them may fail. Undefined with an external etcd. */
 export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdStatus | undefined {

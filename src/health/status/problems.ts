@@ -6,23 +6,15 @@ import { bytesInWords, count, grouped, listed, oneLine, timeInWords } from '../.
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeComponent, NodeState } from '../node-state.ts';
+import { CLOCK_WARNING_MS } from '../preflight/checks.ts';
 import type { State } from './components.ts';
-import {
-  type ClockSkew,
-  type ComponentStatus,
-  type NodeStatus,
-  type Problem,
-  type ProblemCode,
-  problem,
-} from './status.ts';
+import { type ClockSkew, type ComponentStatus, type NodeStatus, type Problem, problem } from './status.ts';
 
 const MIB = 1024 ** 2;
 
 /** Less free space is a warning; with less than a sixteenth of it, a revision may not fit. */
 const LOW_DISK = 1024 * MIB;
 const NO_DISK = 64 * MIB;
-
-type Say = (severity: Problem['severity'], code: ProblemCode, what: string, hint: string) => Problem;
 
 /** Conditions of the cluster on which the solution for a node depends. */
 export interface ClusterCondition {
@@ -35,14 +27,17 @@ export interface ClusterCondition {
 
 /** The problems of one node, except clock and certificates. */
 export function nodeProblems(status: NodeStatus, observed: NodeState, condition: ClusterCondition): readonly Problem[] {
-  const { node, unreachable, revision } = status;
-  const say: Say = (severity, code, what, hint) => problem(severity, code, what, hint, { node });
+  return findProblems(status, observed, condition).map((each) => ({ ...each, node: status.node }));
+}
+
+function findProblems(status: NodeStatus, observed: NodeState, condition: ClusterCondition): readonly Problem[] {
+  const { unreachable, revision } = status;
   if (unreachable !== undefined) {
     const { contact } = observed;
     const hint = contact.kind === 'unreachable' ? contact.hint : undefined;
     const todo = hint ?? 'check that it is running, and that `ssh` works with the settings in spec.nodes[].ssh';
     return [
-      say('error', 'unreachable', `cannot connect to it: ${unreachable}`, todo),
+      problem('error', 'unreachable', `cannot connect to it: ${unreachable}`, todo),
       ...componentProblems(status, condition),
     ];
   }
@@ -50,37 +45,41 @@ export function nodeProblems(status: NodeStatus, observed: NodeState, condition:
     // the API does not show whether the cluster file or the node was changed
     const what = 'the running pods differ from the cluster file';
     const hint = '`bootstrap plan` with the same --kubeconfig shows the difference';
-    const differs = revision.wanted === false ? [say('warning', 'not-applied', what, hint)] : [];
+    const differs = revision.wanted === false ? [problem('warning', 'not-applied', what, hint)] : [];
     return [...componentProblems(status, condition), ...differs];
   }
   const isNew = revision.current === undefined && revision.unfinished === undefined;
   return [
-    ...(isNew ? [neverApplied(status, say, condition)] : componentProblems(status, condition)),
-    ...revisionProblems(status, say),
-    ...fileProblems(status, say, condition),
-    ...machineProblems(status, observed, say),
-    ...backupProblems(status, say),
-    ...restoreProblems(status, observed, say),
+    ...(isNew ? [neverApplied(status, condition)] : componentProblems(status, condition)),
+    ...revisionProblems(status),
+    ...fileProblems(status, condition),
+    ...machineProblems(status, observed),
+    ...backupProblems(status),
+    ...restoreProblems(status, observed),
   ];
 }
 
 /** If nothing was ever applied to a node, its missing components are not reported separately. */
 function neverApplied(
   { components, node, revision: { reverted } }: NodeStatus,
-  say: Say,
   { nodesWithData }: ClusterCondition,
 ): Problem {
   if (nodesWithData.length)
-    return say('error', 'never-applied', `it has no revision, and ${lostData(nodesWithData)}`, lostHint(node));
+    return problem('error', 'never-applied', `it has no revision, and ${lostData(nodesWithData)}`, lostHint(node));
   if (reverted) {
     const what = `its first revision, ${reverted.revision}, was rolled back: ${reverted.why}`;
-    return say('error', 'never-applied', what, 'correct the cluster file, then `bootstrap plan` and `bootstrap apply`');
+    return problem(
+      'error',
+      'never-applied',
+      what,
+      'correct the cluster file, then `bootstrap plan` and `bootstrap apply`',
+    );
   }
   const runs = components.filter(({ component, state }) => component !== 'kubelet' && state === 'ok');
   const what = runs.length
     ? `${namesOf(runs)} run there, but \`bootstrap apply\` did not install them: it has no revision`
     : 'nothing has been applied to it yet';
-  return say('error', 'never-applied', what, '`bootstrap plan` shows what `bootstrap apply` would change');
+  return problem('error', 'never-applied', what, '`bootstrap plan` shows what `bootstrap apply` would change');
 }
 
 const namesOf = (components: readonly ComponentStatus[]) =>
@@ -95,7 +94,7 @@ const lostData = (nodesWithData: readonly string[]): string =>
 const lostHint = (node: string): string =>
   `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run \`bootstrap apply\` to add it to etcd as a new member`;
 
-function revisionProblems({ node, revision, lock }: NodeStatus, say: Say): readonly Problem[] {
+function revisionProblems({ node, revision, lock }: NodeStatus): readonly Problem[] {
   const { unfinished, reverted, wanted } = revision;
   if (unfinished) {
     if (unfinished.live) return [];
@@ -104,26 +103,28 @@ function revisionProblems({ node, revision, lock }: NodeStatus, say: Say): reado
         ? `revision ${unfinished.to} was installed, but never confirmed`
         : `the installation of revision ${unfinished.to} was interrupted (${unfinished.state})`;
     const hint = `\`bootstrap apply --node ${node}\` completes it, \`bootstrap rollback --node ${node}\` undoes it`;
-    return [say('warning', 'unfinished', what, hint)];
+    return [problem('warning', 'unfinished', what, hint)];
   }
   if (wanted !== false || revision.current === undefined) return [];
   if (reverted) {
     const what = `it automatically rolled back revision ${reverted.revision} at ${reverted.at}: ${reverted.why}`;
-    return [say('warning', 'reverted', what, 'correct the cluster file, then `bootstrap plan` and `bootstrap apply`')];
+    return [
+      problem('warning', 'reverted', what, 'correct the cluster file, then `bootstrap plan` and `bootstrap apply`'),
+    ];
   }
   if (lock?.live) return [];
   const what = 'the cluster file has changes that are not applied';
-  return [say('warning', 'not-applied', what, '`bootstrap plan` shows them, `bootstrap apply` applies them')];
+  return [problem('warning', 'not-applied', what, '`bootstrap plan` shows them, `bootstrap apply` applies them')];
 }
 
 /** During an installation, files may belong to the old or the new revision. */
-function fileProblems({ node, role, drift, strays, revision }: NodeStatus, say: Say, { apply }: ClusterCondition) {
+function fileProblems({ node, role, drift, strays, revision }: NodeStatus, { apply }: ClusterCondition) {
   const problems: Problem[] = [];
   if (drift.length && !revision.unfinished) {
     const files = listed(drift.map(({ path, detail }) => `${path} (${detail})`));
     const what = `${count(drift.length, 'file')} changed since revision ${revision.current ?? '?'}: ${files}`;
     const hint = `${apply} restores the files; ${apply.replace('apply', 'plan')} shows the changes first`;
-    problems.push(say('warning', 'drift', what, hint));
+    problems.push(problem('warning', 'drift', what, hint));
   }
   const strayProblems = strays.map((path) => {
     const isCopy = role === 'control-plane' && POD_COMPONENTS.some((name) => basename(path).startsWith(name));
@@ -131,56 +132,58 @@ function fileProblems({ node, role, drift, strays, revision }: NodeStatus, say: 
       ? 'the kubelet may use this copy instead of the manifest'
       : 'unmanaged file in the manifests directory';
     const hint = `move it away on ${node}: the kubelet runs all files there, except hidden ones`;
-    return say(isCopy ? 'error' : 'warning', 'stray', `${what}: ${path}`, hint);
+    return problem(isCopy ? 'error' : 'warning', 'stray', `${what}: ${path}`, hint);
   });
   return [...problems, ...strayProblems];
 }
 
-function machineProblems({ node, disk, components }: NodeStatus, { contact, runtime }: NodeState, say: Say): Problem[] {
+function machineProblems({ node, disk, components }: NodeStatus, { contact, runtime }: NodeState): Problem[] {
   const problems: Problem[] = [];
   if (runtime?.problem !== undefined) {
     const service = /\bcrio\b/.test(runtime.problem) ? 'crio' : 'containerd';
     const what = `its container runtime does not respond, so no pod can start there: ${runtime.problem}`;
     problems.push(
-      say('error', 'runtime', what, `\`systemctl status ${service}\` on ${node} shows why; start it there`),
+      problem('error', 'runtime', what, `\`systemctl status ${service}\` on ${node} shows why; start it there`),
     );
   }
   const room = `free disk space on ${node}; \`df -h\` and \`crictl rmi --prune\` help`;
   if (disk && !disk.writable) {
     const hint = `a file system becomes read-only when its disk fails: \`dmesg\` and \`findmnt\` on ${node} show details`;
-    problems.push(say('error', 'disk', '/var/lib/bootstrap is not writable', hint));
+    problems.push(problem('error', 'disk', '/var/lib/bootstrap is not writable', hint));
   } else if (disk && disk.freeBytes < LOW_DISK) {
     const severity = disk.freeBytes < NO_DISK ? 'error' : 'warning';
-    problems.push(say(severity, 'disk', `only ${bytesInWords(disk.freeBytes)} are free on its disk`, room));
+    problems.push(problem(severity, 'disk', `only ${bytesInWords(disk.freeBytes)} are free on its disk`, room));
   }
   const kubelet = components.find(({ component }) => component === 'kubelet');
   if (contact.kind === 'reached' && kubelet?.state === 'ok' && !startsAtBoot(contact.facts.kubelet)) {
     const what = `kubelet.service is ${contact.facts.kubelet.enabled}: it does not start at boot`;
-    problems.push({ ...say('warning', 'boot', what, `\`systemctl enable kubelet\` on ${node}`), component: 'kubelet' });
+    problems.push(
+      problem('warning', 'boot', what, `\`systemctl enable kubelet\` on ${node}`, { component: 'kubelet' }),
+    );
   }
   return problems;
 }
 
-function backupProblems({ node, backup }: NodeStatus, say: Say): readonly Problem[] {
+function backupProblems({ node, backup }: NodeStatus): readonly Problem[] {
   if (!backup) return [];
   if (backup.problem) {
     const hint = `\`systemctl start bootstrap-backup\` on ${node} takes a new one; \`journalctl -u bootstrap-backup\` there shows details`;
-    return [say('warning', 'backup', `its last etcd snapshot failed: ${backup.problem}`, hint)];
+    return [problem('warning', 'backup', `its last etcd snapshot failed: ${backup.problem}`, hint)];
   }
   if (!backup.late) return [];
   const what = `${backup.at === undefined ? 'it has no etcd snapshot yet' : `its newest etcd snapshot is from ${backup.at}`}, and two were due since then`;
   const hint = `\`systemctl status bootstrap-backup.timer bootstrap-backup\` on ${node} shows why; \`systemctl restart bootstrap-backup.timer\` there starts the timer again`;
-  return [say('warning', 'backup', what, hint)];
+  return [problem('warning', 'backup', what, hint)];
 }
 
-function restoreProblems({ lock }: NodeStatus, { contact }: NodeState, say: Say): readonly Problem[] {
+function restoreProblems({ lock }: NodeStatus, { contact }: NodeState): readonly Problem[] {
   const restore = contact.kind === 'reached' ? begunRestore(contact.facts) : undefined;
   if (!restore || lock?.live) return [];
   const what =
     restore.state === 'awaited'
       ? `a new etcd cluster was created here, but the snapshot has not been restored (since ${restore.time})`
       : `an etcd restore was interrupted here (${restore.time})`;
-  return [say('error', 'unfinished', what, '`bootstrap recover` resumes it')];
+  return [problem('error', 'unfinished', what, '`bootstrap recover` resumes it')];
 }
 
 /** Components that fail if a different one on the same node does: processes use the API server of their own node. */
@@ -201,16 +204,16 @@ function componentProblems(status: NodeStatus, condition: ClusterCondition) {
   const missing = rest.filter(({ cause, component }) => cause === 'no-manifest' && component !== 'kubelet');
   if (missing.length > 1) {
     const hint = condition.nodesWithData.length ? lostHint(node) : `${condition.apply} restores them`;
-    problems.push(problem('error', 'component', `the manifests of ${namesOf(missing)} are missing`, hint, { node }));
+    problems.push(problem('error', 'component', `the manifests of ${namesOf(missing)} are missing`, hint));
     rest = rest.filter((each) => !missing.includes(each));
   }
   for (let first = rest[0]; first; first = rest[0]) {
     const root = first;
     const followers = rest.filter((each) => follows(each, root));
     const what = `${root.detail || root.state}${followers.length ? `; with it: ${namesOf(followers)}` : ''}`;
-    const hint = condition.expired && root.cause === 'not-well' ? EXPIRED : hintFor(status, root, condition);
+    const hint = condition.expired && root.cause === 'unhealthy' ? EXPIRED : hintFor(status, root, condition);
     const severity = RANK[root.state] > 1 ? 'error' : 'warning';
-    problems.push(problem(severity, 'component', what, hint, { node, component: root.component }));
+    problems.push(problem(severity, 'component', what, hint, { component: root.component }));
     rest = rest.filter((each) => each !== root && !followers.includes(each));
   }
   return problems;
@@ -245,7 +248,7 @@ function hintFor(
       return `this can take up to a minute; \`journalctl -u kubelet\` on ${node} shows the reason if it takes longer`;
     case 'no-space':
       return '`bootstrap etcd defrag` releases space, then `bootstrap etcd alarms --disarm` enables writes again; until then, the cluster is read-only';
-    case 'not-seen':
+    case 'unchecked':
       return 'run `bootstrap status` again when an API server responds';
     default:
   }
@@ -259,9 +262,6 @@ function hintFor(
 function logs(node: string, component: NodeComponent): string {
   return `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node} shows its log`;
 }
-
-/** etcd warns above this limit: "the clock difference against peer … is too high" (rafthttp, probing_status.go). */
-const CLOCK_WARNING_MS = 1000;
 
 /**
  * The difference between the node's clock and this machine's. The node's clock was read at some time between sending and

@@ -29,7 +29,10 @@ import {
 export function statusOf(observed: ClusterObservation, bundles: readonly NodeFiles[], now: number): Status {
   const there = new Map(observed.nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
   const wanted = new Map(bundles.map((bundle) => [bundle.node, keepingFirstFlags(bundle, there.get(bundle.node))]));
-  const nodes = observed.nodes.map((node) => nodeStatus(node, observed.etcd, wanted.get(node.node), now));
+  const pairs = observed.nodes.map(
+    (node) => [nodeStatus(node, observed.etcd, wanted.get(node.node), now), node] as const,
+  );
+  const nodes = pairs.map(([status]) => status);
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
   const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
@@ -43,14 +46,9 @@ export function statusOf(observed: ClusterObservation, bundles: readonly NodeFil
     ...(applied ? [] : [nothingApplied(observed.nodes)]),
     ...trustProblems(observed),
     ...(etcd && applied ? etcdProblems(etcd, observed.nodes.some(isReached), expired.size > 0) : []),
-    ...observed.nodes.flatMap((node, i) => {
-      const status = nodes[i];
-      return status
-        ? nodeProblems(status, node, conditionFor(observed, node, expired.has(node.node))).filter(
-            ({ code }) => applied || code !== 'never-applied',
-          )
-        : [];
-    }),
+    ...pairs
+      .flatMap(([status, node]) => nodeProblems(status, node, conditionFor(observed, node, expired.has(node.node))))
+      .filter(({ code }) => applied || code !== 'never-applied'),
     ...certificateProblems(certificates, observed.nodes, now),
     ...clockProblems(clocks),
     ...versions,

@@ -6,6 +6,7 @@ import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeNetwork } from '../network/probe.ts';
 import type { NodeComponent } from '../node-state.ts';
+import type { ClusterProblem } from '../problem.ts';
 import type { EtcdMemberView } from '../quorum.ts';
 import type { Verdict } from './components.ts';
 
@@ -173,14 +174,9 @@ export type ProblemCode =
   | 'kubelet-certificate'
   | 'kubelet-version';
 
-export interface Problem {
-  readonly severity: 'error' | 'warning';
+export interface Problem extends ClusterProblem {
   readonly code: ProblemCode;
-  /** Undefined for problems of the entire cluster. */
-  readonly node?: string | undefined;
   readonly component?: NodeComponent | undefined;
-  readonly what: string;
-  readonly hint: string;
 }
 
 export function problem(

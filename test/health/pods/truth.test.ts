@@ -39,7 +39,7 @@ describe('a pod by file', () => {
         node: 'cp1',
         pod: 'default/static-web',
         what: 'is declared, but not applied yet',
-        todo: '`bootstrap apply --node cp1`',
+        hint: '`bootstrap apply --node cp1`',
       },
     ]);
   });
@@ -242,7 +242,7 @@ describe('a stopped pod', () => {
     const ending = node({ index: kept, files: kept, manifests: [] });
     const { problems } = truth({ pods, nodes: [ending], mirrors: { kind: 'silent', why: 'no route' } });
     expect(problems).toMatchObject([
-      { todo: 'a kubelet removes pods only after it has connected to the API once; restore that first' },
+      { hint: 'a kubelet removes pods only after it has connected to the API once; restore that first' },
     ]);
   });
 

@@ -81,7 +81,7 @@ function problemsOf(row: PodRow, problems: readonly PodProblem[]): readonly Data
   return problems.filter(({ node, pod }) => node === row.node && pod === row.pod).map(problemData);
 }
 
-const problemData = ({ code, what, todo }: Omit<PodProblem, 'node' | 'pod'>) => ({ code, what, todo });
+const problemData = ({ code, what, hint }: Omit<PodProblem, 'node' | 'pod'>) => ({ code, what, todo: hint });
 
 /** If there are more rows, healthy pods are summarized. */
 const MOST_ROWS = 40;
@@ -94,7 +94,7 @@ export function listText(truth: PodComparison, now: number, io: TextOptions): st
   return [
     ...(rows.length ? [...podTable(shown, now), ...rest] : wrap(none, io)),
     ...notes.flatMap((note) => wrap(note, io.columns, 'note: ', 6)),
-    ...(problems.length ? podProblemLines(problems, io) : rows.length ? [io.color.green('No problems found.')] : []),
+    ...(problems.length ? problemLines(problems, io) : rows.length ? [io.color.green('No problems found.')] : []),
   ].join('\n');
 }
 
@@ -159,12 +159,6 @@ function labelsText({ mirror }: PodRow): string {
   return labels.map(([key, value]) => `${key}=${value}`).join(',');
 }
 
-const podProblemLines = (problems: readonly PodProblem[], io: TextOptions): readonly string[] =>
-  problemLines(
-    problems.map(({ node, pod: subject, what, todo }) => ({ node, subject, what, todo })),
-    io,
-  );
-
 /** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
 export async function showPod(options: CommonOptions, name: string): Promise<number> {
   const site = await openPods(options);
@@ -198,7 +192,7 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
     nodes: rows.map((row) => ({ ...rowData(row), problems: problemsOf(row, problems) })),
   };
   io.result(data, () =>
-    [yamlText({ ...shown, nodes: rows.map(rowData) }), ...(problems.length ? podProblemLines(problems, io) : [])].join(
+    [yamlText({ ...shown, nodes: rows.map(rowData) }), ...(problems.length ? problemLines(problems, io) : [])].join(
       '\n',
     ),
   );
