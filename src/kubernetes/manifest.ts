@@ -45,11 +45,6 @@ export function fullName(object: JsonMap): string {
   return namespace ? `${namespace}/${nameOf(object)}` : nameOf(object);
 }
 
-/** Decodes a base64 value, as in caBundle and Secrets. */
-export function decodedAt(object: Json | undefined, ...keys: readonly (string | number)[]): string {
-  return Buffer.from(textAt(object, ...keys), 'base64').toString('utf8');
-}
-
 /** The container of a component in its pod: the one with its name, or the first. */
 export function containerOf(pod: JsonMap, component: string): JsonMap | undefined {
   const containers = listAt(pod, 'spec', 'containers').filter(isMap);

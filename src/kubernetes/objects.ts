@@ -37,6 +37,7 @@ export type ApiEvent = Wire<models.CoreV1Event>;
 export type ApiService = Wire<models.V1APIService>;
 export type CustomResourceDefinition = Wire<models.V1CustomResourceDefinition>;
 export type WebhookConfiguration = Wire<models.V1ValidatingWebhookConfiguration>;
+export type TokenRequest = Wire<models.AuthenticationV1TokenRequest>;
 export type TokenReview = Wire<models.V1TokenReview>;
 export type NodeTaint = Wire<models.V1Taint>;
 export type Toleration = Wire<models.V1Toleration>;

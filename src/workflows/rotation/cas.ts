@@ -11,7 +11,7 @@ import type { Pem } from '../../util/secret.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
 import { type RotationContext, workersBehind } from './context.ts';
-import { type RotationFinding, rejectBlocking, resolveFindings } from './findings.ts';
+import { findingText, isBlocking, type RotationFinding, rejectBlocking, resolveFindings } from './findings.ts';
 import { POD_UPDATE_MS } from './pod-findings.ts';
 import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
 import type { CaPair } from './trust-findings.ts';
@@ -83,8 +83,8 @@ async function surveyUntilStable(context: RotationContext, survey: Survey) {
   const look = async () => {
     const input = await surveyInput(context);
     findings = input.kubernetes || input.frontProxy ? await survey(input) : [];
-    const pending = findings.filter(({ kind, severity }) => severity === 'blocks' && TRANSIENT.has(kind));
-    return checkResult(pending.map(({ object, what }) => `${object}: ${what}`));
+    const pending = findings.filter((finding) => isBlocking(finding) && TRANSIENT.has(finding.kind));
+    return checkResult(pending.map(findingText));
   };
   const onPending = ([first = '']: readonly string[]) =>
     run.waiting(`waiting up to ${TRANSIENT_SECONDS} s for the control plane to update it: ${first}`);
@@ -103,8 +103,8 @@ async function surveyInput(context: RotationContext): Promise<SurveyInput> {
     frontProxy: caPair(context, 'front-proxy'),
     // pods older than the rotation trust the old CA, which is kept
     trustedSince: isRollback(journal) ? 0 : bothTrustedSince(journal),
-    takenAlong: allNodes(cluster).flatMap(({ name }) => (behind.includes(name) ? [] : [name])),
-    leftBehind: behind,
+    updatedNodes: allNodes(cluster).flatMap(({ name }) => (behind.includes(name) ? [] : [name])),
+    workersBehind: behind,
     now: Date.now(),
     signal: run.signal,
   };
@@ -127,9 +127,13 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
   const uncertified = await findMissingServingCertificates(context.connections, pair.fresh, context.run.signal);
   return [...uncertified].flatMap(([node, why]) => {
     if (own.has(node)) return [];
-    const what = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
+    const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
     const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';
-    return kubeletFinding(node, what, `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`);
+    return kubeletFinding(
+      node,
+      message,
+      `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`,
+    );
   });
 }
 

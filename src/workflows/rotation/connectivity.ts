@@ -1,7 +1,9 @@
 import { randomBytes } from 'node:crypto';
+import { bodyOf } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer, leasePath } from '../../health/node-client.ts';
+import { PATHS, type Status } from '../../kubernetes/objects.ts';
 import { readCertificate } from '../../pki/certificate.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
@@ -11,7 +13,6 @@ import { CAS } from '../../pki/rotation/phases.ts';
 import { issueClient } from '../../pki/x509.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { errorText } from '../../util/errors.ts';
-import { textAt } from '../../util/json.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import { count } from '../../util/text.ts';
 import type { RotationContext } from './context.ts';
@@ -19,7 +20,6 @@ import {
   ANSWER_SECONDS,
   ConnectivityError,
   type ConnectivityInput,
-  type Server,
   serversOf,
   TEST_USER,
   withApiServer,
@@ -101,14 +101,14 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
   const options = { seconds: ANSWER_SECONDS, signal };
   return withApiServer(nodeClients).flatMap(({ node, api }): readonly ConnectivityCheck[] => {
     const kubelet = async () => {
-      const path = `/api/v1/nodes/${encodeURIComponent(node.toLowerCase())}/proxy/healthz`;
-      const { status, text, body } = await (await api()).request('GET', path, { ...options, fresh: true });
-      if (status === 200 && text.trim() === 'ok') return;
-      const message = textAt(body, 'message');
-      throw new ConnectivityError(`gets ${status}${message && `: ${message}`}`);
+      const path = `${PATHS.nodes.named(node.toLowerCase())}/proxy/healthz`;
+      const answer = await (await api()).request('GET', path, { ...options, fresh: true });
+      if (answer.status === 200 && answer.text.trim() === 'ok') return;
+      const message = bodyOf<Status>(answer)?.message ?? '';
+      throw new ConnectivityError(`gets ${answer.status}${message && `: ${message}`}`);
     };
     // a single object is always read from etcd, with quorum; /readyz of 1.36 does not check etcd
-    const etcd = async () => (await api()).get('/api/v1/namespaces/kube-system', options);
+    const etcd = async () => (await api()).get(PATHS.namespaces.named('kube-system'), options);
     return [
       { name: `apiserver of ${node} → kubelet of ${node}`, act: kubelet },
       { name: `apiserver of ${node} → etcd`, act: etcd },
@@ -131,11 +131,12 @@ type LeaseMemory = Map<string, string>;
 function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput, seen: LeaseMemory) {
   const apiServers = withApiServer(nodeClients);
   if (!apiServers.length) return [];
-  const lease = (from: string, path: string, fresh: number): ConnectivityCheck => ({
+  const lease = (from: string, fresh: number, name: string, namespace?: string): ConnectivityCheck => ({
     name: `${from} → apiserver`,
     act: async () => {
+      const path = leasePath(name, namespace);
       const found = await firstAnswer(apiServers, (api) => api.get(path, { seconds: ANSWER_SECONDS, signal }));
-      const renewed = textAt(found, 'spec', 'renewTime');
+      const renewed = found?.spec?.renewTime;
       if (!renewed) throw new ConnectivityError('has no Lease there');
       const first = seen.get(path);
       if (first === undefined) seen.set(path, renewed);
@@ -155,10 +156,10 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
       };
       return { name: `${name} of ${nodeClient.node} → itself`, act };
     });
-    return [lease(`leading ${name}`, leasePath(`kube-${name}`, 'kube-system'), LEADER_LEASE_MS), ...health];
+    return [lease(`leading ${name}`, LEADER_LEASE_MS, `kube-${name}`, 'kube-system'), ...health];
   };
   return [
-    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, leasePath(node), KUBELET_LEASE_MS)),
+    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, KUBELET_LEASE_MS, node)),
     ...component('controllerManager', 'controller-manager'),
     ...component('scheduler', 'scheduler'),
   ];
@@ -218,10 +219,10 @@ export async function checkOldClients(
   input: ConnectivityInput,
   old: readonly OldAuthority[],
 ): Promise<readonly OldClientCheck[]> {
-  return (await Promise.all(old.map((authority) => refusals(input, authority)))).flat();
+  return (await Promise.all(old.map((authority) => checkOldAuthority(input, authority)))).flat();
 }
 
-async function refusals(
+async function checkOldAuthority(
   input: ConnectivityInput,
   { name: authority, certificate, key }: OldAuthority,
 ): Promise<readonly OldClientCheck[]> {
@@ -244,13 +245,13 @@ async function refusals(
         const seen = `cannot be tested, because a valid one is rejected too: ${problemIn(error)}`;
         return { authority, to, outcome: 'unknown', seen };
       }
-      return { authority, to, ...(await refusal(() => connect(pair), input.signal)) };
+      return { authority, to, ...(await tryOldClient(() => connect(pair), input.signal)) };
     }),
   );
 }
 
-async function refusal(
-  connect: () => ReturnType<Server['connect']>,
+async function tryOldClient(
+  connect: () => Promise<string>,
   signal: AbortSignal,
 ): Promise<Pick<OldClientCheck, 'outcome' | 'seen'>> {
   try {

@@ -1,11 +1,12 @@
 import { randomBytes } from 'node:crypto';
 import { basename, dirname } from 'node:path/posix';
 import { isDeepStrictEqual } from 'node:util';
-import { type ApiClient, isSuccess, reasonOf } from '../../clients/api-client.ts';
+import { type ApiClient, bodyOf, isSuccess, reasonOf } from '../../clients/api-client.ts';
 import { requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
+import { fullName, nameOf } from '../../kubernetes/manifest.ts';
+import type { ApiObject } from '../../kubernetes/objects.ts';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import {
@@ -27,7 +28,6 @@ import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts'
 import { collectionOf } from '../../rollout/objects/discovery.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
 import { encryptsItself, keepReading, providersOn, rejectUnread, storedIn, unreadBy } from '../encryption-status.ts';
@@ -51,8 +51,8 @@ export async function prepareEncryption(run: RotationRun): Promise<Journal['encr
     throw new BootstrapError('refused', message, { hint });
   }
   const from = await withControlPlane(run, rendered, [], async (connections) => {
-    const present = await presentWriting(run, connections);
-    await rejectUnknown(connections, cluster.encryption);
+    const present = await readEncryption(run, connections);
+    await rejectUnknownResources(connections, cluster.encryption);
     return present;
   });
   return encryptionBetween(from, cluster.encryption, store);
@@ -72,13 +72,13 @@ export async function encryptionBetween(
   const key = settings && !settings.kms ? await makeKey(store, randomBytes) : undefined;
   const to = settings && (await writingOf(settings, store, randomBytes, key));
   const encryption = { ...(from && { from }), ...(to && { to }) };
-  rejectTwice(encryption);
+  rejectRepeatedPlugin(encryption);
   if (to) await takeUp(store, to);
   return encryption;
 }
 
 /** @throws BootstrapError `refused` if the API has no such resource: the name may be misspelled or lack its group */
-async function rejectUnknown(connections: Connections, wanted: readonly EncryptionSettings[]): Promise<void> {
+async function rejectUnknownResources(connections: Connections, wanted: readonly EncryptionSettings[]): Promise<void> {
   const resources = wanted.flatMap((settings) => settings.resources);
   if (!resources.length) return;
   await refreshAll(connections);
@@ -91,7 +91,7 @@ async function rejectUnknown(connections: Connections, wanted: readonly Encrypti
   }
 }
 
-async function presentWriting(run: RotationRun, connections: Connections): Promise<ResourceEncryption | undefined> {
+async function readEncryption(run: RotationRun, connections: Connections): Promise<ResourceEncryption | undefined> {
   const present = await providersOn(connections.controlPlane);
   const [lists = new Map()] = present;
   const written = [...lists].filter(([, [writer]]) => writer !== IDENTITY);
@@ -137,7 +137,7 @@ async function rejectUnreadable(
 }
 
 /** kube-apiserver rejects a file with the same KMS plugin name twice, and each list of providers has its own section in the file. */
-function rejectTwice(encryption: NonNullable<Journal['encryption']>): void {
+function rejectRepeatedPlugin(encryption: NonNullable<Journal['encryption']>): void {
   const now = new Date();
   const first = beginJournal(['encryption'], now, encryption);
   const isTwice = (['trust', 'encrypt'] as const).some((phase) => {
@@ -167,9 +167,11 @@ export function findUnreadableData({ run, rendered, connections }: RotationConte
 /** Waits until all kube-apiservers use the files of this phase. @param plugin a KMS plugin whose current key they must use too */
 export async function awaitKeysLoaded(context: RotationContext, plugin?: string): Promise<void> {
   const { run } = context;
-  const unasked = plugin === undefined ? () => undefined : trackKmsQueries(plugin);
+  const checkKms = plugin === undefined ? () => undefined : trackKmsQueries(plugin);
   // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
-  await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 3000 }, () => notLoaded(context, unasked)));
+  await awaitPhaseChecks(run, (options) =>
+    poll({ ...options, pauseMs: 3000 }, () => findPendingServers(context, checkKms)),
+  );
   run.note('all API servers use the new encryption keys');
 }
 
@@ -206,26 +208,27 @@ export async function encryptionMetrics(api: ApiClient, signal?: AbortSignal): P
 
 /** Since 1.34, kube-apiserver reports the hash of its current file (apiserver, encryptionconfig/metrics). */
 const REPORTS_HASH_SINCE_MINOR = 34;
-const LOADED = /^apiserver_encryption_config_controller_last_config_info\{[^}]*\bhash="sha256:([0-9a-f]+)"/m;
+const LOADED_HASH = /^apiserver_encryption_config_controller_last_config_info\{[^}]*\bhash="sha256:([0-9a-f]+)"/m;
 /** Older versions only report when they last reloaded the file, successfully or not. */
-const READ = /^apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
+const RELOAD_TIMES =
+  /^apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
 
 /** Whether a kube-apiserver uses a file, according to its metrics. @param wanted SHA-256 of the file */
 export function usesConfig(metrics: string, minor: number, wanted: string): boolean {
-  if (minor >= REPORTS_HASH_SINCE_MINOR) return LOADED.exec(metrics)?.[1] === wanted;
+  if (minor >= REPORTS_HASH_SINCE_MINOR) return LOADED_HASH.exec(metrics)?.[1] === wanted;
   // if a new KMS plugin in the file is unhealthy, the previous file stays in use
-  return !lastOf(metrics, READ)?.labels.includes('status="failure"');
+  return !latestSample(metrics, RELOAD_TIMES)?.labels.includes('status="failure"');
 }
 
 /** The sample with the latest timestamp, and its labels. */
-function lastOf(metrics: string, moments: RegExp, having = '') {
+function latestSample(metrics: string, moments: RegExp, having = '') {
   return [...metrics.matchAll(moments)]
     .map(([, labels = '', time]) => ({ labels, time: Number(time) }))
     .filter(({ labels }) => labels.includes(having))
     .sort((a, b) => b.time - a.time)[0];
 }
 
-async function notLoaded({ connections, run, journal }: RotationContext, unasked: Missing) {
+async function findPendingServers({ connections, run, journal }: RotationContext, checkKms: Missing) {
   const { version } = run.loaded.cluster;
   const left = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
   const pending = connections.controlPlane.map(async ({ name, bundle }) => {
@@ -237,7 +240,7 @@ async function notLoaded({ connections, run, journal }: RotationContext, unasked
       const api = await connections.nodeClients.get(name)?.api();
       const text = api ? await encryptionMetrics(api, run.signal) : '';
       // call it even if the file is not loaded yet, since it compares with the first sample
-      const missing = unasked(name, text);
+      const missing = checkKms(name, text);
       if (!usesConfig(text, version.minor, sha256(file.content)))
         return [`${name}: its API server reloads the file every minute, and only if its KMS plugins are healthy`];
       return missing === undefined ? [] : [`${name}: ${missing}`];
@@ -249,7 +252,7 @@ async function notLoaded({ connections, run, journal }: RotationContext, unasked
 }
 
 /** The times at which a kube-apiserver queried the key ID of its KMS plugin, by its own clock (apiserver, envelope/metrics). */
-const ASKED = /^apiserver_envelope_encryption_key_id_hash_status_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
+const KMS_QUERY_TIMES = /^apiserver_envelope_encryption_key_id_hash_status_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
 
 /**
  * A kube-apiserver queries the key ID of its KMS plugin once a minute. Until then, it considers objects with the previous key up
@@ -260,7 +263,7 @@ export function trackKmsQueries(plugin: string): Missing {
   const first = new Map<string, number>();
   const keys = new Map<string, string | undefined>();
   return (node, metrics) => {
-    const last = lastOf(metrics, ASKED, `provider_name="${plugin}"`);
+    const last = latestSample(metrics, KMS_QUERY_TIMES, `provider_name="${plugin}"`);
     const since = first.get(node) ?? last?.time ?? 0;
     first.set(node, since);
     if (!last || last.time === since)
@@ -284,28 +287,27 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     run.note(`${resource}: the API does not have this resource`);
     return;
   }
-  const objects = await api.list(collection, { signal, seconds: 60, metadataOnly: true });
+  const objects = await api.list<ApiObject>(collection, { signal, seconds: 60, metadataOnly: true });
   const [base, name] = [dirname(collection), basename(collection)];
-  const refused: string[] = [];
+  const failed: string[] = [];
   let [done, written] = [0, 0];
   await mapConcurrent(objects, async (object) => {
-    const namespace = textAt(object, 'metadata', 'namespace');
+    const { namespace = '', resourceVersion = '' } = object.metadata ?? {};
     const path = `${base}/${namespace && `namespaces/${namespace}/`}${name}/${encodeURIComponent(nameOf(object))}`;
-    const resourceVersion = textAt(object, 'metadata', 'resourceVersion');
     const [contentType, query] = ['application/merge-patch+json', { fieldManager: 'bootstrap' }];
     const request = { contentType, query, body: { metadata: { resourceVersion } } };
     const retry = retryFor(run.settings.times.proofSeconds, signal);
     const answer = await requestWithRetry(api, 'PATCH', path, request, retry);
     // 404: it was deleted; 409: another client has updated it, which also rewrites it
     if (!isSuccess(answer) && answer.status !== 404 && answer.status !== 409)
-      refused.push(`${[namespace, nameOf(object)].filter(Boolean).join('/')} (${reasonOf(answer)})`);
-    if (isSuccess(answer) && textAt(answer.body, 'metadata', 'resourceVersion') !== resourceVersion) written += 1;
+      failed.push(`${fullName(object)} (${reasonOf(answer)})`);
+    if (isSuccess(answer) && bodyOf<ApiObject>(answer)?.metadata?.resourceVersion !== resourceVersion) written += 1;
     done += 1;
     run.waiting(`${resource}: ${done} of ${objects.length} checked`);
   });
   run.waiting('');
-  if (refused.length) {
-    const message = `the API server could not rewrite ${count(refused.length, 'object')} of ${resource}: ${listed(refused)}`;
+  if (failed.length) {
+    const message = `the API server could not rewrite ${count(failed.length, 'object')} of ${resource}: ${listed(failed)}`;
     const hint = 'they still need the old key, which is kept. Fix or delete them, and run the same command again';
     throw new BootstrapError('failed', message, { hint });
   }

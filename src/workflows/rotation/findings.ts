@@ -1,10 +1,13 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import type { Workload } from '../../health/workload-rollout.ts';
+import type { ApiPath } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { Phase } from '../../pki/rotation/phases.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import type { JsonMap } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
 import type { RotationContext } from './context.ts';
-import { restartWorkloads } from './restart-workloads.ts';
+import { restartWorkloads, workloadLabel } from './restart-workloads.ts';
 import { waitUntil } from './wait.ts';
 
 /** In the order of the output. */
@@ -21,31 +24,47 @@ const KINDS = [
   'pods',
 ] as const;
 
-/** Something that a rotation cannot update itself and that would or might lose its connection. */
-export interface RotationFinding {
+/**
+ * Something that a rotation cannot update itself and that would (`error`) or might (`warning`) lose its connection. The message
+ * follows the name of the object: `trusts only the old CA`.
+ */
+export interface RotationFinding extends Required<Pick<Diagnostic, 'severity' | 'message' | 'hint'>> {
   readonly kind: (typeof KINDS)[number];
   /** `ConfigMap default/kube-root-ca.crt`, `Node worker1`. */
   readonly object: string;
-  /** Follows the name of the object: `trusts only the old CA`. */
-  readonly what: string;
-  /** What to do about it. Commands are in backquotes. */
-  readonly remedy: string;
-  /** `blocks`: it would stop working if the rotation continued. `tells`: information for the user. */
-  readonly severity: 'blocks' | 'tells';
   /** The workload whose restart resolves it. */
   readonly workload?: Workload;
 }
 
+export interface ApiReader {
+  readonly api: ApiClient;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** @param limit page size */
+export function list<T extends JsonMap>(
+  { api, signal }: ApiReader,
+  path: ApiPath<T>,
+  limit: number,
+  fieldSelector?: string,
+) {
+  return api.list(path, { query: { limit, fieldSelector }, seconds: 30, signal });
+}
+
+export const isBlocking = ({ severity }: RotationFinding): boolean => severity === 'error';
+
+export const findingText = ({ object, message }: RotationFinding): string => `${object}: ${message}`;
+
 /** Sorts by kind, then by object. */
 export function sortFindings(findings: readonly RotationFinding[]): readonly RotationFinding[] {
   const rank = ({ kind }: RotationFinding) => KINDS.indexOf(kind);
-  const text = ({ object, what }: RotationFinding) => `${object} ${what}`;
+  const text = ({ object, message }: RotationFinding) => `${object} ${message}`;
   return [...findings].sort((a, b) => rank(a) - rank(b) || (text(a) < text(b) ? -1 : text(a) > text(b) ? 1 : 0));
 }
 
 export function workloadsOf(findings: readonly RotationFinding[]): readonly Workload[] {
   const all = findings.flatMap(({ workload }) => workload ?? []);
-  return [...new Map(all.map((each) => [`${each.kind} ${each.namespace}/${each.name}`, each])).values()];
+  return [...new Map(all.map((each) => [workloadLabel(each), each])).values()];
 }
 
 /**
@@ -66,7 +85,7 @@ export async function resolveFindings(
     await waitUntil(run, since, 'pods that start later get both CAs');
     findings = await look();
   }
-  const workloads = workloadsOf(findings.filter(({ severity }) => severity === 'blocks'));
+  const workloads = workloadsOf(findings.filter(isBlocking));
   if (workloads.length && settings.restartWorkloads) {
     const names = workloads.map(({ namespace, name }) => `${namespace}/${name}`);
     run.note(`restarting ${count(workloads.length, 'workload')}: ${names.join(', ')}`);
@@ -80,16 +99,16 @@ export async function resolveFindings(
     for (const line of unready) run.warn(line);
     findings = await look();
   }
-  const told = settings.acceptLosses ? findings : findings.filter(({ severity }) => severity === 'tells');
-  for (const { object, what, remedy } of told) run.warn(`${object}: ${what}`, remedy);
+  for (const finding of findings)
+    if (settings.acceptLosses || !isBlocking(finding)) run.warn(findingText(finding), finding.hint);
   rejectBlocking(context, next, findings);
-  return findings.filter(({ severity }) => severity === 'blocks');
+  return findings.filter(isBlocking);
 }
 
 export function rejectBlocking({ run }: RotationContext, next: Phase, findings: readonly RotationFinding[]): void {
-  const blocking = findings.filter(({ severity }) => severity === 'blocks');
+  const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
-  const lines = blocking.flatMap(({ object, what, remedy }) => [`  ${object}: ${what}`, `    ${remedy}`]);
+  const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
   const restart = workloadsOf(blocking).length ? '; --restart-workloads restarts the pods' : '';
   const message = [`phase ${next} was not started, because these would lose access:`, ...lines].join('\n');
   const hint = `fix this and run the same command again${restart}; --accept-losses continues anyway`;

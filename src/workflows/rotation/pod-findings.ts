@@ -1,10 +1,20 @@
 import type { Workload } from '../../health/workload-rollout.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import { controllerOf } from '../../kubernetes/objects.ts';
-import { below, isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
+import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/objects.ts';
 import { count, listed } from '../../util/text.ts';
-import type { RotationFinding } from './findings.ts';
+import { type ApiReader, list, type RotationFinding } from './findings.ts';
+import { workloadLabel } from './restart-workloads.ts';
 import { ROOT_CA } from './trust-findings.ts';
+
+/** The objects that may have a token or the CA of the API, and the ReplicaSets between pods and their Deployments. */
+export async function listApiClients(reader: ApiReader) {
+  const [tokenSecrets, pods, replicaSets] = await Promise.all([
+    list(reader, PATHS.secrets.all, 200, 'type=kubernetes.io/service-account-token'),
+    list(reader, PATHS.pods.all, 100),
+    list(reader, PATHS.replicaSets.all, 200),
+  ]);
+  return { tokenSecrets, pods, replicaSets };
+}
 
 /**
  * Milliseconds after which every new pod gets a changed kube-root-ca.crt. The kubelet updates running pods with each sync, which
@@ -19,71 +29,65 @@ export const POD_UPDATE_MS = 120_000;
  * @param startedBefore milliseconds since 1970: containers that started earlier have loaded only the old CA
  */
 export function podFindings(
-  pods: readonly JsonMap[],
-  replicaSets: readonly JsonMap[],
+  pods: readonly Pod[],
+  replicaSets: readonly ReplicaSet[],
   tokenSecrets: ReadonlySet<string>,
   startedBefore: number,
 ): readonly RotationFinding[] {
   // after a rolling restart, the old pods may still be terminating
-  const kept = pods.filter((pod) => !textAt(pod, 'metadata', 'deletionTimestamp'));
+  const kept = pods.filter((pod) => !pod.metadata?.deletionTimestamp);
   const old = kept.filter((pod) => hasOldContainer(pod, tokenSecrets, startedBefore));
   return byOwner(old, replicaSets, (owner, names) => {
     const which = owner.kind === 'Pod' ? '' : `${count(names.length, 'pod')} (${listed(names)}) `;
     const verb = names.length === 1 ? 'has' : 'have';
     return {
-      what: `${which}${verb} been running since before both CAs were trusted; clients older than client-go 0.36 read the CA only at startup`,
-      remedy: restartCommand(owner, names),
+      message: `${which}${verb} been running since before both CAs were trusted; clients older than client-go 0.36 read the CA only at startup`,
+      hint: restartCommand(owner, names),
     };
   });
 }
 
-/** Creates one finding for all pods of the same workload. @param say called with the sorted pod names and the pods */
+/** Creates one finding for all pods of the same workload. @param describe called with the sorted pod names and the pods */
 export function byOwner(
-  pods: readonly JsonMap[],
-  replicaSets: readonly JsonMap[],
-  say: (owner: Owner, names: readonly string[], pods: readonly JsonMap[]) => Pick<RotationFinding, 'what' | 'remedy'>,
+  pods: readonly Pod[],
+  replicaSets: readonly ReplicaSet[],
+  describe: (owner: Owner, names: readonly string[], pods: readonly Pod[]) => Pick<RotationFinding, 'message' | 'hint'>,
 ): readonly RotationFinding[] {
-  const groups = new Map<string, { readonly owner: Owner; readonly pods: JsonMap[] }>();
+  const groups = new Map<string, { readonly owner: Owner; readonly pods: Pod[] }>();
   for (const pod of pods) {
     const owner = ownerOf(pod, replicaSets);
-    const object = `${owner.kind} ${owner.namespace}/${owner.name}`;
-    const group = groups.get(object) ?? { owner, pods: [] };
-    groups.set(object, group);
+    const group = groups.get(workloadLabel(owner)) ?? { owner, pods: [] };
+    groups.set(workloadLabel(owner), group);
     group.pods.push(pod);
   }
-  return [...groups].map(([object, group]) => {
-    const workload = workloadOf(group.owner);
-    const names = group.pods.map(nameOf).sort();
-    const said = say(group.owner, names, group.pods);
-    return { kind: 'pods', object, ...said, severity: 'blocks', ...(workload && { workload }) };
+  return [...groups].map(([object, { owner, pods: own }]) => {
+    const workload = workloadOf(owner);
+    const texts = describe(owner, own.map(nameOf).sort(), own);
+    return { kind: 'pods', object, ...texts, severity: 'error', ...(workload && { workload }) };
   });
 }
 
 /** A restarted container loads the CA again, so each container is checked. */
-function hasOldContainer(pod: JsonMap, tokenSecrets: ReadonlySet<string>, startedBefore: number): boolean {
-  const volumes = new Set(
-    listAt(pod, 'spec', 'volumes')
-      .filter((volume) => holdsCredentials(volume, textAt(pod, 'metadata', 'namespace'), tokenSecrets))
-      .map((volume) => textAt(volume, 'name')),
+function hasOldContainer(
+  { metadata, spec = {}, status = {} }: Pod,
+  tokenSecrets: ReadonlySet<string>,
+  startedBefore: number,
+): boolean {
+  const isTokenSecret = (name: string | undefined) => tokenSecrets.has(`${metadata?.namespace}/${name}`);
+  const withCredentials = (spec.volumes ?? []).filter(
+    ({ configMap, secret, projected }) =>
+      configMap?.name === ROOT_CA ||
+      isTokenSecret(secret?.secretName) ||
+      projected?.sources?.some(
+        (each) => each.serviceAccountToken || each.configMap?.name === ROOT_CA || isTokenSecret(each.secret?.name),
+      ),
   );
-  if (!volumes.size) return false;
-  const started = new Map(
-    ['containerStatuses', 'initContainerStatuses']
-      .flatMap((field) => listAt(pod, 'status', field))
-      .map((status) => [textAt(status, 'name'), Date.parse(textAt(status, 'state', 'running', 'startedAt'))]),
-  );
-  return ['containers', 'initContainers']
-    .flatMap((field) => listAt(pod, 'spec', field))
-    .filter((container) => listAt(container, 'volumeMounts').some((mount) => volumes.has(textAt(mount, 'name'))))
-    .some((container) => (started.get(textAt(container, 'name')) ?? Number.NaN) < startedBefore);
-}
-
-function holdsCredentials(volume: Json, namespace: string, tokenSecrets: ReadonlySet<string>): boolean {
-  const isSource = (source: Json): boolean =>
-    isMap(below(source, 'serviceAccountToken')) ||
-    textAt(source, 'configMap', 'name') === ROOT_CA ||
-    tokenSecrets.has(`${namespace}/${textAt(source, 'secret', 'secretName') || textAt(source, 'secret', 'name')}`);
-  return isSource(volume) || listAt(volume, 'projected', 'sources').some(isSource);
+  const volumes = new Set(withCredentials.map(({ name }) => name));
+  const statuses = [...(status.containerStatuses ?? []), ...(status.initContainerStatuses ?? [])];
+  const started = new Map(statuses.map(({ name, state }) => [name, state?.running?.startedAt]));
+  return [...(spec.containers ?? []), ...(spec.initContainers ?? [])]
+    .filter(({ volumeMounts }) => volumeMounts?.some(({ name }) => volumes.has(name)))
+    .some(({ name }) => Date.parse(started.get(name) ?? '') < startedBefore);
 }
 
 /** The controller of a pod, or the pod itself if it has none. */
@@ -96,15 +100,13 @@ interface Owner {
 const WORKLOADS: readonly string[] = ['Deployment', 'DaemonSet', 'StatefulSet'] satisfies readonly Workload['kind'][];
 
 /** Resolves a ReplicaSet to its own controller. */
-function ownerOf(pod: JsonMap, replicaSets: readonly JsonMap[]): Owner {
-  const namespace = textAt(pod, 'metadata', 'namespace');
-  const controller = controllerOf(pod);
-  if (!controller) return { kind: 'Pod', namespace, name: nameOf(pod) };
-  const owner = { kind: textAt(controller, 'kind'), namespace, name: textAt(controller, 'name') };
-  if (owner.kind !== 'ReplicaSet') return owner;
-  const replicaSet = replicaSets.find((one) => fullName(one) === `${namespace}/${owner.name}`);
-  const above = replicaSet && controllerOf(replicaSet);
-  return above ? { kind: textAt(above, 'kind'), namespace, name: textAt(above, 'name') } : owner;
+function ownerOf(pod: Pod, replicaSets: readonly ReplicaSet[]): Owner {
+  const namespace = pod.metadata?.namespace ?? '';
+  const direct = controllerOf(pod) ?? { kind: 'Pod', name: nameOf(pod) };
+  const isDirect = (each: ReplicaSet) => fullName(each) === `${namespace}/${direct.name}`;
+  const replicaSet = direct.kind === 'ReplicaSet' ? replicaSets.find(isDirect) : undefined;
+  const { kind = '', name = '' } = (replicaSet && controllerOf(replicaSet)) ?? direct;
+  return { kind, namespace, name };
 }
 
 const workloadOf = ({ kind, namespace, name }: Owner): Workload | undefined =>

@@ -1,9 +1,9 @@
 import { isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
-import { rolloutOf, type Workload } from '../../health/workload-rollout.ts';
+import { rolloutOf, type Workload, type WorkloadObject } from '../../health/workload-rollout.ts';
+import type { ApiPath } from '../../kubernetes/objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { textAt } from '../../util/json.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 
@@ -33,7 +33,7 @@ export async function restartWorkloads(
 async function restart(api: ObjectApi, workload: Workload, since: number, retry: RetryOptions) {
   const found = await readObject(api, pathOf(workload), workloadLabel(workload), retry);
   if (!found) return 'gone';
-  const before = Date.parse(textAt(found, 'spec', 'template', 'metadata', 'annotations', RESTARTED_AT));
+  const before = Date.parse(found.spec?.template?.metadata?.annotations?.[RESTARTED_AT] ?? '');
   if (before >= since) return 'restarted';
   const metadata = { annotations: { [RESTARTED_AT]: isoSeconds(Date.now()) } };
   const answer = await patchObject(api, pathOf(workload), { spec: { template: { metadata } } }, retry);
@@ -61,7 +61,9 @@ async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], o
   return [...stuck, ...pending];
 }
 
-const pathOf = ({ kind, namespace, name }: Workload): string =>
+const pathOf = ({ kind, namespace, name }: Workload): ApiPath<WorkloadObject> =>
   `/apis/apps/v1/namespaces/${encodeURIComponent(namespace)}/${kind.toLowerCase()}s/${encodeURIComponent(name)}`;
 
-const workloadLabel = ({ kind, namespace, name }: Workload): string => `${kind} ${namespace}/${name}`;
+/** `Deployment apps/web`. */
+export const workloadLabel = ({ kind, namespace, name }: Record<keyof Workload, string>): string =>
+  `${kind} ${namespace}/${name}`;

@@ -1,15 +1,23 @@
 import { createHash, type KeyObject, sign } from 'node:crypto';
-import { type CallOptions, isSuccess, reasonOf } from '../../clients/api-client.ts';
+import { bodyOf, type CallOptions, isSuccess, reasonOf } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
-import { decodedAt, fullName, nameOf } from '../../kubernetes/manifest.ts';
+import { fullName, nameOf } from '../../kubernetes/manifest.ts';
+import {
+  type Secret as ApiSecret,
+  decodeBase64,
+  PATHS,
+  type Pod,
+  type ReplicaSet,
+  type TokenRequest,
+  type TokenReview,
+} from '../../kubernetes/objects.ts';
 import { publicKeys, signatureDigest } from '../../pki/keys.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, type JsonMap, listAt, parseJson, textAt } from '../../util/json.ts';
+import { parseJson, textAt } from '../../util/json.ts';
 import { type Pem, Secret } from '../../util/secret.ts';
 import { count, isoSeconds, listed } from '../../util/text.ts';
-import { type RotationFinding, sortFindings } from './findings.ts';
-import { byOwner, restartCommand } from './pod-findings.ts';
-import { list, type SurveyInput } from './survey.ts';
+import { type ApiReader, type RotationFinding, sortFindings } from './findings.ts';
+import { byOwner, listApiClients, restartCommand } from './pod-findings.ts';
 
 /**
  * Finds tokens of the old key that are still in use: in Secrets, and in pods that may not have received a new one yet. Tokens
@@ -20,31 +28,27 @@ import { list, type SurveyInput } from './survey.ts';
  * @throws ProbeError if the API does not return everything
  */
 export async function surveyTokens(
-  input: Pick<SurveyInput, 'api' | 'signal' | 'now'>,
+  input: ApiReader & { readonly now: number },
   oldKey: Pem,
   signingSince: number,
 ): Promise<readonly RotationFinding[]> {
-  const [secrets, pods, replicaSets] = await Promise.all([
-    list(input, '/api/v1/secrets', 200, 'type=kubernetes.io/service-account-token'),
-    list(input, '/api/v1/pods', 100),
-    list(input, '/apis/apps/v1/replicasets', 200),
-  ]);
+  const { tokenSecrets, pods, replicaSets } = await listApiClients(input);
   return sortFindings([
-    ...secretTokenFindings(secrets, new Set(publicKeys(oldKey).map(keyIdOf))),
+    ...secretTokenFindings(tokenSecrets, new Set(publicKeys(oldKey).map(keyIdOf))),
     ...podTokenFindings(pods, replicaSets, signingSince, input.now),
   ]);
 }
 
 /** @param old IDs of the old keys */
-function secretTokenFindings(secrets: readonly JsonMap[], old: ReadonlySet<string>): readonly RotationFinding[] {
+function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<string>): readonly RotationFinding[] {
   return secrets.flatMap((secret): readonly RotationFinding[] => {
-    const id = signedWith(new SecretToken(decodedAt(secret, 'data', 'token')));
+    const id = signedWith(new SecretToken(decodeBase64(secret.data?.['token'])));
     if (id === undefined || !old.has(id)) return [];
     const patch = '[{"op":"remove","path":"/data/token"}]';
-    const target = `${nameOf(secret)} -n ${textAt(secret, 'metadata', 'namespace')}`;
-    const remedy = `re-create it, then copy it to where it is used: \`kubectl patch secret ${target} --type=json -p '${patch}'\``;
-    const what = 'its token was signed with the old key';
-    return [{ kind: 'token-secret', object: `Secret ${fullName(secret)}`, what, remedy, severity: 'blocks' }];
+    const target = `${nameOf(secret)} -n ${secret.metadata?.namespace}`;
+    const hint = `re-create it, then copy it to where it is used: \`kubectl patch secret ${target} --type=json -p '${patch}'\``;
+    const message = 'its token was signed with the old key';
+    return [{ kind: 'token-secret', object: `Secret ${fullName(secret)}`, message, hint, severity: 'error' }];
   });
 }
 
@@ -57,32 +61,29 @@ const MARGIN_SECONDS = 180;
 
 /** Pods that started before the rotation and may not have received a token of the new key yet. */
 function podTokenFindings(
-  pods: readonly JsonMap[],
-  replicaSets: readonly JsonMap[],
+  pods: readonly Pod[],
+  replicaSets: readonly ReplicaSet[],
   signingSince: number,
   now: number,
 ): readonly RotationFinding[] {
-  const until = (pod: JsonMap) => signingSince + longestUse(pod) * 1000;
+  const until = (pod: Pod) => signingSince + longestUse(pod) * 1000;
   const using = pods.filter((pod) => {
-    if (/^(Succeeded|Failed)$/.test(textAt(pod, 'status', 'phase'))) return false;
-    if (Date.parse(textAt(pod, 'metadata', 'creationTimestamp')) >= signingSince) return false;
+    if (/^(Succeeded|Failed)$/.test(pod.status?.phase ?? '')) return false;
+    if (Date.parse(pod.metadata?.creationTimestamp ?? '') >= signingSince) return false;
     return until(pod) > Math.max(now, signingSince);
   });
   return byOwner(using, replicaSets, (owner, names, made) => ({
-    what: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${isoSeconds(Math.max(...made.map(until)))}`,
-    remedy: `wait until then, or ${restartCommand(owner, names)}`,
+    message: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${isoSeconds(Math.max(...made.map(until)))}`,
+    hint: `wait until then, or ${restartCommand(owner, names)}`,
   }));
 }
 
 /** Seconds for which a pod uses the same token: four fifths of its lifetime; 0 without a token. */
-function longestUse(pod: JsonMap): number {
-  const lives = listAt(pod, 'spec', 'volumes')
-    .flatMap((volume) => listAt(volume, 'projected', 'sources'))
-    .flatMap((source) => {
-      if (below(source, 'serviceAccountToken') === undefined) return [];
-      const seconds = below(source, 'serviceAccountToken', 'expirationSeconds');
-      return [typeof seconds === 'number' ? seconds : DEFAULT_LIFETIME_SECONDS];
-    });
+function longestUse({ spec }: Pod): number {
+  const lives = (spec?.volumes ?? [])
+    .flatMap(({ projected }) => projected?.sources ?? [])
+    .flatMap(({ serviceAccountToken }) => serviceAccountToken ?? [])
+    .map(({ expirationSeconds }) => expirationSeconds ?? DEFAULT_LIFETIME_SECONDS);
   return lives.length ? Math.min(LONGEST_USE_SECONDS, Math.max(...lives) * 0.8) + MARGIN_SECONDS : 0;
 }
 
@@ -116,7 +117,7 @@ export async function mintToken(api: ObjectApi, options: CallOptions = {}): Prom
   const spec = { expirationSeconds: TOKEN_SECONDS };
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'TokenRequest', spec };
   const answer = await api.request('POST', path, { ...options, body, fresh: true });
-  const token = textAt(answer.body, 'status', 'token');
+  const token = bodyOf<TokenRequest>(answer)?.status?.token;
   if (isSuccess(answer) && token) return new SecretToken(token);
   throw new BootstrapError(
     'failed',
@@ -129,13 +130,12 @@ export async function mintToken(api: ObjectApi, options: CallOptions = {}): Prom
  * @throws ProbeError if it does not respond; BootstrapError `failed` if the review fails, without its message
  */
 export async function isTokenAccepted(api: ObjectApi, token: SecretToken, options: CallOptions = {}): Promise<boolean> {
-  const path = '/apis/authentication.k8s.io/v1/tokenreviews';
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'TokenReview', spec: { token: token.reveal() } };
-  const answer = await api.request('POST', path, { ...options, body, fresh: true });
+  const answer = await api.request('POST', PATHS.tokenReviews.all, { ...options, body, fresh: true });
   // its message may quote the token
   if (!isSuccess(answer))
     throw new BootstrapError('failed', `${api.what} does not review a token (${reasonOf(answer)})`);
-  return below(answer.body, 'status', 'authenticated') === true;
+  return bodyOf<TokenReview>(answer)?.status?.authenticated === true;
 }
 
 /** A copy of a valid token, signed with another key. If a server rejects it, it rejects the key, because nothing else differs. */

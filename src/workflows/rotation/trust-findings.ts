@@ -1,138 +1,158 @@
-import { decodedAt, fullName, nameOf, readManifest } from '../../kubernetes/manifest.ts';
+import { fullName, nameOf, readManifest } from '../../kubernetes/manifest.ts';
+import {
+  type ApiObject,
+  type ConfigMap,
+  decodeBase64,
+  type Namespace,
+  PATHS,
+  type Secret,
+  type WebhookConfiguration,
+} from '../../kubernetes/objects.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/pem-blocks.ts';
-import { type JsonMap, listAt, textAt } from '../../util/json.ts';
+import { listAt, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
-import type { RotationFinding } from './findings.ts';
-import type { Found } from './survey.ts';
+import { type ApiReader, list, type RotationFinding } from './findings.ts';
 
 export const ROOT_CA = 'kube-root-ca.crt';
+export const AUTHENTICATION = 'extension-apiserver-authentication';
+export const AUTHENTICATION_PATH = PATHS.configMaps.named('kube-system', AUTHENTICATION);
 
 /** Kubernetes creates no ConfigMaps in a namespace that is being deleted. */
-export const isActiveNamespace = (namespace: JsonMap): boolean =>
-  textAt(namespace, 'status', 'phase') !== 'Terminating';
+export const isActiveNamespace = ({ status }: Namespace): boolean => status?.phase !== 'Terminating';
 
-/** An object in the API that contains a trusted CA. */
-interface TrustPlace {
-  readonly kind: RotationFinding['kind'];
-  readonly in: keyof Found;
-  /** Which CA it contains. */
-  readonly ca: 'kubernetes' | 'frontProxy';
-  readonly object: (object: JsonMap) => string;
+/** An object in the API that contains trusted CAs. */
+interface TrustPlace extends Omit<RotationFinding, 'message'> {
   /** Trusted certificates as PEM, by the name of the field. */
-  readonly bundles: (object: JsonMap) => Readonly<Record<string, string>>;
+  readonly bundles: Readonly<Record<string, string | undefined>>;
   /** Follows `trusts only the old CA`; `{}` is replaced with the names of the fields. */
   readonly detail: string;
-  readonly remedy: (object: JsonMap) => string;
-  readonly severity: RotationFinding['severity'];
 }
 
-const authentication = (ca: TrustPlace['ca'], field: string, clients: string): TrustPlace => ({
-  kind: 'extension-apiserver-authentication',
-  in: 'authentication',
-  ca,
-  object: () => 'ConfigMap kube-system/extension-apiserver-authentication',
-  bundles: (object) => ({ [field]: textAt(object, 'data', field) }),
-  detail: ` in {}: aggregated apiservers would reject ${clients}`,
-  remedy: () => 'the apiservers update it within a minute; if not, `bootstrap status` shows why',
-  severity: 'blocks',
+/** A finding if the place trusts the old CA but not the new one. */
+function checkPlace({ bundles, detail, ...finding }: TrustPlace, pair: CaPair | undefined): readonly RotationFinding[] {
+  const fields = Object.keys(bundles).filter((field) => pair && trustsOnlyOld(bundles[field] ?? '', pair));
+  const message = `trusts only the old CA${detail.replace('{}', () => listed(fields))}`;
+  return fields.length ? [{ ...finding, message }] : [];
+}
+
+/** Checks the CAs with which aggregated API servers (metrics-server, …) verify clients and the kube-apiserver. */
+export async function surveyAuthentication(
+  { api, signal }: ApiReader,
+  kubernetes: CaPair | undefined,
+  frontProxy: CaPair | undefined,
+): Promise<readonly RotationFinding[]> {
+  const configMap = await api.get(AUTHENTICATION_PATH, { signal });
+  const place = (field: string, clients: string): TrustPlace => ({
+    kind: AUTHENTICATION,
+    object: `ConfigMap kube-system/${AUTHENTICATION}`,
+    bundles: { [field]: configMap?.data?.[field] },
+    detail: ` in {}: aggregated apiservers would reject ${clients}`,
+    hint: 'the apiservers update it within a minute; if not, `bootstrap status` shows why',
+    severity: 'error',
+  });
+  return [
+    ...checkPlace(place('client-ca-file', 'client certificates'), kubernetes),
+    ...checkPlace(place('requestheader-client-ca-file', 'the apiserver'), frontProxy),
+  ];
+}
+
+/** Checks all other objects in the API that contain the cluster CA. */
+export async function surveyClusterCa(
+  reader: ApiReader,
+  pair: CaPair,
+  tokenSecrets: readonly Secret[],
+): Promise<readonly RotationFinding[]> {
+  const [clusterInfo, namespaces, rootCas, validating, mutating, apiServices, crds] = await Promise.all([
+    reader.api.get(PATHS.configMaps.named('kube-public', 'cluster-info'), { signal: reader.signal }),
+    list(reader, PATHS.namespaces.all, 500),
+    list(reader, PATHS.configMaps.all, 500, `metadata.name=${ROOT_CA}`),
+    list(reader, PATHS.validatingWebhooks.all, 50),
+    list(reader, PATHS.mutatingWebhooks.all, 50),
+    list(reader, PATHS.apiServices.all, 200),
+    // a single one may have a megabyte: keep the pages small
+    list(reader, PATHS.crds.all, 5),
+  ]);
+  const places = [
+    clusterInfoPlace(clusterInfo),
+    ...tokenSecrets.map(tokenSecretPlace),
+    ...validating.map((each) => webhookPlace('ValidatingWebhookConfiguration', each)),
+    ...mutating.map((each) => webhookPlace('MutatingWebhookConfiguration', each)),
+    ...apiServices.map((each) =>
+      serverPlace('api-service', 'APIService', each, { caBundle: decodeBase64(each.spec?.caBundle) }),
+    ),
+    ...crds.map((each) => {
+      const bundle = decodeBase64(each.spec?.conversion?.webhook?.clientConfig?.caBundle);
+      return serverPlace('crd', 'CustomResourceDefinition', each, {
+        'conversion.webhook.clientConfig.caBundle': bundle,
+      });
+    }),
+  ];
+  const byNamespace = new Map(rootCas.map((each) => [each.metadata?.namespace, each]));
+  return [
+    ...places.flatMap((place) => checkPlace(place, pair)),
+    ...namespaces
+      .filter(isActiveNamespace)
+      .map(nameOf)
+      .flatMap((name) => checkRootCa(name, byNamespace.get(name), pair)),
+  ];
+}
+
+/** The CA with which the pods of a namespace verify the kube-apiserver. */
+function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: CaPair): readonly RotationFinding[] {
+  const common = { kind: ROOT_CA, object: `ConfigMap ${namespace}/${ROOT_CA}`, severity: 'error' } as const;
+  if (!configMap) {
+    const hint = 'kube-controller-manager creates it: `bootstrap status` shows whether it is healthy';
+    return [{ ...common, message: 'does not exist', hint }];
+  }
+  const hint = `kube-controller-manager re-creates it: \`kubectl delete configmap ${ROOT_CA} -n ${namespace}\``;
+  return checkPlace({ ...common, bundles: { 'ca.crt': configMap.data?.['ca.crt'] }, detail: '', hint }, pair);
+}
+
+/** The CA for joining machines. */
+function clusterInfoPlace(configMap: ConfigMap | undefined): TrustPlace {
+  const clusters = listAt(readManifest(configMap?.data?.['kubeconfig'] ?? ''), 'clusters');
+  const bundles = clusters.map((each) => decodeBase64(textAt(each, 'cluster', 'certificate-authority-data')));
+  return {
+    kind: 'cluster-info',
+    object: 'ConfigMap kube-public/cluster-info',
+    bundles: Object.fromEntries(bundles.entries()),
+    detail: ': joining machines would not trust the apiservers',
+    hint: '`bootstrap apply` updates it',
+    severity: 'error',
+  };
+}
+
+/** Only the CA is read from these Secrets. */
+const tokenSecretPlace = (secret: Secret): TrustPlace => ({
+  kind: 'token-secret',
+  object: `Secret ${fullName(secret)}`,
+  bundles: { 'ca.crt': decodeBase64(secret.data?.['ca.crt']) },
+  detail: ' in {}, and so do copies of it',
+  hint: `kube-controller-manager updates it: \`kubectl annotate secret ${nameOf(secret)} -n ${secret.metadata?.namespace} bootstrap/looked-at=\`, then copy it to where it is used`,
+  severity: 'error',
 });
 
 /** The user's own servers that kube-apiserver calls. They keep their certificates until the user renews them. */
-const called = (
+const serverPlace = (
   kind: RotationFinding['kind'],
-  list: keyof Found,
   objectKind: string,
+  object: ApiObject,
   bundles: TrustPlace['bundles'],
   where = '{}',
 ): TrustPlace => ({
   kind,
-  in: list,
-  ca: 'kubernetes',
-  object: (object) => `${objectKind} ${nameOf(object)}`,
+  object: `${objectKind} ${nameOf(object)}`,
   bundles,
   detail: ` in ${where}: connections fail once its server gets a certificate of the new CA`,
-  remedy: (object) =>
-    `add both CAs (\`kubectl get configmap ${ROOT_CA} -o jsonpath='{.data.ca\\.crt}'\` shows them), unless a controller manages it: \`kubectl edit ${objectKind.toLowerCase()} ${nameOf(object)}\``,
-  severity: 'tells',
+  hint: `add both CAs (\`kubectl get configmap ${ROOT_CA} -o jsonpath='{.data.ca\\.crt}'\` shows them), unless a controller manages it: \`kubectl edit ${objectKind.toLowerCase()} ${nameOf(object)}\``,
+  severity: 'warning',
 });
 
-const ofWebhooks: TrustPlace['bundles'] = (object) =>
-  Object.fromEntries(
-    listAt(object, 'webhooks').map((one) => [textAt(one, 'name'), decodedAt(one, 'clientConfig', 'caBundle')]),
-  );
-const CONVERSION = ['conversion', 'webhook', 'clientConfig', 'caBundle'];
-
-const PLACES: readonly TrustPlace[] = [
-  // the CA with which pods verify the kube-apiserver, in every namespace
-  {
-    kind: 'kube-root-ca.crt',
-    in: 'rootCas',
-    ca: 'kubernetes',
-    object: (object) => `ConfigMap ${fullName(object)}`,
-    bundles: (object) => ({ 'ca.crt': textAt(object, 'data', 'ca.crt') }),
-    detail: '',
-    remedy: (object) =>
-      `kube-controller-manager re-creates it: \`kubectl delete configmap ${ROOT_CA} -n ${textAt(object, 'metadata', 'namespace')}\``,
-    severity: 'blocks',
-  },
-  // the CA for joining machines
-  {
-    kind: 'cluster-info',
-    in: 'clusterInfo',
-    ca: 'kubernetes',
-    object: () => 'ConfigMap kube-public/cluster-info',
-    bundles: (object) =>
-      Object.fromEntries(
-        listAt(readManifest(textAt(object, 'data', 'kubeconfig')), 'clusters').map((cluster, i) => [
-          i,
-          decodedAt(cluster, 'cluster', 'certificate-authority-data'),
-        ]),
-      ),
-    detail: ': joining machines would not trust the apiservers',
-    remedy: () => '`bootstrap apply` updates it',
-    severity: 'blocks',
-  },
-  // the CAs with which aggregated API servers (metrics-server, …) verify clients and the kube-apiserver
-  authentication('kubernetes', 'client-ca-file', 'client certificates'),
-  authentication('frontProxy', 'requestheader-client-ca-file', 'the apiserver'),
-  // only the CA is read from these Secrets
-  {
-    kind: 'token-secret',
-    in: 'tokenSecrets',
-    ca: 'kubernetes',
-    object: (object) => `Secret ${fullName(object)}`,
-    bundles: (object) => ({ 'ca.crt': decodedAt(object, 'data', 'ca.crt') }),
-    detail: ' in {}, and so do copies of it',
-    remedy: (object) =>
-      `kube-controller-manager updates it: \`kubectl annotate secret ${nameOf(object)} -n ${textAt(object, 'metadata', 'namespace')} bootstrap/looked-at=\`, then copy it to where it is used`,
-    severity: 'blocks',
-  },
-  called('webhook', 'validating', 'ValidatingWebhookConfiguration', ofWebhooks, 'the caBundle of {}'),
-  called('webhook', 'mutating', 'MutatingWebhookConfiguration', ofWebhooks, 'the caBundle of {}'),
-  called('api-service', 'apiServices', 'APIService', (object) => ({ caBundle: decodedAt(object, 'spec', 'caBundle') })),
-  called('crd', 'crds', 'CustomResourceDefinition', (object) => ({
-    [CONVERSION.join('.')]: decodedAt(object, 'spec', ...CONVERSION),
-  })),
-];
-
-/** All objects in the API that trust the old CA but not the new one. */
-export function trustFindings(
-  found: Found,
-  pairs: Readonly<Record<TrustPlace['ca'], CaPair | undefined>>,
-): readonly RotationFinding[] {
-  return PLACES.flatMap((place) =>
-    (found[place.in] ?? []).flatMap((object): readonly RotationFinding[] => {
-      const pair = pairs[place.ca];
-      const bundles = Object.entries(place.bundles(object));
-      const old = bundles.filter(([, bundle]) => pair && trustsOnlyOld(bundle, pair)).map(([name]) => name);
-      if (!old.length) return [];
-      const { kind, severity } = place;
-      const what = `trusts only the old CA${place.detail.replace('{}', () => listed(old))}`;
-      return [{ kind, object: place.object(object), what, remedy: place.remedy(object), severity }];
-    }),
-  );
+function webhookPlace(objectKind: string, object: WebhookConfiguration): TrustPlace {
+  const bundles = (object.webhooks ?? []).map(({ name, clientConfig }) => [name, decodeBase64(clientConfig?.caBundle)]);
+  return serverPlace('webhook', objectKind, object, Object.fromEntries(bundles), 'the caBundle of {}');
 }
 
 /**

@@ -1,11 +1,11 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { type JsonMap, textAt } from '../../util/json.ts';
+import { type ConfigMap, PATHS } from '../../kubernetes/objects.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
 import type { WaitOptions } from '../../util/wait.ts';
-import { isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
+import { AUTHENTICATION, AUTHENTICATION_PATH, isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
 import { poll } from './wait.ts';
 
 /**
@@ -15,14 +15,14 @@ import { poll } from './wait.ts';
  * @throws BootstrapError `failed` if interrupted
  */
 export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly string[]> {
-  const [path, fieldSelector] = ['/api/v1/configmaps', `metadata.name=${ROOT_CA}`];
+  const [path, fieldSelector] = [PATHS.configMaps.all, `metadata.name=${ROOT_CA}`];
   return poll({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
     const [namespaces, configMaps] = await Promise.all([
-      api.list('/api/v1/namespaces', call),
+      api.list(PATHS.namespaces.all, call),
       api.list(path, { ...call, query: { fieldSelector } }),
     ]);
-    const good = configMaps.filter((one) => trustsAll(textAt(one, 'data', 'ca.crt'), wanted, 'exactly'));
-    const names = new Set(good.map((one) => textAt(one, 'metadata', 'namespace')));
+    const good = configMaps.filter((one) => trustsAll(one.data?.['ca.crt'] ?? '', wanted, 'exactly'));
+    const names = new Set(good.map((one) => one.metadata?.namespace));
     const bad = namespaces.filter((one) => isActiveNamespace(one) && !names.has(nameOf(one))).map(nameOf);
     if (!bad.length) return [];
     return [
@@ -33,9 +33,6 @@ export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions
 
 /** The CAs that aggregated API servers should trust, by field of the ConfigMap; undefined = not checked. */
 type DesiredAuthentication = Readonly<Record<'client-ca-file' | 'requestheader-client-ca-file', Pem | undefined>>;
-
-const AUTHENTICATION = 'extension-apiserver-authentication';
-export const AUTHENTICATION_PATH = `/api/v1/namespaces/kube-system/configmaps/${AUTHENTICATION}`;
 
 /** Waits until the ConfigMap for aggregated API servers contains these CAs. Like `waitForRootCas`. */
 export function waitForAuthentication(
@@ -50,13 +47,13 @@ export function waitForAuthentication(
 }
 
 function unsettledAuthentication(
-  configMap: JsonMap | undefined,
+  configMap: ConfigMap | undefined,
   wanted: DesiredAuthentication,
   how: 'at-least' | 'exactly',
 ): readonly string[] {
   if (!configMap) return [`${AUTHENTICATION} does not exist`];
   return Object.entries(wanted).flatMap(([field, ca]) => {
-    const bundle = textAt(configMap, 'data', field);
+    const bundle = configMap.data?.[field] ?? '';
     if (ca === undefined || trustsAll(bundle, ca, how)) return [];
     const problem = trustsAll(bundle, ca, 'at-least') ? 'still contains another CA' : 'lacks a trusted CA';
     return [`${field} of ${AUTHENTICATION} ${problem}`];

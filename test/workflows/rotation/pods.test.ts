@@ -71,7 +71,7 @@ describe('pods that may trust only the old CA', () => {
       pod('odd-1', BEFORE, { owner: ['Rollout', 'odd'] }),
       pod('lone', BEFORE),
     );
-    expect(findings.map(({ object, remedy }) => [object, remedy])).toEqual([
+    expect(findings.map(({ object, hint }) => [object, hint])).toEqual([
       ['DaemonSet apps/agent', '`kubectl rollout restart daemonset/agent -n apps`'],
       ['Deployment apps/web', '`kubectl rollout restart deployment/web -n apps`'],
       ['Job apps/run', 'wait until it has finished, or `kubectl delete job run -n apps`'],
@@ -81,7 +81,7 @@ describe('pods that may trust only the old CA', () => {
       ],
       ['Rollout apps/odd', '`kubectl delete pod odd-1 -n apps`: Rollout odd re-creates them'],
     ]);
-    expect(findings[1]?.what).toMatch(/^2 pods \(web-1 and web-2\) have been running since before/);
+    expect(findings[1]?.message).toMatch(/^2 pods \(web-1 and web-2\) have been running since before/);
     expect(workloadsOf(findings)).toEqual([
       { kind: 'DaemonSet', namespace: 'apps', name: 'agent' },
       { kind: 'Deployment', namespace: 'apps', name: 'web' },

@@ -42,8 +42,8 @@ const input = ({ api }: ListsServer) => ({
   kubernetes: { old: old.certificate, fresh: fresh.certificate },
   frontProxy: { old: oldProxy.certificate, fresh: freshProxy.certificate },
   trustedSince: TRUSTED,
-  takenAlong: ['cp1'],
-  leftBehind: [],
+  updatedNodes: ['cp1'],
+  workersBehind: [],
   now: NOW,
 });
 
@@ -104,17 +104,17 @@ describe('objects that trust only one of two CAs', () => {
     server.put(CLUSTER_INFO, clusterInfo(old.certificate));
     const findings = await surveyBeforeIssue(input(server));
     expect(summary(findings)).toEqual([
-      'blocks ConfigMap default/kube-root-ca.crt',
-      'blocks ConfigMap new/kube-root-ca.crt',
-      'blocks ConfigMap kube-public/cluster-info',
-      'blocks ConfigMap kube-system/extension-apiserver-authentication',
-      'blocks ConfigMap kube-system/extension-apiserver-authentication',
-      'blocks Secret apps/legacy',
-      'tells ValidatingWebhookConfiguration checks',
-      'tells APIService v1.metrics',
-      'tells CustomResourceDefinition zs.x',
+      'error ConfigMap default/kube-root-ca.crt',
+      'error ConfigMap new/kube-root-ca.crt',
+      'error ConfigMap kube-public/cluster-info',
+      'error ConfigMap kube-system/extension-apiserver-authentication',
+      'error ConfigMap kube-system/extension-apiserver-authentication',
+      'error Secret apps/legacy',
+      'warning ValidatingWebhookConfiguration checks',
+      'warning APIService v1.metrics',
+      'warning CustomResourceDefinition zs.x',
     ]);
-    expect(findings.find(({ kind }) => kind === 'webhook')?.what).toContain('the caBundle of a.x:');
+    expect(findings.find(({ kind }) => kind === 'webhook')?.message).toContain('the caBundle of a.x:');
     expect(JSON.stringify(findings)).not.toMatch(new RegExp(`TOP-SECRET|${base64('TOP-SECRET')}`));
     server.list({ crds: [], apiservices: [], validating: [] });
     expect(summary(await surveyBeforeIssue(input(server)))).toHaveLength(6);
@@ -125,7 +125,7 @@ describe('objects that trust only one of two CAs', () => {
     server.list({ configmaps: [rootCa('default', old.certificate)] });
     server.put(AUTHENTICATION, authentication(old.certificate, oldProxy.certificate));
     const alone = await surveyBeforeIssue({ ...input(server), kubernetes: undefined });
-    expect(alone.map(({ what }) => what)).toEqual([
+    expect(alone.map(({ message }) => message)).toEqual([
       'trusts only the old CA in requestheader-client-ca-file: aggregated apiservers would reject the apiserver',
     ]);
   });
@@ -144,20 +144,20 @@ describe('the kubelet of a worker', () => {
 
   test('must have started since both CAs were trusted', async () => {
     const early = await surveyBeforeIssue(input(await worker(200, metrics(TRUSTED - 1000, HOUR))));
-    expect(summary(early)).toEqual(['blocks Node w1']);
-    expect(early[0]?.what).toContain('since 2026-11-23T09:59:59Z, before both CAs were trusted');
-    expect(early[0]?.remedy).toContain('ssh root@w1');
+    expect(summary(early)).toEqual(['error Node w1']);
+    expect(early[0]?.message).toContain('since 2026-11-23T09:59:59Z, before both CAs were trusted');
+    expect(early[0]?.hint).toContain('ssh root@w1');
     expect(await surveyBeforeIssue(input(await worker(200, metrics(TRUSTED + 1000, HOUR))))).toEqual([]);
   });
 
   test('is reported if it does not respond or rejects the API server', async () => {
     const [silent] = await surveyBeforeIssue(input(await worker(503, 'dial tcp: no route to host')));
-    expect(silent?.what).toContain('it responds with 503');
-    expect(silent?.remedy).toContain('kubectl delete node w1');
+    expect(silent?.message).toContain('it responds with 503');
+    expect(silent?.hint).toContain('kubectl delete node w1');
     const [refusing] = await surveyBeforeIssue(input(await worker(401, 'Unauthorized')));
-    expect(refusing?.what).toContain('rejects the client certificate of the apiserver');
+    expect(refusing?.message).toContain('rejects the client certificate of the apiserver');
     const [odd] = await surveyBeforeIssue(input(await worker(200, 'nothing_of_use 1\n')));
-    expect(odd?.severity).toBe('blocks');
+    expect(odd?.severity).toBe('error');
   });
 
   test('must have a client certificate of the new CA before the old one is removed', async () => {
@@ -166,10 +166,10 @@ describe('the kubelet of a worker', () => {
     const until = (issued: number, duration = 8760 * HOUR) => metrics(start, issued - 5 * 60_000 + duration - NOW);
     const look = async (text: string) => surveyBeforeDistrust(distrust(await worker(200, text)));
     expect(await look(until(since + 1000))).toEqual([]);
-    expect((await look(until(since - 10 * 60_000)))[0]?.what).toContain('was issued by the old CA');
+    expect((await look(until(since - 10 * 60_000)))[0]?.message).toContain('was issued by the old CA');
     // signed manually, for longer than kube-controller-manager ever does
-    expect((await look(until(since - 24 * HOUR, 87_600 * HOUR)))[0]?.severity).toBe('blocks');
-    expect((await look(`process_start_time_seconds ${start / 1000}\n`))[0]?.what).toContain('does not report');
+    expect((await look(until(since - 24 * HOUR, 87_600 * HOUR)))[0]?.severity).toBe('error');
+    expect((await look(`process_start_time_seconds ${start / 1000}\n`))[0]?.message).toContain('does not report');
   });
 
   test('is known to have one if its request shows it', async () => {
@@ -209,7 +209,10 @@ describe('certificates that the cluster has signed', () => {
       ],
     });
     const findings = await surveyBeforeDistrust(distrust(server));
-    expect(summary(findings)).toEqual(['blocks CertificateSigningRequest ann', 'tells CertificateSigningRequest hook']);
+    expect(summary(findings)).toEqual([
+      'error CertificateSigningRequest ann',
+      'warning CertificateSigningRequest hook',
+    ]);
     // before that they are harmless
     expect(await surveyBeforeIssue(input(server))).toEqual([]);
   });
@@ -217,10 +220,10 @@ describe('certificates that the cluster has signed', () => {
   test('for workers in the cluster file are renewed by the same command, which waits for unreachable ones', async () => {
     const server = await goodServer();
     server.list({ nodes: [object('cp1'), object('w1'), object('w2')] });
-    const left = { ...distrust(server), takenAlong: ['cp1', 'w1'], leftBehind: ['w2', 'deleted'] };
+    const left = { ...distrust(server), updatedNodes: ['cp1', 'w1'], workersBehind: ['w2', 'deleted'] };
     for (const findings of [await surveyBeforeIssue(left), await surveyBeforeDistrust(left)]) {
-      expect(summary(findings)).toEqual(['blocks Node w2']);
-      expect(findings[0]?.remedy).toContain('the same command');
+      expect(summary(findings)).toEqual(['error Node w2']);
+      expect(findings[0]?.hint).toContain('the same command');
     }
   });
 
@@ -235,6 +238,6 @@ describe('certificates that the cluster has signed', () => {
       ['cp3', ''],
     ]);
     const findings = await surveyBeforeDistrust({ ...distrust(server), kubeletIdentities });
-    expect(summary(findings)).toEqual(['blocks Node cp1']);
+    expect(summary(findings)).toEqual(['error Node cp1']);
   });
 });
