@@ -58,12 +58,12 @@ export interface ApiClient {
   close(): void;
 }
 
-const PAGE = 500;
+const PAGE_ITEMS = 500;
 /** A Node can have 18 KB, because it lists the images on its machine. */
-const NODES_PAGE = 100;
+const NODES_PAGE_ITEMS = 100;
 
 /** Maximum number of characters of a collection: some 50,000 pods. */
-const MAX_COLLECTION = 256 << 20;
+const MAX_COLLECTION_CHARACTERS = 256 << 20;
 
 /** @throws ProbeError `tls` if certificate, key or CA are invalid */
 export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver' }: ApiOptions): ApiClient {
@@ -92,11 +92,11 @@ export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver'
       let next: string | undefined;
       let length = 0;
       do {
-        const limit = path === PATHS.nodes.all ? NODES_PAGE : PAGE;
+        const limit = path === PATHS.nodes.all ? NODES_PAGE_ITEMS : PAGE_ITEMS;
         const query = { limit, ...options.query, continue: next };
         const answer = await object('GET', path, { ...options, query });
         length += answer.text.length;
-        if (length > MAX_COLLECTION) throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
+        if (length > MAX_COLLECTION_CHARACTERS) throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
         const page = bodyOf<List<T>>(answer);
         found.push(...(page?.items ?? []));
         next = page?.metadata?.continue || undefined;
@@ -124,7 +124,7 @@ export function listPodsOn(api: Pick<ApiClient, 'list'>, node: string, signal: A
 }
 
 /** kubernetes.io/docs/reference/using-api/api-concepts, "Alternate representations of resources". */
-const METADATA = 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,';
+const ACCEPT_METADATA = 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,';
 
 async function send(http: HttpClient, method: string, path: string, options: ApiRequest): Promise<ApiAnswer> {
   const { query = {}, body, contentType = 'application/json', seconds = 15, signal, fresh, lines } = options;
@@ -135,7 +135,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
     method,
     path: search ? `${path}?${search}` : path,
     headers: {
-      accept: `${options.metadataOnly ? METADATA : ''}application/json`,
+      accept: `${options.metadataOnly ? ACCEPT_METADATA : ''}application/json`,
       ...(body !== undefined && { 'content-type': contentType }),
     },
     body: body === undefined ? undefined : jsonText(body),

@@ -32,7 +32,7 @@ export function retryFor(seconds: number, signal?: AbortSignal): RetryOptions {
 }
 
 /** Connection errors that may be temporary; an untrusted certificate is not. */
-const PASSING: ReadonlySet<string> = new Set(['refused', 'hung-up', 'unreachable', 'timeout', 'broken']);
+const TEMPORARY_PROBLEMS: ReadonlySet<string> = new Set(['refused', 'hung-up', 'unreachable', 'timeout', 'broken']);
 
 /** Pauses between two attempts, in ms. The pause doubles each time, up to the longest. */
 const FIRST_PAUSE_MS = 200;
@@ -61,7 +61,7 @@ export async function requestWithRetry(
       const isPassing = answer.status === 429 || (answer.status >= 500 && !isMistyped(answer)) || again(answer);
       if (!isPassing || left() <= 0) return answer;
     } catch (error) {
-      const isPassing = error instanceof ProbeError && PASSING.has(error.problem);
+      const isPassing = error instanceof ProbeError && TEMPORARY_PROBLEMS.has(error.problem);
       if (!isPassing || left() <= 0) throw error;
     }
     await pause(Math.min(wait, Math.max(0, left())), signal);

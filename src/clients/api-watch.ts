@@ -15,7 +15,7 @@ export interface Selection {
 }
 
 /** Each watch needs its own connection, so more objects than these are polled instead. */
-const MOST_WATCHES = 16;
+const MAX_WATCHES = 16;
 
 /** A watch without events is started again after this time. */
 const IDLE_SECONDS = 60;
@@ -31,7 +31,7 @@ export function watchObjects(
   targets: readonly (string | Selection)[],
 ): Watch | undefined {
   const servers = 'request' in apis ? [{ api: async () => apis }] : apis;
-  if (!servers.length || targets.length > MOST_WATCHES) return undefined;
+  if (!servers.length || targets.length > MAX_WATCHES) return undefined;
   return (onChange, signal) => {
     setMaxListeners(0, signal);
     const working = new Set<Selection>();

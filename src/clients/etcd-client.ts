@@ -69,21 +69,21 @@ export function openEtcd({ what, reach, tls }: EtcdOptions): HttpClient {
 export async function endpointStatus(etcd: HttpClient, options?: CallOptions): Promise<EndpointStatus> {
   const answer = await call(etcd, 'maintenance/status', {}, options);
   const status = {
-    clusterId: id(below(answer, 'header', 'cluster_id')),
-    memberId: id(below(answer, 'header', 'member_id')),
-    leaderId: id(below(answer, 'leader')),
+    clusterId: uint64Text(below(answer, 'header', 'cluster_id')),
+    memberId: uint64Text(below(answer, 'header', 'member_id')),
+    leaderId: uint64Text(below(answer, 'leader')),
     isLearner: below(answer, 'isLearner') === true,
-    raftIndex: number(below(answer, 'raftIndex')),
-    raftAppliedIndex: number(below(answer, 'raftAppliedIndex')),
-    raftTerm: number(below(answer, 'raftTerm')),
-    revision: number(below(answer, 'header', 'revision')),
-    dbSize: number(below(answer, 'dbSize')),
-    dbSizeInUse: number(below(answer, 'dbSizeInUse')),
-    dbSizeQuota: number(below(answer, 'dbSizeQuota')) || undefined,
+    raftIndex: uint64Number(below(answer, 'raftIndex')),
+    raftAppliedIndex: uint64Number(below(answer, 'raftAppliedIndex')),
+    raftTerm: uint64Number(below(answer, 'raftTerm')),
+    revision: uint64Number(below(answer, 'header', 'revision')),
+    dbSize: uint64Number(below(answer, 'dbSize')),
+    dbSizeInUse: uint64Number(below(answer, 'dbSizeInUse')),
+    dbSizeQuota: uint64Number(below(answer, 'dbSizeQuota')) || undefined,
     version: textAt(answer, 'version'),
     storageVersion: textAt(answer, 'storageVersion'),
     isDowngrading: below(answer, 'downgradeInfo', 'enabled') === true,
-    errors: strings(answer, 'errors'),
+    errors: stringsAt(answer, 'errors'),
   };
   if (status.memberId === '0') throw new ProbeError(etcd.what, 'answer', 'its response does not come from etcd');
   return status;
@@ -98,10 +98,10 @@ export async function etcdMembers(etcd: HttpClient, how: 'linearizable' | 'local
   const answer = await call(etcd, 'cluster/member/list', { linearizable: how === 'linearizable' }, options);
   return listAt(answer, 'members').map(
     (member): EtcdMember => ({
-      id: id(below(member, 'ID')),
+      id: uint64Text(below(member, 'ID')),
       name: textAt(member, 'name'),
-      peerUrls: strings(member, 'peerURLs'),
-      clientUrls: strings(member, 'clientURLs'),
+      peerUrls: stringsAt(member, 'peerURLs'),
+      clientUrls: stringsAt(member, 'clientURLs'),
       isLearner: below(member, 'isLearner') === true,
     }),
   );
@@ -111,7 +111,7 @@ export async function etcdMembers(etcd: HttpClient, how: 'linearizable' | 'local
 export async function etcdAlarms(etcd: HttpClient, options?: CallOptions): Promise<readonly EtcdAlarm[]> {
   const answer = await call(etcd, 'maintenance/alarm', { action: 'GET' }, options);
   return listAt(answer, 'alarms').map((one) => ({
-    memberId: id(below(one, 'memberID')),
+    memberId: uint64Text(below(one, 'memberID')),
     alarm: String(below(one, 'alarm') ?? 'NONE'),
   }));
 }
@@ -123,7 +123,7 @@ export async function etcdRead(etcd: HttpClient, options?: CallOptions): Promise
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 /** The end of the key range with this prefix. */
-const after = (beginning: string): string =>
+const rangeEnd = (beginning: string): string =>
   `${beginning.slice(0, -1)}${String.fromCharCode(beginning.charCodeAt(beginning.length - 1) + 1)}`;
 
 export async function keysBelow(
@@ -131,18 +131,18 @@ export async function keysBelow(
   beginning: string,
   options?: CallOptions,
 ): Promise<readonly string[]> {
-  const range = { range_end: base64(after(beginning)), keys_only: true, limit: KEYS_AT_ONCE };
+  const range = { range_end: base64(rangeEnd(beginning)), keys_only: true, limit: PAGE_KEYS };
   const found: string[] = [];
   for (let from = base64(beginning); ; ) {
     const page = (await keyValues(etcd, { ...range, key: from }, options)).map(({ key }) => key);
     found.push(...page.map((key) => Buffer.from(key, 'base64').toString()));
     const last = page.at(-1);
-    if (last === undefined || page.length < KEYS_AT_ONCE) return found;
+    if (last === undefined || page.length < PAGE_KEYS) return found;
     from = Buffer.concat([Buffer.from(last, 'base64'), Buffer.alloc(1)]).toString('base64');
   }
 }
 
-const KEYS_AT_ONCE = 5000;
+const PAGE_KEYS = 5000;
 
 /** The value of a key; undefined if the key does not exist. */
 export async function contentOf(etcd: HttpClient, key: string, options?: CallOptions): Promise<Buffer | undefined> {
@@ -170,15 +170,15 @@ export async function keysHolding(
   options?: CallOptions,
 ): Promise<readonly string[]> {
   const found: string[] = [];
-  for (let i = 0; i < keys.length; i += COMPARED_AT_ONCE) {
-    const some = keys.slice(i, i + COMPARED_AT_ONCE);
+  for (let i = 0; i < keys.length; i += TRANSACTION_KEYS) {
+    const some = keys.slice(i, i + TRANSACTION_KEYS);
     const success = some.map((name) => {
       const compared = { key: base64(name), target: 'VALUE' };
       return {
         request_txn: {
           compare: [
             { ...compared, result: 'GREATER', value: base64(beginning) },
-            { ...compared, result: 'LESS', value: base64(after(beginning)) },
+            { ...compared, result: 'LESS', value: base64(rangeEnd(beginning)) },
           ],
         },
       };
@@ -193,7 +193,7 @@ export async function keysHolding(
 }
 
 /** etcd's --max-txn-ops is 128 by default. */
-const COMPARED_AT_ONCE = 100;
+const TRANSACTION_KEYS = 100;
 
 /**
  * Transfers leadership to a different member. Only works on the leader, and for a voting member that has caught up.
@@ -253,7 +253,7 @@ export async function readSnapshot(
       if (!line) continue;
       const message = parseJson(line);
       const blob = below(message, 'result', 'blob');
-      if (typeof blob !== 'string') throw failed(etcd, SNAPSHOT, below(message, 'error') ?? message);
+      if (typeof blob !== 'string') throw callError(etcd, SNAPSHOT, below(message, 'error') ?? message);
       const piece = Buffer.from(blob, 'base64');
       const all = Buffer.concat([last, piece]);
       const end = Math.max(0, all.length - DIGEST_BYTES);
@@ -293,23 +293,23 @@ async function post(
     take,
   });
   if (status === 200) return text;
-  throw failed(etcd, method, parseJson(text), `status ${status}`);
+  throw callError(etcd, method, parseJson(text), `status ${status}`);
 }
 
-function failed(etcd: HttpClient, method: string, answer: Json | undefined, otherwise = 'it gives no reason') {
+function callError(etcd: HttpClient, method: string, answer: Json | undefined, otherwise = 'it gives no reason') {
   const said = below(answer, 'message') ?? below(answer, 'error');
   return new ProbeError(etcd.what, 'http', `${method} fails: ${typeof said === 'string' ? said : otherwise}`);
 }
 
 /** The gateway sends uint64 as strings, but does not guarantee it. Protobuf omits fields that are 0. */
-function id(value: Json | undefined): string {
+function uint64Text(value: Json | undefined): string {
   return ['string', 'number', 'bigint'].includes(typeof value) ? String(value) : '0';
 }
 
-function number(value: Json | undefined): number {
-  return Number(id(value));
+function uint64Number(value: Json | undefined): number {
+  return Number(uint64Text(value));
 }
 
-function strings(value: Json | undefined, key: string): readonly string[] {
+function stringsAt(value: Json | undefined, key: string): readonly string[] {
   return listAt(value, key).filter((one) => typeof one === 'string');
 }

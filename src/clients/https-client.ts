@@ -72,7 +72,7 @@ export function openHttp(target: HttpTarget): HttpClient {
   const agent = Object.assign(new Agent({ keepAlive: true, maxSockets: 4 }), { createConnection });
   const attempt = async (request: HttpRequest, fresh: boolean): Promise<HttpAnswer> => {
     const { method, path } = request;
-    const options = { method, path, headers: headers(target, request) };
+    const options = { method, path, headers: headersFor(target, request) };
     // the connection decides about TLS, so the client for plain HTTP works for both
     return exchange(target, request, requestHttp({ ...options, ...(fresh ? { createConnection } : { agent }) }));
   };
@@ -98,7 +98,7 @@ export function openHttp(target: HttpTarget): HttpClient {
   }
 }
 
-function headers({ tls }: HttpTarget, request: HttpRequest): Record<string, string> {
+function headersFor({ tls }: HttpTarget, request: HttpRequest): Record<string, string> {
   const host = tls?.server?.identity ?? 'localhost';
   const length = request.body === undefined ? {} : { 'content-length': String(Buffer.byteLength(request.body)) };
   return { host: host.includes(':') ? `[${host}]` : host, ...length, ...request.headers };
@@ -143,7 +143,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   };
   try {
     const late = new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
-    return await within(answer, milliseconds, late, signal);
+    return await withTimeout(answer, milliseconds, late, signal);
   } catch (error) {
     sent.destroy();
     signal?.throwIfAborted();
@@ -157,7 +157,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
 }
 
 /** @throws `late` if it takes longer; the signal's reason if aborted */
-async function within<T>(
+async function withTimeout<T>(
   act: (timer: NodeJS.Timeout) => Promise<T>,
   milliseconds: number,
   late: ProbeError,
@@ -261,7 +261,7 @@ function secureContext(what: string, ca: string | undefined, client: ClientTls['
 }
 
 /** The TCP connection of each TLS connection. */
-const raw = new WeakMap<Socket, Socket>();
+const tcpSockets = new WeakMap<Socket, Socket>();
 
 /**
  * Connects without resuming TLS sessions, so that a restarted server has to present its certificate again.
@@ -271,14 +271,14 @@ function connectTo(reach: Reach, tls: ReturnType<typeof tlsSettings> | undefined
   const socket = connectRaw({ ...reach });
   if (!tls) return socket;
   const secured = connectTls({ ...tls, socket });
-  raw.set(secured, socket);
+  tcpSockets.set(secured, socket);
   socket.on('error', (error) => secured.destroy(error));
   return secured;
 }
 
 /** Bytes received over TCP; with TLS, `bytesRead` only counts the decrypted content. */
 function rawBytes(socket: Socket): number {
-  return (raw.get(socket) ?? socket).bytesRead;
+  return (tcpSockets.get(socket) ?? socket).bytesRead;
 }
 
 export interface LeafOptions {
@@ -313,7 +313,7 @@ export async function servedCertificate(what: string, options: LeafOptions): Pro
     throw Object.assign(new Error('closed'), { code: 'ECONNRESET' });
   };
   try {
-    await within(() => Promise.race([once(socket, 'secureConnect'), closed()]), seconds * 1000, late, signal);
+    await withTimeout(() => Promise.race([once(socket, 'secureConnect'), closed()]), seconds * 1000, late, signal);
     const certificate = socket instanceof TLSSocket ? socket.getPeerX509Certificate() : undefined;
     if (!certificate) throw new ProbeError(what, 'tls', 'it presents no certificate in the TLS handshake');
     return readCertificate(certificate.toString());

@@ -28,11 +28,11 @@ export async function askKubelet(
   now: number,
   { signal, seconds = 5 }: CallOptions = {},
 ): Promise<KubeletLook> {
-  const silent = (problem: string): KubeletLook => ({ ...NOTHING, node, problem });
+  const silent = (problem: string): KubeletLook => ({ ...NO_METRICS, node, problem });
   try {
     const path = `${PATHS.nodes.named(node)}/proxy/metrics`;
     const { status, text } = await api.request('GET', path, { seconds, ...(signal && { signal }) });
-    if (status === 200) return kubeletLook(node, text, now);
+    if (status === 200) return parseKubeletMetrics(node, text, now);
     // pkg/kubelet/server/server.go, InstallAuthFilter; measured with 1.36.2
     if (status === 500 && text.startsWith('Authorization error')) return silent(CUT_OFF);
     return silent(status === 401 ? REFUSED : `it responds with ${status}`);
@@ -41,9 +41,9 @@ export async function askKubelet(
   }
 }
 
-const NOTHING = { problem: undefined, startedAt: undefined, certificateEnds: undefined, servers: [] } as const;
+const NO_METRICS = { problem: undefined, startedAt: undefined, certificateEnds: undefined, servers: [] } as const;
 
-function kubeletLook(node: string, metrics: string, now: number): KubeletLook {
+function parseKubeletMetrics(node: string, metrics: string, now: number): KubeletLook {
   const value = (name: string): number | undefined => {
     const text = new RegExp(`^${name} (\\S+)$`, 'm').exec(metrics)?.[1];
     const number = Number(text);
@@ -55,7 +55,7 @@ function kubeletLook(node: string, metrics: string, now: number): KubeletLook {
   // client-go's metrics (component-base/metrics/prometheus/restclient) of all requests, also failed ones
   const requests = metrics.matchAll(/^rest_client_requests_total\{[^}]*\bhost="([^"]+)"/gm);
   return {
-    ...NOTHING,
+    ...NO_METRICS,
     node,
     startedAt: started === undefined ? undefined : started * 1000,
     certificateEnds: left === undefined ? undefined : now + left * 1000,

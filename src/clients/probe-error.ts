@@ -28,7 +28,7 @@ export type ProbeProblem =
   | 'http';
 
 /** A server has responded. */
-const ANSWERS: ReadonlySet<ProbeProblem> = new Set(['tls', 'wrong-name', 'expired', 'answer', 'http']);
+const RESPONDED: ReadonlySet<ProbeProblem> = new Set(['tls', 'wrong-name', 'expired', 'answer', 'http']);
 
 export class ProbeError extends BootstrapError {
   readonly problem: ProbeProblem;
@@ -36,7 +36,7 @@ export class ProbeError extends BootstrapError {
   readonly seen: string;
 
   constructor(who: string, problem: ProbeProblem, seen: string) {
-    super(ANSWERS.has(problem) ? 'failed' : 'unreachable', `${who}: ${seen}`);
+    super(RESPONDED.has(problem) ? 'failed' : 'unreachable', `${who}: ${seen}`);
     this.problem = problem;
     this.seen = seen;
   }
@@ -77,7 +77,7 @@ const EXPIRED = 'CERT_HAS_EXPIRED';
 const OURS_EXPIRED = 'it rejects our client certificate as expired';
 
 /** OpenSSL's X509_V_ERR_… as named by Node. The code is part of the message, so that users can look it up. */
-const CERTIFICATE: Readonly<Record<string, string>> = {
+const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: 'its certificate has expired',
   CERT_NOT_YET_VALID: 'its certificate is not valid yet; check the clock of this machine',
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: 'its certificate was issued by an unknown CA',
@@ -103,7 +103,14 @@ const ALERTS: readonly (readonly [RegExp, string])[] = [
   [/HANDSHAKE_FAILURE|handshake failure/i, 'no TLS settings in common'],
 ];
 
-const NO_WAY = new Set(['EHOSTUNREACH', 'ENETUNREACH', 'EHOSTDOWN', 'ENOTFOUND', 'EAI_AGAIN', 'EADDRNOTAVAIL']);
+const UNREACHABLE_CODES = new Set([
+  'EHOSTUNREACH',
+  'ENETUNREACH',
+  'EHOSTDOWN',
+  'ENOTFOUND',
+  'EAI_AGAIN',
+  'EADDRNOTAVAIL',
+]);
 
 export function failureOf(error: unknown, progress: Progress): Failure {
   const code = error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
@@ -114,9 +121,9 @@ export function failureOf(error: unknown, progress: Progress): Failure {
     return { problem: 'unreachable', seen: 'the connection to the node was lost' };
   }
   if (code === 'ETIMEDOUT') return { problem: 'timeout', seen: 'no response to the connection attempt' };
-  if (NO_WAY.has(code)) return { problem: 'unreachable', seen: `cannot connect (${code})` };
+  if (UNREACHABLE_CODES.has(code)) return { problem: 'unreachable', seen: `cannot connect (${code})` };
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return { problem: 'wrong-name', seen: wrongName(error, progress) };
-  const certificate = CERTIFICATE[code];
+  const certificate = CERTIFICATE_ERRORS[code];
   if (certificate) return { problem: code === EXPIRED ? 'expired' : 'tls', seen: `${certificate} (${code})` };
   if (code.startsWith('ERR_SSL_') || code === 'EPROTO' || code.startsWith('ERR_TLS_')) {
     const [, words = 'the TLS handshake failed'] = ALERTS.find(([p]) => p.test(code) || p.test(message)) ?? [];
@@ -124,10 +131,10 @@ export function failureOf(error: unknown, progress: Progress): Failure {
     return { problem, seen: `${words} (${code === 'EPROTO' ? reasonOf(message) : code})` };
   }
   if (code.startsWith('HPE_')) return { problem: 'answer', seen: `its response is not HTTP (${code})` };
-  return hungUp(code, message, progress);
+  return closedConnectionFailure(code, message, progress);
 }
 
-function hungUp(code: string, message: string, { ready, bytesRead }: Progress): Failure {
+function closedConnectionFailure(code: string, message: string, { ready, bytesRead }: Progress): Failure {
   const isReset =
     code === 'ECONNRESET' || code === 'EPIPE' || code === 'ECONNABORTED' || /socket hang up/.test(message);
   if (!isReset) return { problem: 'broken', seen: `the connection failed (${code || 'no reason given'})` };

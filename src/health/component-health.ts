@@ -17,7 +17,7 @@ export interface Health {
 }
 
 /** An object that the API server must read from etcd, because the request has no resourceVersion. */
-const READ = PATHS.namespaces.named('kube-system');
+const OBJECT_IN_ETCD = PATHS.namespaces.named('kube-system');
 
 /**
  * Whether the API server reports that it is ready and can read from etcd. Without etcd, it still reports ready for a while,
@@ -31,7 +31,7 @@ export async function readyz(api: Pick<ApiClient, 'request'>, options: CallOptio
     const health = healthOf(status, text, 'not ready');
     if (!health.ok) return health;
     // 403 and 404 are responses too
-    const read = await api.request('GET', READ, { seconds: 5, ...options }).catch(failureIn);
+    const read = await api.request('GET', OBJECT_IN_ETCD, { seconds: 5, ...options }).catch(failureIn);
     if ('problem' in read) return notOk(`reports ready, but cannot read from etcd: ${read.seen}`, read.problem);
     return read.status < 500 ? health : notOk(`reports ready, but cannot read (status ${read.status})`);
   } catch (error) {

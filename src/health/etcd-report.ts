@@ -119,10 +119,16 @@ export async function etcdReports(
       name !== '' && !reports.some(({ status, member }) => (status ? status.memberId === id : member === name)),
   );
   if (!teller || !others?.length) return reports;
-  return [...reports, ...(await Promise.all(others.map((member) => askedFrom(nodeClients.get(teller.node), member))))];
+  return [
+    ...reports,
+    ...(await Promise.all(others.map((member) => reportThrough(nodeClients.get(teller.node), member)))),
+  ];
 }
 
-async function askedFrom(nodeClient: NodeClient | undefined, { name, clientUrls }: EtcdMember): Promise<MemberReport> {
+async function reportThrough(
+  nodeClient: NodeClient | undefined,
+  { name, clientUrls }: EtcdMember,
+): Promise<MemberReport> {
   try {
     const etcd = await nodeClient?.etcdClient(clientUrls[0] ?? '');
     return etcd ? await etcdReport(name, etcd) : unreachableMember(name, 'was not checked');

@@ -73,7 +73,7 @@ export async function findApi(
   let found: ApiClient | undefined;
   try {
     for (;;) {
-      const looks = open.map(({ name, api }) => ({ name, api, health: look(api, looking) }));
+      const looks = open.map(({ name, api }) => ({ name, api, health: checkReady(api, looking) }));
       const seen: SeenApi[] = [];
       // all are checked in parallel; the endpoint is preferred, because it does not depend on a single node
       for (const { name, api, health } of looks) {
@@ -86,7 +86,7 @@ export async function findApi(
         seen.push({ name, seen: what });
       }
       const left = end - now();
-      if (left <= 0) throw noneReady(cluster, seen, retry.seconds);
+      if (left <= 0) throw noneReadyError(cluster, seen, retry.seconds);
       onWaiting(seen, Math.ceil(left / 1000));
       await pause(Math.min(PAUSE_MS, left), signal);
       if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
@@ -141,14 +141,14 @@ export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSigna
 }
 
 /** Does not fail if aborted: then the result is no longer needed. */
-async function look(api: ApiClient, signal: AbortSignal): Promise<Health> {
+async function checkReady(api: ApiClient, signal: AbortSignal): Promise<Health> {
   return readyz(api, { seconds: CHECK_SECONDS, signal }).catch((error: unknown) => {
     if (signal.aborted) return notOk('interrupted');
     throw error;
   });
 }
 
-function noneReady({ name }: Cluster, seen: readonly SeenApi[], seconds: number): BootstrapError {
+function noneReadyError({ name }: Cluster, seen: readonly SeenApi[], seconds: number): BootstrapError {
   const lines = seen.map((each) => `  ${each.name}: ${each.seen}`);
   const waited = seconds > 0 ? ` within ${secondsText(seconds)}` : '';
   return new BootstrapError('unreachable', [`no apiserver of ${name} is ready${waited}`, ...lines].join('\n'), {

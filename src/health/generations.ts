@@ -57,7 +57,7 @@ export async function readGenerationRecords(nodes: readonly { readonly agent: No
     nodes,
     async ({ agent }) => [agent, await recordOn(agent)] as const,
   );
-  return { witnesses: new Map(found), unreachable };
+  return { records: new Map(found), unreachable };
 }
 
 async function recordOn(agent: Pick<NodeAgent, 'node' | 'read'>): Promise<GenerationRecord> {
@@ -124,7 +124,7 @@ export function findStaleDirectory(
   own: DirectoryTrust,
   records: readonly GenerationRecord[],
 ): StaleDirectory | undefined {
-  const seen = records.map((record) => ({ ...record, comparison: comparison(own, record) }));
+  const seen = records.map((record) => ({ ...record, comparison: compareRecord(own, record) }));
   const unrelated = seen.filter(({ comparison: { kind } }) => kind === 'unrelated');
   const [first] = unrelated;
   if (first) return { kind: 'unrelated', who: namesOf(unrelated), last: first.generations.at(-1) };
@@ -135,7 +135,7 @@ export function findStaleDirectory(
 
 const namesOf = (records: readonly { readonly name: string }[]) => records.map(({ name }) => name);
 
-function comparison({ generations, trust }: DirectoryTrust, record: GenerationRecord) {
+function compareRecord({ generations, trust }: DirectoryTrust, record: GenerationRecord) {
   if (record.generations.length) return compareGenerations(generations, record.generations);
   // without recorded generations, the directory must know at least one trusted CA for each purpose
   const names = new Set([...record.trust].map((line) => line.slice(0, line.indexOf(' '))));
@@ -146,7 +146,7 @@ function comparison({ generations, trust }: DirectoryTrust, record: GenerationRe
 }
 
 /** Whether a record matches the generations of this directory. */
-export function isNoted({ generations }: DirectoryTrust, record: GenerationRecord): boolean {
+export function isUpToDate({ generations }: DirectoryTrust, record: GenerationRecord): boolean {
   return generationsText(record.generations) === generationsText(generations);
 }
 
@@ -229,17 +229,17 @@ export async function trustBundlesOn(agent: Pick<NodeAgent, 'read'>): Promise<Re
   return new Map(paths.flatMap(([name, path]) => (files.has(path) ? [[name, String(files.get(path))] as const] : [])));
 }
 
-const keptAt = (revision: number, path: string): string => `${REVISIONS}/${revision}/${path}`;
+const revisionPath = (revision: number, path: string): string => `${REVISIONS}/${revision}/${path}`;
 
 /** The encryption providers of API servers in a revision. @param files see `revisionTrustPaths` */
 export const revisionProviders = (files: ReadonlyMap<string, Buffer>, revision: number): ProviderLists =>
-  readProviders(files.get(keptAt(revision, `files${ENCRYPTION_PROVIDERS}`))?.toString() ?? '');
+  readProviders(files.get(revisionPath(revision, `files${ENCRYPTION_PROVIDERS}`))?.toString() ?? '');
 
 /** Files in the stored revisions of a node that contain trusted CAs and keys. */
 export function revisionTrustPaths(revisions: readonly number[]): readonly string[] {
   return revisions.flatMap((revision) => [
-    keptAt(revision, 'index'),
-    ...TRUST_PATHS.map((path) => keptAt(revision, `files${path}`)),
+    revisionPath(revision, 'index'),
+    ...TRUST_PATHS.map((path) => revisionPath(revision, `files${path}`)),
   ]);
 }
 
@@ -257,11 +257,11 @@ export function revisionsWithRemovedTrust(
   return revisions.filter((revision) => {
     const own = new Map(
       TRUST_PATHS.flatMap((path) => {
-        const content = files.get(keptAt(revision, `files${path}`));
+        const content = files.get(revisionPath(revision, `files${path}`));
         return content ? [[path, content] as const] : [];
       }),
     );
-    const index = files.get(keptAt(revision, 'index'))?.toString() ?? '';
+    const index = files.get(revisionPath(revision, 'index'))?.toString() ?? '';
     const certificate = own.get(SIGNING.certificate);
     const signing =
       certificate && index.includes(`\t${SIGNING.key}\n`)

@@ -68,7 +68,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     if (!apiServer || !us) throw new Error(`${node} has no apiserver`);
     const { identity } = apiServer;
     const way = await reach(apiServer);
-    return getOrCreate(apis, `${wayText(way)} ${identity}`, () =>
+    return getOrCreate(apis, `${connectionKey(way)} ${identity}`, () =>
       openApi({ reach: way, identity, ...us, what: `the apiserver of ${node}` }),
     );
   };
@@ -77,7 +77,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     if (!at || (at.scheme === 'https' && !etcdClient)) return undefined;
     const tls = at.scheme === 'https' && etcdClient ? { ...etcdClient, identity: at.identity } : undefined;
     const way = await reach(at);
-    return getOrCreate(etcds, `${wayText(way)} ${at.identity}`, () =>
+    return getOrCreate(etcds, `${connectionKey(way)} ${at.identity}`, () =>
       openEtcd({ what: `etcd of ${node}`, reach: way, tls }),
     );
   };
@@ -86,7 +86,9 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     if (port === undefined || !etcdClient) return undefined;
     const way = await reach({ address: host, port });
     const tls = scheme === 'https' ? { ...etcdClient, identity: host } : undefined;
-    return getOrCreate(etcds, `${wayText(way)} ${host}`, () => openEtcd({ what: `etcd at ${url}`, reach: way, tls }));
+    return getOrCreate(etcds, `${connectionKey(way)} ${host}`, () =>
+      openEtcd({ what: `etcd at ${url}`, reach: way, tls }),
+    );
   };
 
   return {
@@ -179,7 +181,7 @@ function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPort?: num
 }
 
 /** Identifies a connection: after a reconnect, clients of the old one cannot be used any longer. */
-function wayText(way: Reach): string {
+function connectionKey(way: Reach): string {
   return 'path' in way ? way.path : `${way.host}:${way.port}`;
 }
 

@@ -46,7 +46,7 @@ export interface NodeState {
   /** The last log lines of unhealthy pods and the kubelet, by component. */
   readonly logs: ReadonlyMap<string, string>;
   /** Why unhealthy pods do not start, according to the container runtime, by pod. */
-  readonly trouble: ReadonlyMap<string, string>;
+  readonly startErrors: ReadonlyMap<string, string>;
   /** Certificates in the requested files, and the kubelet's own. */
   readonly certificates: readonly CertificateSeen[];
   /** Certificates presented in TLS handshakes. */
@@ -120,7 +120,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
   const [contents, kubeletIdentity, processes] = await Promise.all([
     paths.length ? agent.read(paths) : new Map<string, Buffer>(),
     parts.identity ? agent.kubeletIdentity() : '',
-    parts.processes ? processesOf(node, facts, parts.processes) : undefined,
+    parts.processes ? checkProcesses(node, facts, parts.processes) : undefined,
   ]);
   const manifests = [...contents]
     .filter(([path]) => path.startsWith(`${MANIFESTS}/`))
@@ -143,7 +143,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     drift: driftOf(facts),
     strays: straysOf(bundle, facts),
     ...processes?.state,
-    ...(processes && runtime && (await troubleIn(node, processes, manifests, runtime))),
+    ...(processes && runtime && (await explainUnhealthyPods(node, processes, manifests, runtime))),
   };
 }
 
@@ -155,7 +155,7 @@ export const NOTHING_SEEN = {
   pods: undefined,
   health: {},
   logs: new Map(),
-  trouble: new Map(),
+  startErrors: new Map(),
   certificates: [],
   served: [],
   drift: [],
@@ -219,12 +219,12 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
   });
 }
 
-async function processesOf(node: ManagedNode, facts: NodeFacts, { nodeClient, api }: Processes) {
+async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient, api }: Processes) {
   const { agent, bundle, name } = node;
   const [kubelet, ofPods, pods, served, object] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(bundle) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
-    nodeClient && api && podsOf(api, bundle),
+    nodeClient && api && readComponentPods(api, bundle),
     nodeClient ? servedToClients(bundle, nodeClient) : [],
     api?.get(PATHS.nodes.named(name)).catch(() => undefined),
   ]);
@@ -244,9 +244,9 @@ async function processesOf(node: ManagedNode, facts: NodeFacts, { nodeClient, ap
 }
 
 /** Why unhealthy pods do not start; removes the logs of earlier pods. */
-async function troubleIn(
+async function explainUnhealthyPods(
   { agent, name }: ManagedNode,
-  { state: { logs }, unhealthy }: Awaited<ReturnType<typeof processesOf>>,
+  { state: { logs }, unhealthy }: Awaited<ReturnType<typeof checkProcesses>>,
   manifests: readonly ManifestSeen[],
   runtime: RuntimePods,
 ) {
@@ -259,13 +259,13 @@ async function troubleIn(
   const silent = new Set(pods.flatMap((each) => (hasOwnLog(judgePod(each, { runtime })) ? [] : [each.pod])));
   return {
     logs: new Map([...logs].filter(([pod]) => !silent.has(pod))),
-    trouble: new Map(
+    startErrors: new Map(
       pods.flatMap(({ pod, name: podName }) => [[pod, found.get(podName) ?? ''] as const]).filter(([, why]) => why),
     ),
   };
 }
 
-async function podsOf(api: ApiClient, bundle: NodeFiles): Promise<NodeState['pods']> {
+async function readComponentPods(api: ApiClient, bundle: NodeFiles): Promise<NodeState['pods']> {
   const wanted = desiredPods(bundle).flatMap(({ component: name, ...pod }) => {
     const component = POD_COMPONENTS.find((one) => one === name);
     return component ? [{ ...pod, component }] : [];

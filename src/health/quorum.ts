@@ -54,7 +54,7 @@ export function quorumOf(members: number): number {
 
 export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
   const reports = [...unsorted].sort((a, b) => (a.node < b.node ? -1 : 1));
-  const best = authority(reports);
+  const best = mostReliableReport(reports);
   const list = best?.members ?? [];
   const views = list.map((member) => memberView(member, reports));
   const voters = views.filter(({ voter }) => voter);
@@ -76,7 +76,7 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
 }
 
 /** The most reliable report about the members: one with a quorum, then the most up-to-date one. */
-function authority(reports: readonly MemberReport[]): MemberReport | undefined {
+function mostReliableReport(reports: readonly MemberReport[]): MemberReport | undefined {
   const rank = ({ serves, status }: MemberReport) => [Number(serves), status?.raftTerm ?? 0, status?.raftIndex ?? 0];
   const known = reports.filter(({ members }) => members?.length);
   return [...known].sort((a, b) => {
@@ -152,11 +152,11 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
  * snapshot (DefaultSnapshotCatchUpEntries). Members are not queried at exactly the same time, so a busy cluster with some
  * thousand entries per second always shows a lag of some hundred.
  */
-export const MAX_LAG = 1000;
+export const MAX_LAG_ENTRIES = 1000;
 
 const NO_LEADER = 'etcd has no leader with a quorum';
 
-interface TakeDownOptions {
+interface StopOptions {
   readonly maxLag?: number;
   /**
    * With one or two voting members, writes stop while a member is down. True = accept this; all other conditions still
@@ -173,18 +173,18 @@ interface TakeDownOptions {
  * not part of a quorum. Members that could not be checked count as possibly healthy.
  * @param name of the node or of the member
  */
-export function reasonsNotToStop(view: EtcdView, name: string, options: TakeDownOptions = {}): readonly string[] {
+export function reasonsNotToStop(view: EtcdView, name: string, options: StopOptions = {}): readonly string[] {
   const member =
     view.members.find(({ endpointNode }) => endpointNode === name) ?? view.members.find((m) => m.name === name);
   if (!view.members.length) return ['no etcd member reports the list of members, so the quorum is unknown'];
   if (!member) return view.deadNodes.includes(name) ? [] : [`no etcd member is known to run on ${name}`];
-  return member.healthy ? healthyDown(view, member, options) : unhealthyDown(view, member);
+  return member.healthy ? reasonsNotToStopHealthy(view, member, options) : reasonsNotToStopUnhealthy(view, member);
 }
 
-function healthyDown(
+function reasonsNotToStopHealthy(
   view: EtcdView,
   member: EtcdMemberView,
-  { maxLag = MAX_LAG, acceptOutage = false }: TakeDownOptions,
+  { maxLag = MAX_LAG_ENTRIES, acceptOutage = false }: StopOptions,
 ): readonly string[] {
   const { members, needed } = view;
   const voters = members.filter(({ voter }) => voter);
@@ -206,7 +206,7 @@ function healthyDown(
   ];
 }
 
-function unhealthyDown({ members, needed }: EtcdView, member: EtcdMemberView): readonly string[] {
+function reasonsNotToStopUnhealthy({ members, needed }: EtcdView, member: EtcdMemberView): readonly string[] {
   if (member.out) return [];
   const voters = members.filter(({ voter }) => voter);
   const left = voters.filter(({ healthy }) => healthy).length;
@@ -260,11 +260,13 @@ export function etcdClusterVersion({ members }: EtcdView): Release | undefined {
   const isDowngrading = members.some((member) => member.isDowngrading);
   // when all members are newer, the cluster version follows within seconds
   if (!isDowngrading && members.every(({ version }) => version !== undefined)) return undefined;
-  const [newest] = releases(members.map(({ storageVersion }) => storageVersion)).sort((a, b) => minorsBetween(a, b));
+  const [newest] = parseReleases(members.map(({ storageVersion }) => storageVersion)).sort((a, b) =>
+    minorsBetween(a, b),
+  );
   const isOlderThan = (release: Release) => newest !== undefined && minorsBetween(newest, release) > 0;
-  return releases(members.map(({ version }) => version)).some(isOlderThan) ? newest : undefined;
+  return parseReleases(members.map(({ version }) => version)).some(isOlderThan) ? newest : undefined;
 }
 
-function releases(texts: readonly (string | undefined)[]): Release[] {
+function parseReleases(texts: readonly (string | undefined)[]): Release[] {
   return texts.flatMap((text) => releaseOf(text ?? '') ?? []);
 }

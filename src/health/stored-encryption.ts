@@ -3,11 +3,11 @@ import { contentOf, keysBelow, keysHolding } from '../clients/etcd-client.ts';
 import type { HttpClient } from '../clients/https-client.ts';
 import { IDENTITY, keyNameOf, type Provider } from '../pki/encryption.ts';
 
-const BEGINNING = /^k8s:enc:([^:]{1,20}):v\d:([^:]{1,200}):/;
+const PREFIX = /^k8s:enc:([^:]{1,20}):v\d:([^:]{1,200}):/;
 
 /** The encryption provider of a value in etcd, identified by its prefix. */
 function providerOf(stored: string): Provider {
-  const [, kind, name] = BEGINNING.exec(stored) ?? [];
+  const [, kind, name] = PREFIX.exec(stored) ?? [];
   return kind === undefined ? IDENTITY : `${kind}:${name}`;
 }
 
@@ -29,7 +29,7 @@ export async function storedWith(
     for (let [first] = rest; first !== undefined; [first] = rest) {
       const value = await contentOf(etcd, first, options);
       const text = value?.toString('latin1', 0, 256) ?? '';
-      const [beginning] = BEGINNING.exec(text) ?? [];
+      const [beginning] = PREFIX.exec(text) ?? [];
       const provider = providerOf(text);
       // unencrypted: custom resources in JSON, all others in the protobuf of Kubernetes (apimachinery, serializer/protobuf)
       const plain = text.startsWith('{') ? '{' : 'k8s\0';
@@ -104,11 +104,11 @@ export async function snapshotWrittenWith(
  * then their elements. Page 0 contains the page size and the root of the tree (bbolt, internal/common: page.go, meta.go). Free
  * pages still contain old data, so only pages in the tree count.
  */
-const HEADER = 16;
-const ELEMENT = 16;
+const HEADER_BYTES = 16;
+const ELEMENT_BYTES = 16;
 const [BRANCH, LEAF] = [1, 2];
-const ROOT = HEADER + 16;
-const PAGE_SIZE = HEADER + 8;
+const ROOT_OFFSET = HEADER_BYTES + 16;
+const PAGE_SIZE_OFFSET = HEADER_BYTES + 8;
 /** The bucket with the objects (etcd, server/mvcc/buckets). */
 const BUCKET = 'key';
 
@@ -118,7 +118,7 @@ async function* pagesOf(read: Read, isWhole: (number: number) => boolean): Async
   let [number, size] = [0, 0];
   for await (const piece of read()) {
     held = Buffer.concat([held, piece]);
-    if (!size && held.length > ROOT) size = held.readUInt32LE(PAGE_SIZE);
+    if (!size && held.length > ROOT_OFFSET) size = held.readUInt32LE(PAGE_SIZE_OFFSET);
     while (size && held.length >= size) {
       const pages = isWhole(number) ? 1 + held.readUInt32LE(12) : 1;
       if (held.length < pages * size) break;
@@ -133,8 +133,8 @@ const numberAt = (page: Buffer, at: number): number => Number(page.readBigUInt64
 
 /** The elements of a page that are within its bounds. */
 function elementsOf(page: Buffer): readonly number[] {
-  const most = Math.min(page.readUInt16LE(10), Math.floor((page.length - HEADER) / ELEMENT));
-  return Array.from({ length: most }, (_, i) => HEADER + i * ELEMENT);
+  const most = Math.min(page.readUInt16LE(10), Math.floor((page.length - HEADER_BYTES) / ELEMENT_BYTES));
+  return Array.from({ length: most }, (_, i) => HEADER_BYTES + i * ELEMENT_BYTES);
 }
 
 /** The pages with the objects. */
@@ -143,7 +143,7 @@ async function leavesOf(read: Read): Promise<ReadonlySet<number>> {
   const buckets = new Map<number, number>();
   let root = 0;
   for await (const [number, page] of pagesOf(read, () => false)) {
-    if (number === 0) root = numberAt(page, ROOT);
+    if (number === 0) root = numberAt(page, ROOT_OFFSET);
     // data inside of a larger element may look like a page
     if (numberAt(page, 0) !== number) continue;
     const kind = page.readUInt16LE(8);
@@ -163,16 +163,16 @@ async function leavesOf(read: Read): Promise<ReadonlySet<number>> {
   return new Set(below(root).flatMap((number) => below(buckets.get(number) ?? 0)));
 }
 
-interface Written {
+interface LastWrite {
   /** Increases with each write. */
   readonly revision: string;
   readonly provider: Provider;
 }
 
 /** The last write of each object; etcd also keeps older ones, and records deletions. */
-async function lastWriters(read: Read): Promise<ReadonlyMap<string, Written>> {
+async function lastWriters(read: Read): Promise<ReadonlyMap<string, LastWrite>> {
   const leaves = await leavesOf(read);
-  const last = new Map<string, Written>();
+  const last = new Map<string, LastWrite>();
   const isLeaf = (number: number) => number > 0 && leaves.has(number);
   for await (const [number, page] of pagesOf(read, isLeaf)) {
     if (!isLeaf(number)) continue;

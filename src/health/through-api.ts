@@ -98,7 +98,7 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
   const found = wanted.flatMap(({ file, manifest, name }): readonly (readonly [string, Buffer])[] => {
     const pod = pods.get(name);
     if (!pod) return [];
-    const seen = inShapeOf(manifest, declared(pod)) as JsonMap;
+    const seen = reduceToShape(manifest, toManifest(pod)) as JsonMap;
     return [[file.path, sameJson(seen, manifest) ? file.content : Buffer.from(emitYaml(seen))]];
   });
   const known = new Set(wanted.map(({ name }) => name));
@@ -107,13 +107,13 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
     const isOurs = Boolean(pod.metadata?.annotations?.[INPUTS_DIGEST]);
     const component = pod.metadata?.labels?.['component'] ?? '';
     if (known.has(name) || !isOurs || nodeNameOf(pod) !== node.toLowerCase()) return [];
-    return [[`${MANIFESTS}/${component}.yaml`, Buffer.from(emitYaml(declared(pod)))]];
+    return [[`${MANIFESTS}/${component}.yaml`, Buffer.from(emitYaml(toManifest(pod)))]];
   });
   return new Map([...found, ...others]);
 }
 
 /** Converts a mirror pod back to the form of its manifest. */
-function declared(pod: Pod): JsonMap {
+function toManifest(pod: Pod): JsonMap {
   const { metadata, spec = null } = pod;
   const suffix = `-${nodeNameOf(pod)}`;
   const name = nameOf(pod);
@@ -146,23 +146,23 @@ const NOT_FROM_THE_FILE = /\.(tolerations|imagePullPolicy)$/;
  * Reduces an object from the API to the fields of the desired one, because the API server adds many defaults. Lists are kept
  * completely, so that removed items are visible.
  */
-function inShapeOf(wanted: Json | undefined, live: Json | undefined, path = ''): Json | undefined {
+function reduceToShape(wanted: Json | undefined, live: Json | undefined, path = ''): Json | undefined {
   if (wanted !== undefined && (isStoredAs(live, wanted, path) || NOT_FROM_THE_FILE.test(path))) return wanted;
   if (isMap(wanted) && isMap(live)) {
     return mapOf(
       Object.keys(wanted).flatMap((key) => {
-        const value = inShapeOf(wanted[key], live[key], `${path}.${key}`);
+        const value = reduceToShape(wanted[key], live[key], `${path}.${key}`);
         return value === undefined ? [] : [[key, value] as const];
       }),
     );
   }
   if (isList(wanted) && isList(live))
-    return live.map((item, i) => inShapeOf(counterpart(wanted, item, i), item, `${path}[${i}]`) ?? item);
+    return live.map((item, i) => reduceToShape(findCounterpart(wanted, item, i), item, `${path}[${i}]`) ?? item);
   return live;
 }
 
 /** Items with a name are compared with the item of the same name, independent of the order. */
-function counterpart(wanted: readonly Json[], item: Json, index: number): Json | undefined {
+function findCounterpart(wanted: readonly Json[], item: Json, index: number): Json | undefined {
   const keys = ['name', 'mountPath', 'key', 'containerPort'].filter((key) => isMap(item) && key in item);
   if (!keys.length || !isMap(item)) return wanted[index];
   return wanted.find((each) => isMap(each) && keys.every((key) => each[key] === undefined || each[key] === item[key]));

@@ -6,7 +6,7 @@ import { nameOf } from '../kubernetes/manifest.ts';
 import type { ApiObject, ApiResourceList, List, Webhook } from '../kubernetes/objects.ts';
 import { PATHS } from '../kubernetes/objects.ts';
 
-const SECONDS = 30;
+const METRICS_SECONDS = 30;
 const REQUESTED = /^apiserver_requested_deprecated_apis\{/;
 
 /**
@@ -16,7 +16,7 @@ const REQUESTED = /^apiserver_requested_deprecated_apis\{/;
  */
 export async function removedApis(api: ApiClient, minor: number): Promise<readonly string[] | string> {
   try {
-    const { status, text } = await api.request('GET', '/metrics', { seconds: SECONDS, lines: REQUESTED });
+    const { status, text } = await api.request('GET', '/metrics', { seconds: METRICS_SECONDS, lines: REQUESTED });
     return status === 200 ? removedIn(text, minor) : `it responds with ${status}`;
   } catch (error) {
     return seenIn(error);
@@ -54,7 +54,7 @@ export async function unreadableObjects(api: ApiClient, minor: number): Promise<
 }
 
 /** Resources that a control plane writes during an upgrade. */
-const OWN = new Set(['*', '*/*', 'pods', 'pods/*', 'nodes', 'nodes/*', 'leases', 'configmaps']);
+const OWN_RESOURCES = new Set(['*', '*/*', 'pods', 'pods/*', 'nodes', 'nodes/*', 'leases', 'configmaps']);
 
 /**
  * Admission webhooks that would block these writes, because their Service has no ready endpoints: `gatekeeper/check.example.com
@@ -77,4 +77,5 @@ export async function deadWebhooks(api: ApiClient): Promise<readonly string[]> {
 }
 
 const blocksOwnWrites = ({ failurePolicy, rules }: Webhook) =>
-  failurePolicy !== 'Ignore' && rules?.some(({ resources }) => resources?.some((resource) => OWN.has(resource)));
+  failurePolicy !== 'Ignore' &&
+  rules?.some(({ resources }) => resources?.some((resource) => OWN_RESOURCES.has(resource)));

@@ -10,10 +10,10 @@ export type WorkloadObject = Deployment & DaemonSet & StatefulSet;
  */
 export function rolloutOf(kind: Workload['kind'], object: WorkloadObject | undefined): CheckResult {
   if (!object) return { kind: 'good' };
-  const reason = hindrance(kind, object);
+  const reason = blockedReason(kind, object);
   if (reason !== undefined) return { kind: 'failed', pending: [reason] };
   if (!isObserved(object)) return { kind: 'pending', pending: ['has not been processed by its controller yet'] };
-  const { wanted, updated, available, all } = counts(kind, object);
+  const { wanted, updated, available, all } = countPods(kind, object);
   if (updated < wanted) return { kind: 'pending', pending: [`has ${updated} of ${wanted} new pods`] };
   if (all > updated) return { kind: 'pending', pending: [`still has ${all - updated} old pods`] };
   if (available < wanted) return { kind: 'pending', pending: [`has ${available} of ${wanted} pods ready`] };
@@ -24,7 +24,7 @@ const isObserved = ({ metadata, status }: WorkloadObject): boolean =>
   (metadata?.generation ?? 0) <= (status?.observedGeneration ?? 0);
 
 /** The numbers of its pods: `updated` are those of the current template, `all` those of all templates. */
-function counts(kind: Workload['kind'], { spec, status = {} }: WorkloadObject) {
+function countPods(kind: Workload['kind'], { spec, status = {} }: WorkloadObject) {
   if (kind === 'DaemonSet') {
     const { desiredNumberScheduled = 0, updatedNumberScheduled: updated = 0, numberAvailable = 0 } = status;
     return { wanted: desiredNumberScheduled, updated, available: numberAvailable, all: updated };
@@ -36,7 +36,7 @@ function counts(kind: Workload['kind'], { spec, status = {} }: WorkloadObject) {
 }
 
 /** Why the rollout will not complete without intervention. */
-function hindrance(kind: Workload['kind'], object: WorkloadObject): string | undefined {
+function blockedReason(kind: Workload['kind'], object: WorkloadObject): string | undefined {
   const { paused, updateStrategy } = object.spec ?? {};
   if (paused) return 'is paused: `kubectl rollout resume` resumes it';
   if (kind === 'Deployment') {

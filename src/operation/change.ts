@@ -38,8 +38,8 @@ export function withChange<T>(
 ): Promise<T> {
   return withConnections(run, input, (connections) =>
     withNodeLocks(locks(connections), run.who, async () => {
-      const { witnesses } = await readGenerationRecords([...connections.controlPlane, ...connections.workers]);
-      rejectStaleDirectory(findStaleDirectory(input.rendered.trust, [...witnesses.values()]));
+      const { records } = await readGenerationRecords([...connections.controlPlane, ...connections.workers]);
+      rejectStaleDirectory(findStaleDirectory(input.rendered.trust, [...records.values()]));
       const apis = apisOf(connections);
       return work(connections, (change, details) => recordInHistory({ space: input.space, apis, ...details }, change));
     }),

@@ -60,7 +60,7 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
   const { description = '', random } = options;
   const expires = expiryOf(options);
   for (let attempt = 1; ; attempt++) {
-    const [id, secret] = [options.id ?? word(6, random), word(16, random)];
+    const [id, secret] = [options.id ?? randomWord(6, random), randomWord(16, random)];
     const body = secretOf(id, {
       'auth-extra-groups': TOKEN_GROUP,
       ...(description && { description }),
@@ -86,7 +86,7 @@ const expiryOf = ({ ttl, now }: TokenOptions) => (ttl > 0 ? isoSeconds(now.getTi
  * @throws BootstrapError `failed` if the kube-apiserver rejects it
  */
 export async function extendToken(api: ObjectApi, purpose: string, options: TokenOptions): Promise<CreatedToken> {
-  const id = word(6, () => createHash('sha256').update(purpose).digest());
+  const id = randomWord(6, () => createHash('sha256').update(purpose).digest());
   const path = tokenPath(id);
   const found = await readObject(api, path, `the bootstrap token ${id}`, RETRY);
   if (!found) return createToken(api, { ...options, id, description: purpose });
@@ -169,7 +169,7 @@ const base64 = (text: string): string => Buffer.from(text).toString('base64');
 const LETTERS = 'abcdefghijklmnopqrstuvwxyz0123456789';
 
 /** Discards bytes above the limit, so that all characters are equally likely. */
-function word(length: number, random: (size: number) => Buffer): string {
+function randomWord(length: number, random: (size: number) => Buffer): string {
   const limit = 256 - (256 % LETTERS.length);
   let text = '';
   while (text.length < length) {

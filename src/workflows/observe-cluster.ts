@@ -43,7 +43,7 @@ export function observeCluster(
   return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
     const { controlPlane, workers, nodeClients, unreachable } = connections;
     // in parallel, so that both share the same request to each machine
-    const [{ witnesses }, reachable] = await Promise.all([
+    const [{ records }, reachable] = await Promise.all([
       readGenerationRecords([...controlPlane, ...workers]),
       // unreadable nodes are reported separately
       reachableAt(connections).catch(() => undefined),
@@ -67,10 +67,10 @@ export function observeCluster(
       ),
     ]);
     const nodes = seen.map((state, i) => ({ ...state, isWorker: wanted[i]?.role === 'worker' }));
-    const outdated = findStaleDirectory(rendered.trust, [...witnesses.values()]);
+    const outdated = findStaleDirectory(rendered.trust, [...records.values()]);
     return {
       // a stale directory does not know what was removed later
-      ...(outdated ? { outdated } : { givenUp: givenUpOn(nodes, rendered.trust) }),
+      ...(outdated ? { outdated } : { removedTrust: removedTrustOn(nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
       nodes,
       etcd,
@@ -134,7 +134,7 @@ export function observeThroughApi(
           : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(networkUnchecked),
-      unseen: [
+      unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',
         `${PODS_USE}: only the nodes can check that`,
@@ -167,7 +167,10 @@ async function looksOf(
   return probeEndpoint(endpoint, [here, ...machines], nodes.length, identities, signal);
 }
 
-function givenUpOn(nodes: readonly NodeState[], { trust }: DirectoryTrust): ReadonlyMap<string, readonly number[]> {
+function removedTrustOn(
+  nodes: readonly NodeState[],
+  { trust }: DirectoryTrust,
+): ReadonlyMap<string, readonly number[]> {
   return new Map(
     nodes.filter(isReached).flatMap(({ node, contact, contents }) => {
       const revisions = revisionsWithRemovedTrust(contents, formerRevisions(contact.facts), trust);

@@ -107,7 +107,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
     'an etcd whose image is not there, while no apiserver of its node could tell',
     withNode(
       'cp3',
-      { health: apiserverGone, trouble: new Map([['etcd', 'ErrImagePull: registry.k8s.io/etcd:9: not found']]) },
+      { health: apiserverGone, startErrors: new Map([['etcd', 'ErrImagePull: registry.k8s.io/etcd:9: not found']]) },
       etcdDown,
     ),
     'error cp3 etcd: ErrImagePull: registry.k8s.io/etcd:9: not found; with it: kube-apiserver',
@@ -502,7 +502,7 @@ test('members on unreachable machines are not reported as lost', () => {
   });
   const status = statusOf(observed, BUNDLES, NOW);
   expect(status.problems.map(({ code }) => code)).toEqual(['unreachable', 'unreachable']);
-  expect(status.etcd).toMatchObject({ healthyVoters: 1, unseen: 2, needed: 2 });
+  expect(status.etcd).toMatchObject({ healthyVoters: 1, unknownVoters: 2, needed: 2 });
 });
 
 test('before any apply there is one problem, with the command', () => {

@@ -1,4 +1,4 @@
-import { type PreflightFinding, together } from '../../health/preflight/checks.ts';
+import { mergeFindings, type PreflightFinding } from '../../health/preflight/checks.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
@@ -51,7 +51,7 @@ export async function preflight(options: CommonOptions & SshOptions & { readonly
 }
 
 const findingLines = (found: readonly PreflightFinding[], io: Io): readonly string[] =>
-  together(found).flatMap(({ node, severity, what, hint, fix }) => [
+  mergeFindings(found).flatMap(({ node, severity, what, hint, fix }) => [
     ...severityLines(severity, `${node}: ${what}`, io, 9),
     ...wrap(`${fix ? '* ' : ''}${hint}`, io, ' '.repeat(9)).map(io.color.dim),
   ]);

@@ -41,7 +41,7 @@ export async function status(options: ReaderOptions): Promise<number> {
 
 /** The status for `-o json` and `-o yaml`. Keys are stable (docs/status.md); unknown values are null. */
 export function statusData(status: Status): Data {
-  const { cluster, applied, nodes, etcd, endpoints, looks, certificates, podNetwork, unseen, problems } = status;
+  const { cluster, applied, nodes, etcd, endpoints, looks, certificates, podNetwork, unchecked, problems } = status;
   return {
     cluster,
     ok: problems.length === 0,
@@ -71,7 +71,7 @@ export function statusData(status: Status): Data {
       pods: Object.fromEntries([...pods].map(([name, error]) => [name, !error])),
     })),
     schedulable: status.schedulable,
-    notSeen: unseen,
+    notSeen: unchecked,
     problems: problems.map((each) => pick(each, 'severity', 'code', 'node', 'component', 'what', 'hint')),
   };
 }

@@ -61,7 +61,7 @@ export function auditText(
       `${color[PAINT[verdict]](verdict)}${first.slice(verdict.length)}`,
       ...more,
       ...rows.flatMap(([label, text]) =>
-        text ? wrap(spaced(text), io, `        ${label.padEnd(8)}`).map(color.dim) : [],
+        text ? wrap(addSpaces(text), io, `        ${label.padEnd(8)}`).map(color.dim) : [],
       ),
     ].join('\n');
   });
@@ -77,7 +77,7 @@ export function auditText(
 }
 
 /** Adds spaces to comma-separated flag values, so that long ones can be wrapped. */
-const spaced = (text: string) => text.replaceAll(/,(?=\S)/g, ', ');
+const addSpaces = (text: string) => text.replaceAll(/,(?=\S)/g, ', ');
 
 const subjectOf = ({ check: { on, subject } }: AuditLine) =>
   on === 'node' || on === 'control-plane' ? subject : `${on}: ${subject}`;
@@ -103,7 +103,7 @@ export function junitText(lines: readonly AuditLine[]): string {
     const number = (verdicts: readonly Verdict[]) => cases.filter(({ verdict }) => verdicts.includes(verdict)).length;
     const skipped = number(['warn', 'review', 'none']);
     return [
-      `  <testsuite name="${xml(node)}" tests="${cases.length}" failures="${number(['fail'])}" errors="0" skipped="${skipped}">`,
+      `  <testsuite name="${escapeXml(node)}" tests="${cases.length}" failures="${number(['fail'])}" errors="0" skipped="${skipped}">`,
       ...cases.map((line) => `    ${caseOf(line)}`),
       '  </testsuite>',
     ];
@@ -118,16 +118,16 @@ export function junitText(lines: readonly AuditLine[]): string {
 
 function caseOf(line: AuditLine): string {
   const { check, verdict, found, reason, remedy } = line;
-  const head = `<testcase classname="${check.on}" name="${xml(`${check.id} ${check.subject}`)}"`;
+  const head = `<testcase classname="${check.on}" name="${escapeXml(`${check.id} ${check.subject}`)}"`;
   if (verdict === 'pass') return `${head}/>`;
-  if (verdict !== 'fail') return `${head}><skipped message="${xml(found)}"/></testcase>`;
+  if (verdict !== 'fail') return `${head}><skipped message="${escapeXml(found)}"/></testcase>`;
   const text = [reason, remedy].filter(Boolean).join('\n');
-  return `${head}><failure message="${xml(found)}">${xml(text)}</failure></testcase>`;
+  return `${head}><failure message="${escapeXml(found)}">${escapeXml(text)}</failure></testcase>`;
 }
 
 const ENTITIES: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', '>': '&gt;', '"': '&quot;' };
 
-const xml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[char] ?? char);
+const escapeXml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[char] ?? char);
 
 /**
  * SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it.

@@ -20,7 +20,7 @@ export function endpointLines(
   const say = (label: string) => (text: string) => wrap(printable(text), io, label);
   const gone = report.gone.map(
     ({ name, controlPlane }) =>
-      `${name} is removed from the certificates of ${listed(controlPlane, 6)}${report.isBlind ? '' : '; no known kubelet uses it'}`,
+      `${name} is removed from the certificates of ${listed(controlPlane, 6)}${report.isApiDown ? '' : '; no known kubelet uses it'}`,
   );
   const former = report.former.map(
     (each) => `${each.endpoint} stays in the certificates (current: ${report.current}): ${usersOf(each)}`,
@@ -30,8 +30,8 @@ export function endpointLines(
   const others = [...workers].filter((node) => !managed.includes(node));
   return [
     ...former.flatMap(say(LABEL)),
-    ...unseenText(report).flatMap(say(BELOW)),
-    ...(others.length ? remedy(others, report.current, io.columns) : []),
+    ...unknownClientLines(report).flatMap(say(BELOW)),
+    ...(others.length ? switchCommands(others, report.current, io.columns) : []),
     ...say(BELOW)(dropAdvice(report.former)),
     ...gone.flatMap(say(LABEL)),
   ];
@@ -43,19 +43,21 @@ function usersOf({ workers, objects }: FormerUse): string {
   return `${listed(users, 6)} ${users.length > 1 ? 'use' : 'uses'} it`;
 }
 
-function unseenText({ unseen, unasked, isBlind }: EndpointReport): readonly string[] {
-  const silent = unseen.map(({ node, why }) => `${node} (${why})`);
+function unknownClientLines({ unknownWorkers, skippedWorkers, isApiDown }: EndpointReport): readonly string[] {
+  const silent = unknownWorkers.map(({ node, why }) => `${node} (${why})`);
   return [
-    ...(isBlind ? ['no API server responds, so its clients are unknown'] : []),
+    ...(isApiDown ? ['no API server responds, so its clients are unknown'] : []),
     ...(silent.length ? [`${listed(silent, 6)} cannot be checked, and may use it`] : []),
-    ...(unasked
-      ? [`${count(unasked, 'worker')} that joined later ${unasked > 1 ? 'have' : 'has'} not been checked yet`]
+    ...(skippedWorkers
+      ? [
+          `${count(skippedWorkers, 'worker')} that joined later ${skippedWorkers > 1 ? 'have' : 'has'} not been checked yet`,
+        ]
       : []),
   ];
 }
 
 /** The commands change a worker only if it can connect to the new endpoint. They are not wrapped, so that users can copy them. */
-function remedy(workers: readonly string[], current: string, columns: number): readonly string[] {
+function switchCommands(workers: readonly string[], current: string, columns: number): readonly string[] {
   const names = workers.length > 1 ? 'these workers' : workers.join();
   return [
     ...wrap(`To switch ${names} to ${current} without restarting pods:`, columns, BELOW),

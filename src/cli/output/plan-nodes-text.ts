@@ -12,24 +12,24 @@ import { paintedDiff, wrap } from './format.ts';
 export const MARK = { create: '+', change: '~', remove: '-' } as const;
 const PAINT = { create: 'green', change: 'yellow', remove: 'red' } as const;
 /** If a node has more new files, they are counted instead of listed. */
-const FEW = 8;
+const MAX_LISTED_FILES = 8;
 
 /**
  * A section for each node, or for several nodes with the same changes.
  * @param isThroughApi the plan was made through the API, so revisions are unknown
  */
 export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, io: TextOptions): readonly string[] {
-  const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...sameness(node, io.verbose)]);
+  const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...shownParts(node, io.verbose)]);
   const groups = grouped(nodes.map((node) => [keyOf(node), node]));
   const shown = new Map<string, string>();
   return [...groups.values()].map((group) => section(group, isThroughApi, shown, io).join('\n'));
 }
 
 /** Everything that the section of a node shows, to find nodes with the same changes. */
-function sameness(plan: NodePlan, verbose = false): readonly unknown[] {
+function shownParts(plan: NodePlan, verbose = false): readonly unknown[] {
   const { changes, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished } = plan;
   // the content of new files that are only counted may differ: certificates contain the node name
-  const counted = folds(plan, verbose) ? isNew : () => false;
+  const counted = countsNewFiles(plan, verbose) ? isNew : () => false;
   const files = changes.map((change) => (counted(change) ? change.path : fileText(change, pods, verbose).key));
   return [files, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished];
 }
@@ -88,10 +88,10 @@ function strayTexts({ strays, clashes }: NodePlan): readonly string[] {
 
 function fileLines(group: readonly NodePlan[], plan: NodePlan, shown: Map<string, string>, io: TextOptions) {
   const { changes } = plan;
-  const isFolded = folds(plan, io.verbose);
+  const isFolded = countsNewFiles(plan, io.verbose);
   const listed = isFolded ? changes.filter((change) => !isNew(change)) : changes;
   return [
-    ...(isFolded ? foldedLines(changes.filter(isNew), group.length > 1, io.color) : []),
+    ...(isFolded ? newFileCountLines(changes.filter(isNew), group.length > 1, io.color) : []),
     ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
   ];
 }
@@ -99,9 +99,14 @@ function fileLines(group: readonly NodePlan[], plan: NodePlan, shown: Map<string
 const isNew = ({ kind }: FileChange): boolean => kind === 'create';
 
 /** Whether new files are counted instead of listed. */
-const folds = ({ changes }: NodePlan, verbose = false): boolean => !verbose && changes.filter(isNew).length > FEW;
+const countsNewFiles = ({ changes }: NodePlan, verbose = false): boolean =>
+  !verbose && changes.filter(isNew).length > MAX_LISTED_FILES;
 
-function foldedLines(changes: readonly FileChange[], onEach: boolean, color: TextOptions['color']): readonly string[] {
+function newFileCountLines(
+  changes: readonly FileChange[],
+  onEach: boolean,
+  color: TextOptions['color'],
+): readonly string[] {
   const counts = new Map<string, number>();
   for (const { path } of changes) counts.set(posix.dirname(path), (counts.get(posix.dirname(path)) ?? 0) + 1);
   const rows = [...counts].sort(([a], [b]) => (a < b ? -1 : 1));

@@ -29,7 +29,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
         ...[...memberLines(plan), ...quorumText(plan)].flatMap((text) => label('etcd', text)),
         ...plan.parts.flatMap((part) => part.rows.flatMap((text) => label(part.label, text))),
         ...plan.unknown.flatMap((text) => label('unknown', text)),
-        ...[...plan.warnings, ...noWayBack(plan)].flatMap((text) => label('warning', text)),
+        ...[...plan.warnings, ...noDowngradeWarnings(plan)].flatMap((text) => label('warning', text)),
         ...(plan.objects ? objectLines(plan.objects, color) : waiting),
         ...endpoints,
       ]
@@ -45,7 +45,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
 function lastLine(plan: Plan, clusterFile: string): string {
   if (plan.outdated)
     return `${staleDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${staleDirectoryHint(plan.outdated)}`;
-  return planChanges(plan) ? summary(plan) : nothing(plan, clusterFile);
+  return planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile);
 }
 
 /** Leaves out objects that the plan itself switches to the new endpoint. */
@@ -59,7 +59,7 @@ function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
   return { ...endpoints, former };
 }
 
-function nothing(plan: Plan, clusterFile: string): string {
+function nothingToDoText(plan: Plan, clusterFile: string): string {
   const nodes = allPlans(plan);
   if (plan.unseen) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
   const byRevision = [...grouped(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
@@ -118,7 +118,7 @@ function memberLines({ members }: Plan): readonly string[] {
   );
 }
 
-function noWayBack({ leaves }: Plan): readonly string[] {
+function noDowngradeWarnings({ leaves }: Plan): readonly string[] {
   return leaves === undefined
     ? []
     : [`afterwards, only restoring an etcd snapshot can undo the upgrade from ${leaves.from}`];
@@ -154,7 +154,7 @@ function summary(plan: Plan): string {
       : plan.unseen
         ? 'no changes on nodes according to the API'
         : 'no node changes',
-    ...happenings(changed),
+    ...restartSummaries(changed),
     ...members.map(({ kind, name }) =>
       kind === 'moves' ? `${name} gets a new etcd peer URL` : `${name} ${kind} etcd`,
     ),
@@ -164,7 +164,7 @@ function summary(plan: Plan): string {
   return parts.join('; ');
 }
 
-function happenings(nodes: readonly NodePlan[]): readonly string[] {
+function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
   const found = nodes.flatMap(({ node, kubelet, pods }) => [
     ...(kubelet === 'none' ? [] : [{ kind: kubelet === 'start' ? 'start' : 'restart', what: 'kubelet', node }]),
     ...pods.map(({ pod, kind }) => ({ kind, what: pod, node })),

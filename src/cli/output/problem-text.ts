@@ -12,7 +12,7 @@ interface ShownProblem extends Omit<ClusterProblem, 'severity'> {
 }
 
 /** Maximum number of different problems in the text; -o json has all. */
-const MOST = 20;
+const MAX_PROBLEMS = 20;
 
 const NODES = '\0';
 
@@ -29,12 +29,12 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
   }
   const all = [...groups.values()];
   const width = Math.max(...all.map(({ severity = '  ' }) => severity.length)) + 2;
-  const hidden = all.slice(MOST).reduce((sum, { nodes }) => sum + Math.max(1, nodes.length), 0);
+  const hidden = all.slice(MAX_PROBLEMS).reduce((sum, { nodes }) => sum + Math.max(1, nodes.length), 0);
   return [
     io.color.bold(count(problems.length, 'problem')),
-    ...all.slice(0, MOST).flatMap((group) => {
+    ...all.slice(0, MAX_PROBLEMS).flatMap((group) => {
       const { severity, what, nodes } = group;
-      const text = `${whoHas(group)}${what}`;
+      const text = `${subjectText(group)}${what}`;
       const hint = `what to do: ${group.hint.replaceAll(NODES, nodeOptions(nodes))}`;
       return [
         ...(severity ? severityLines(severity, text, io, width) : wrap(text, io.columns, '  ', width)),
@@ -46,7 +46,12 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
 }
 
 /** `cp3 etcd: `, `etcd on cp1 and cp2: `, `cp1, cp2 and cp3: `, `etcd: `, ''. */
-function whoHas({ severity, component, pod, nodes }: ShownProblem & { readonly nodes: readonly string[] }): string {
+function subjectText({
+  severity,
+  component,
+  pod,
+  nodes,
+}: ShownProblem & { readonly nodes: readonly string[] }): string {
   const [names, subject] = [listed(nodes, 4), component ?? pod];
   const isPlace = subject !== undefined && (nodes.length > 1 || !severity);
   const who = isPlace ? `${subject} on ${names}` : [names, subject].filter(Boolean).join(' ');

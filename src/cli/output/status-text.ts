@@ -20,7 +20,7 @@ export function statusText(status: Status, io: TextOptions): string {
   if (!status.applied && status.problems.length === 1 && only)
     return wrap(`${status.cluster.name}: ${only.what}; ${only.hint}`, io).join('\n');
   const workers = status.nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
-  const none = status.unseen.length
+  const none = status.unchecked.length
     ? 'No problems found, but not everything was checked.'
     : color.green('No problems found.');
   return [
@@ -35,16 +35,16 @@ export function statusText(status: Status, io: TextOptions): string {
     ),
     ...clockLines(status.nodes, verbose).flatMap((line) => lines(line, 'clocks')),
     ...lockLines(status.nodes).flatMap((line) => lines(line, 'locks')),
-    ...awayLines(status).flatMap((line) => lines(line, 'endpoint')),
+    ...localEndpointLines(status).flatMap((line) => lines(line, 'endpoint')),
     ...endpointLines(status.endpoints, workers, io),
     ...(status.schedulable === false ? lines(withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags), 'pods') : []),
-    ...status.unseen.flatMap((line) => lines(line, 'not checked')),
+    ...status.unchecked.flatMap((line) => lines(line, 'not checked')),
     ...(status.problems.length ? problemLines(status.problems, io) : [none]),
   ].join('\n');
 }
 
 /** Reports that only this machine cannot connect to the API. */
-function awayLines({ cluster, looks }: Status): readonly string[] {
+function localEndpointLines({ cluster, looks }: Status): readonly string[] {
   const isAway = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
   const here = looks.find(({ from }) => from === undefined);
   if (!here || !isAway(here) || looks.every(isAway)) return [];
@@ -66,13 +66,13 @@ function header({ cluster, nodes }: Status): string {
   return `Kubernetes ${cluster.kubernetesVersion}${back}, ${machines}${etcd}${endpoint}`;
 }
 
-function etcdLine({ members, voters, healthyVoters, unseen, needed, spare, silent }: EtcdStatus): string {
+function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare, silent }: EtcdStatus): string {
   if (silent !== undefined) return `no member responds: ${silent}`;
-  const up = `${healthyVoters} of ${count(voters, 'member')} healthy${unseen ? `, ${unseen} unknown` : ''}`;
+  const up = `${healthyVoters} of ${count(voters, 'member')} healthy${unknownVoters ? `, ${unknownVoters} unknown` : ''}`;
   const sizes = members.flatMap(({ dbSize }) => (dbSize === undefined ? [] : [dbSize]));
   const lags = members.flatMap(({ lag }) => (lag === undefined ? [] : [lag]));
   return [
-    voters > 1 ? `${up}, ${needed} needed: ${mayFail(spare, unseen)}` : up,
+    voters > 1 ? `${up}, ${needed} needed: ${mayFail(spare, unknownVoters)}` : up,
     [
       ...(sizes.length ? [`database\u00a0${bytesInWords(Math.max(...sizes)).replace(' ', '\u00a0')}`] : []),
       ...(lags.length ? [`lag\u00a0${Math.max(...lags)}`] : []),
@@ -82,8 +82,8 @@ function etcdLine({ members, voters, healthyVoters, unseen, needed, spare, silen
     .join('; ');
 }
 
-function mayFail(spare: number, unseen: number): string {
-  if (spare < 0) return unseen ? 'the state of the others is unknown' : 'no quorum, so etcd is read-only';
+function mayFail(spare: number, unknownVoters: number): string {
+  if (spare < 0) return unknownVoters ? 'the state of the others is unknown' : 'no quorum, so etcd is read-only';
   if (spare === 0) return 'no other member may fail';
   return spare === 1 ? 'one may fail' : `${spare} may fail`;
 }
@@ -116,7 +116,7 @@ function certificateLines(all: readonly CertificateStatus[], nodes: number, ever
   const where = ({ nodes: on }: CertificateStatus) => (on.length > 1 && on.length === nodes ? 'all' : listed(on));
   const whose = (each: CertificateStatus) => `${where(each)} ${each.name}`;
   const due = all.filter(({ state }) => every || state !== 'ok');
-  const most = every ? due.length : MOST_LISTED;
+  const most = every ? due.length : MAX_CERTIFICATES;
   return [
     first.state === 'expired'
       ? `the first expired ${daysInWords(-first.daysLeft)} ago (${whose(first)})`
@@ -126,7 +126,7 @@ function certificateLines(all: readonly CertificateStatus[], nodes: number, ever
   ];
 }
 
-const MOST_LISTED = 6;
+const MAX_CERTIFICATES = 6;
 
 function lifeInWords({ state, daysLeft, notAfter, servedBy }: CertificateStatus): string {
   const day = notAfter.slice(0, notAfter.indexOf('T'));
@@ -169,7 +169,7 @@ function detailLines(nodes: readonly NodeStatus[]): readonly string[] {
 }
 
 /** If there are more nodes, healthy ones are summarized. */
-const MOST_ROWS = 15;
+const MAX_ROWS = 15;
 
 const HEADERS: Readonly<Record<NodeComponent, string>> = {
   kubelet: 'KUBELET',
@@ -196,14 +196,14 @@ function statusTable(status: Status, color: TextOptions['color']): readonly stri
   ]);
   const header = ['NODE', ...[...found].map((component) => HEADERS[component]), 'REVISION'];
   const isState = (column: number) => column > 0 && column <= found.size;
-  return [table(header, rows, (cell, column) => (isState(column) ? painted(cell, color) : cell)), ...rest];
+  return [table(header, rows, (cell, column) => (isState(column) ? paintState(cell, color) : cell)), ...rest];
 }
 
 /** All nodes if there are few; otherwise the unhealthy ones, and a summary of the others. */
 function chosenNodes({ nodes }: Status): { readonly shown: readonly NodeStatus[]; readonly rest: readonly string[] } {
-  if (nodes.length <= MOST_ROWS) return { shown: nodes, rest: [] };
+  if (nodes.length <= MAX_ROWS) return { shown: nodes, rest: [] };
   const unhealthy = nodes.filter((node) => !isHealthy(node));
-  const shown = unhealthy.slice(0, MOST_ROWS);
+  const shown = unhealthy.slice(0, MAX_ROWS);
   const revisions = grouped(nodes.filter(isHealthy).map(({ node, revision }) => [revision.current ?? 'none', node]));
   const other = shown.length ? 'other ' : '';
   return {
@@ -229,7 +229,7 @@ function isHealthy({ components, revision, drift, strays, unreachable }: NodeSta
 }
 
 /** @param cell begins with the state of a component */
-function painted(cell: string, color: TextOptions['color']): string {
+function paintState(cell: string, color: TextOptions['color']): string {
   if (/^ok/.test(cell)) return color.green(cell);
   if (/^(failing|absent)/.test(cell)) return color.red(cell);
   return /^(starting|unknown)/.test(cell) ? color.yellow(cell) : cell;

@@ -11,16 +11,16 @@ import { rolloutOf } from '../workload-rollout.ts';
 
 export interface ObservedClients {
   /** All nodes except control-plane nodes, oldest first. */
-  readonly workers: readonly WorkerSeen[];
+  readonly workers: readonly ObservedWorker[];
   /** Number of workers that were not checked because there are too many. */
-  readonly unasked: number;
+  readonly skippedWorkers: number;
   /** Objects that tell machines and pods where the API is: `ConfigMap kube-public/cluster-info`. */
   readonly objects: readonly { readonly object: string; readonly server: HostPort }[];
   /** Pods of kube-proxy may use a different endpoint than its ConfigMap, because they have not restarted yet. */
   readonly isProxyLagging: boolean;
 }
 
-export interface WorkerSeen {
+export interface ObservedWorker {
   readonly node: string;
   /** The endpoints that its kubelet has used since it started. */
   readonly servers: readonly HostPort[];
@@ -40,7 +40,7 @@ export interface ClientsInput extends Pick<CallOptions, 'signal'> {
 }
 
 /** Annotation on a Node with the endpoint of its kubelet, set by the user if API servers cannot query the kubelet. */
-export const NOTED_ENDPOINT = 'bootstrap/endpoint';
+export const ENDPOINT_ANNOTATION = 'bootstrap/endpoint';
 
 export const KUBE_PROXY = 'DaemonSet kube-system/kube-proxy';
 export const CLUSTER_INFO = 'ConfigMap kube-public/cluster-info';
@@ -64,8 +64,8 @@ export async function findApiClients(api: ApiClient, input: ClientsInput): Promi
     return server ? [{ object, server }] : [];
   };
   return {
-    workers: await mapConcurrent(workers.slice(0, most), (node) => workerSeen(api, node, now, signal)),
-    unasked: Math.max(0, workers.length - most),
+    workers: await mapConcurrent(workers.slice(0, most), (node) => observeWorker(api, node, now, signal)),
+    skippedWorkers: Math.max(0, workers.length - most),
     objects: [
       ...sends(CLUSTER_INFO, clusterInfo?.data?.['kubeconfig'] ?? ''),
       ...sends(PROXY_CONFIG, proxyConfig?.data?.['kubeconfig.conf'] ?? ''),
@@ -77,21 +77,21 @@ export async function findApiClients(api: ApiClient, input: ClientsInput): Promi
 const byAge = (a: Node, b: Node): number =>
   Date.parse(a.metadata?.creationTimestamp ?? '') - Date.parse(b.metadata?.creationTimestamp ?? '');
 
-async function workerSeen(api: ApiClient, object: Node, now: number, signal?: AbortSignal): Promise<WorkerSeen> {
+async function observeWorker(api: ApiClient, object: Node, now: number, signal?: AbortSignal): Promise<ObservedWorker> {
   const node = nameOf(object);
   const isAway = conditionOf(object, 'Ready') !== undefined && !isReady(object);
   // a node that is not ready may be down, which would take long, or may only be unable to connect to the API
   const look = await askKubelet(api, node, now, { signal, ...(isAway && { seconds: 2 }) });
-  const servers = look.servers.flatMap(place);
+  const servers = look.servers.flatMap(parseServer);
   if (servers.length) return { node, servers, problem: undefined };
-  const noted = object.metadata?.annotations?.[NOTED_ENDPOINT];
+  const noted = object.metadata?.annotations?.[ENDPOINT_ANNOTATION];
   const isCutOff = look.problem === CUT_OFF;
   const problem = isAway && !isCutOff ? 'it is not ready' : (look.problem ?? 'it does not report its API endpoint');
-  return { node, servers: noted ? place(noted) : [], problem };
+  return { node, servers: noted ? parseServer(noted) : [], problem };
 }
 
 /** Parses the host of a URL, which omits port 443. */
-function place(text: string): readonly HostPort[] {
+function parseServer(text: string): readonly HostPort[] {
   const found = parseEndpoint(text.toLowerCase(), 443);
   return 'error' in found ? [] : [found];
 }

@@ -28,7 +28,7 @@ export async function reachApi(
 ): Promise<string | undefined> {
   // any response is enough: being ready is checked elsewhere
   const respond = (api: ApiClient) => api.request('GET', '/readyz', { seconds: 10, signal }).then(() => undefined);
-  return (await goThere(place, forward, pki, signal, respond))?.seen;
+  return (await checkThroughEndpoint(place, forward, pki, signal, respond))?.seen;
 }
 
 /** A client of the API at an address, connected from that machine. The caller must close it. */
@@ -38,7 +38,7 @@ export async function apiAt({ host, port }: HostPort, forward: Forward, pki: Api
   return openApi({ reach: await forward(host, port), identity: host, ...us });
 }
 
-async function goThere(
+async function checkThroughEndpoint(
   place: HostPort,
   forward: Forward,
   pki: ApiIdentity,
@@ -86,7 +86,7 @@ export function probeEndpoint(
   };
   return Promise.all(
     machines.map(async ({ name, forward }) => {
-      const all = Array.from({ length: tries }, () => goThere(place, forward, pki, signal, look));
+      const all = Array.from({ length: tries }, () => checkThroughEndpoint(place, forward, pki, signal, look));
       return { from: name, tries, failed: (await Promise.all(all)).flatMap((why) => why ?? []) };
     }),
   );

@@ -19,18 +19,18 @@ import { factsIn, hostIn } from '../../pki/facts.ts';
 import { API_SERVER_CERTIFICATE, ENDPOINTS_FILE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { KUBE_PROXY, NOTED_ENDPOINT, type ObservedClients } from './clients.ts';
+import { ENDPOINT_ANNOTATION, KUBE_PROXY, type ObservedClients } from './clients.ts';
 
 /** Old API endpoints and their clients. Endpoints are `host:port`. */
 export interface EndpointReport {
   readonly current: string;
   readonly former: readonly FormerUse[];
   /** Workers whose endpoint is unknown; each may use any of them. */
-  readonly unseen: readonly { readonly node: string; readonly why: string }[];
+  readonly unknownWorkers: readonly { readonly node: string; readonly why: string }[];
   /** Number of workers that were not checked because there are too many. */
-  readonly unasked: number;
+  readonly skippedWorkers: number;
   /** No API server responds, so no clients are known. */
-  readonly isBlind: boolean;
+  readonly isApiDown: boolean;
   /** Names that will be removed from the certificates of these control-plane nodes; no known client uses them. */
   readonly gone: readonly { readonly name: string; readonly controlPlane: readonly string[] }[];
   /** Workers whose kubelet cannot connect to the API. */
@@ -81,13 +81,13 @@ export function endpointsFound(
   ];
   return withFormer(
     endpointsRecorded(known, controlPlane, now),
-    used.filter(({ host }) => behind(controlPlane, host).some((name) => !isFor(wanted.get(name) ?? [], host))),
+    used.filter(({ host }) => nodesBehind(controlPlane, host).some((name) => !isFor(wanted.get(name) ?? [], host))),
     now,
   );
 }
 
 /** The control-plane nodes that a host may lead to: its owner, or any of them. */
-function behind(controlPlane: EndpointsSeen['controlPlane'], host: string): readonly string[] {
+function nodesBehind(controlPlane: EndpointsSeen['controlPlane'], host: string): readonly string[] {
   const owners = [...controlPlane].filter(([, { hosts }]) => isFor(namesOf(hosts), host));
   return (owners.length ? owners : [...controlPlane]).map(([name]) => name);
 }
@@ -98,7 +98,7 @@ export function endpointReport(
   { controlPlane, clients }: EndpointsSeen,
   wanted: ReadonlyMap<string, readonly string[]> = new Map(),
 ): EndpointReport {
-  const { workers = [], objects = [], unasked = 0, isProxyLagging = false } = clients ?? {};
+  const { workers = [], objects = [], skippedWorkers = 0, isProxyLagging = false } = clients ?? {};
   const lagging = isProxyLagging ? [KUBE_PROXY] : [];
   const former = keptEndpoints(known).map((place) => {
     const isThis = (server: HostPort) => sameEndpoint(server, place);
@@ -112,11 +112,11 @@ export function endpointReport(
   return {
     current: formatHostPort(known.current),
     former,
-    unseen: workers.flatMap(({ node, servers, problem }) =>
+    unknownWorkers: workers.flatMap(({ node, servers, problem }) =>
       servers.length || problem === undefined ? [] : [{ node, why: problem }],
     ),
-    unasked,
-    isBlind: !clients,
+    skippedWorkers,
+    isApiDown: !clients,
     gone: [...new Set([...controlPlane.values()].flatMap(({ names }) => names))].flatMap((name) => {
       const losing = [...controlPlane].filter(([node, { names }]) => {
         const next = wanted.get(node);
@@ -127,7 +127,7 @@ export function endpointReport(
     lost: workers.filter(({ problem }) => problem === CUT_OFF).map(({ node }) => node),
     cutOff: workers.flatMap(({ node, servers }) =>
       servers.flatMap((server) => {
-        const lacking = behind(controlPlane, server.host).filter((name) => {
+        const lacking = nodesBehind(controlPlane, server.host).filter((name) => {
           const { names = [] } = controlPlane.get(name) ?? {};
           return names.length && !isFor(names, server.host);
         });
@@ -140,8 +140,8 @@ export function endpointReport(
 /** The report for `-o json`; its keys are stable. */
 export function endpointData(report: EndpointReport | undefined): Json {
   if (!report) return null;
-  const { current, former, unseen, unasked, isBlind, gone } = report;
-  return { current, former, unseen, complete: !isBlind && !unasked, gone };
+  const { current, former, unknownWorkers, skippedWorkers, isApiDown, gone } = report;
+  return { current, former, unseen: unknownWorkers, complete: !isApiDown && !skippedWorkers, gone };
 }
 
 /** Endpoint information in the files of a control-plane node. */
@@ -194,18 +194,21 @@ export function dropEndpoint(known: Endpoints, report: EndpointReport, text: str
   const users = usersOf(report, new Set(meant.map(formatHostPort)));
   if (!users.length) return withoutFormer(known, meant, now);
   throw new BootstrapError('refused', [`${text} may still be in use:`, ...users].join('\n  '), {
-    hint: `\`bootstrap plan\` prints the commands that switch workers. If a node no longer exists, run \`kubectl delete node NODE\`. If a node cannot be checked but certainly uses a different endpoint, run \`kubectl annotate node NODE ${NOTED_ENDPOINT}=${report.current}\``,
+    hint: `\`bootstrap plan\` prints the commands that switch workers. If a node no longer exists, run \`kubectl delete node NODE\`. If a node cannot be checked but certainly uses a different endpoint, run \`kubectl annotate node NODE ${ENDPOINT_ANNOTATION}=${report.current}\``,
   });
 }
 
-function usersOf({ former, unseen, isBlind }: EndpointReport, places: ReadonlySet<string>): readonly string[] {
+function usersOf(
+  { former, unknownWorkers, isApiDown }: EndpointReport,
+  places: ReadonlySet<string>,
+): readonly string[] {
   const uses = former.filter(({ endpoint }) => places.has(endpoint));
   return [
-    ...(isBlind ? ['no API server responds, so its clients are unknown'] : []),
+    ...(isApiDown ? ['no API server responds, so its clients are unknown'] : []),
     ...uses.flatMap(({ workers }) => workers.map((node) => `${node}: its kubelet uses it`)),
     ...[...new Set(uses.flatMap(({ objects }) => objects))].map((object) =>
       object === KUBE_PROXY ? `${object}: some of its pods have not restarted yet` : `${object}: refers clients to it`,
     ),
-    ...unseen.map(({ node, why }) => `${node}: cannot be checked: ${why}`),
+    ...unknownWorkers.map(({ node, why }) => `${node}: cannot be checked: ${why}`),
   ];
 }

@@ -14,7 +14,7 @@ import { withoutNodeName } from '../../util/wait.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
 import { type PodTraffic, podTraffic } from './traffic.ts';
-import { type NetworkVerdict, type Question, SILENCE, verdictOf } from './verdict.ts';
+import { type NetworkCheck, type NetworkVerdict, NO_RESPONSE, verdictOf } from './verdict.ts';
 
 /** Nodes that are not ready because they have no pod network, according to the kubelet's message. */
 export function withoutPodNetwork(nodes: readonly Node[]): readonly string[] {
@@ -60,11 +60,11 @@ export interface NetworkInput {
 }
 
 /** A node connects to at most this many others: with more nodes, each is still checked by as many. */
-const MOST_PEERS = 32;
+const MAX_PEERS = 32;
 
 /** Checks on each node what its pods use: cluster DNS, the API's Service, and other pods. Never throws. */
 export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedNode[]): Promise<NetworkChecks> {
-  const absent = await withoutDns(input, nodes);
+  const absent = await findMissingDns(input, nodes);
   const traffic = podTraffic(input.api, input.signal);
   // one that never joined has no pods
   const joined = nodes.filter(({ name }) => input.objects.some((each) => nameOf(each) === name.toLowerCase()));
@@ -94,8 +94,8 @@ async function checkNode(
 ): Promise<NodeChecks> {
   const self = node.name.toLowerCase();
   const dnsAddress = dnsAddressOf(node);
-  const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsQuestion(input, node, dnsAddress) : undefined;
-  const toApi = apiQuestion(input);
+  const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsCheck(input, node, dnsAddress) : undefined;
+  const toApi = apiCheck(input);
   const peers = peersOf(input, self);
   const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat()];
   // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
@@ -105,11 +105,11 @@ async function checkNode(
     .catch((error: unknown) => oneLine(withoutNodeName(node.name, error)));
   if (results === undefined || typeof results === 'string')
     return { node: node.name, gaps: [{ what: 'DNS, Services and the pod network', why: results ?? 'it has no bash' }] };
-  const verdictFor = (question: Question) =>
+  const verdictFor = (question: NetworkCheck) =>
     verdictOf(traffic, self, question, results[questions.indexOf(question)] ?? { error: 'no result' });
 
   const api = await verdictFor(toApi);
-  const dns = toDns && confirmedDns(input, await verdictFor(toDns), api);
+  const dns = toDns && confirmDns(input, await verdictFor(toDns), api);
   const pods = new Map<string, NetworkVerdict>();
   for (const [name, asked] of peers)
     pods.set(name, peerVerdict(await Promise.all(asked.map(verdictFor)), name === self));
@@ -138,7 +138,7 @@ function errorOf(verdict: NetworkVerdict): string | undefined {
 }
 
 /** A query that failed needs no excuse if CoreDNS has no ready pod, or Services do not work on the node. */
-function confirmedDns({ cluster, dnsPods }: NetworkInput, dns: NetworkVerdict, api: NetworkVerdict): NetworkVerdict {
+function confirmDns({ cluster, dnsPods }: NetworkInput, dns: NetworkVerdict, api: NetworkVerdict): NetworkVerdict {
   const isBroken = api.kind === 'failed' || (!cluster.dns.disabled && !dnsPods.some(isServing));
   return dns.kind === 'unknown' && isBroken ? { kind: 'failed', error: dns.error } : dns;
 }
@@ -170,7 +170,7 @@ function dnsAddressOf({ bundle }: Pick<ManagedNode, 'bundle'>): string {
 }
 
 /** Addresses of cluster DNS that nothing has, because the cluster brings its own DNS later, or none. */
-async function withoutDns({ cluster, api, signal }: NetworkInput, nodes: readonly ManagedNode[]) {
+async function findMissingDns({ cluster, api, signal }: NetworkInput, nodes: readonly ManagedNode[]) {
   if (!cluster.dns.disabled) return new Set<string>();
   const addresses = [...new Set(nodes.map(dnsAddressOf))].filter((each) => each && isService(cluster, each));
   const missing = await Promise.all(
@@ -190,7 +190,7 @@ function isService({ networking: { serviceSubnets } }: Cluster, address: string)
   });
 }
 
-function dnsQuestion({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address: string): Question {
+function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address: string): NetworkCheck {
   const domain = textAt(kubeletConfigIn(node.bundle), 'clusterDomain') || cluster.networking.dnsDomain;
   const name = `kubernetes.default.svc.${domain}`;
   const wanted = apiServiceAddress(cluster);
@@ -203,7 +203,7 @@ function dnsQuestion({ cluster, dnsPods }: NetworkInput, node: ManagedNode, addr
   const tunneled = `that can be limited to the node itself, and ${NO_POD}`;
   return {
     servers,
-    excuseOfNode: (error) => (error === SILENCE && mayBeTunneled ? tunneled : withoutRoute(error)),
+    excuseOfNode: (error) => (error === NO_RESPONSE && mayBeTunneled ? tunneled : withoutRoute(error)),
     protocol: 'udp',
     address,
     port: 53,
@@ -219,7 +219,7 @@ function dnsQuestion({ cluster, dnsPods }: NetworkInput, node: ManagedNode, addr
 }
 
 /** An API server responds to plain HTTP, too: with status 400. */
-function apiQuestion({ cluster, dnsPods }: NetworkInput): Question {
+function apiCheck({ cluster, dnsPods }: NetworkInput): NetworkCheck {
   // CoreDNS is ready only after it has connected to this address
   const isReplaced = cluster.proxy.disabled && dnsPods.some(isServing);
   const onlyPods = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
@@ -241,13 +241,16 @@ const errorIn = (result: ProbeOutcome): string => ('error' in result ? result.er
  * flannel also the first address of the node's pod range, which it has itself on flannel.1 (flannel: pkg/backend/vxlan) and to which no
  * policy applies. For this node: its pods of cluster DNS, if there are several.
  */
-function peersOf({ cluster, objects, dnsPods }: NetworkInput, self: string): ReadonlyMap<string, readonly Question[]> {
+function peersOf(
+  { cluster, objects, dnsPods }: NetworkInput,
+  self: string,
+): ReadonlyMap<string, readonly NetworkCheck[]> {
   const isFlannel = cluster.networking.plugin === 'flannel';
   // flannel adds routes to all nodes
   const excuseOfNode = isFlannel ? () => '' : withoutRoute;
   const servers = reachablePods(dnsPods);
-  const toPods = (node: string) => podsOn(servers, node).map((pod) => ({ ...podQuestion(cluster, pod), excuseOfNode }));
-  const toFlannel = (node: Node): readonly Question[] => {
+  const toPods = (node: string) => podsOn(servers, node).map((pod) => ({ ...podCheck(cluster, pod), excuseOfNode }));
+  const toFlannel = (node: Node): readonly NetworkCheck[] => {
     const range = parseCidr(node.spec?.podCIDR ?? '');
     if (!isFlannel || 'error' in range) return [];
     const address = nthAddress(range, 0);
@@ -256,14 +259,14 @@ function peersOf({ cluster, objects, dnsPods }: NetworkInput, self: string): Rea
   const start = objects.findIndex((each) => nameOf(each) === self);
   const others = [...objects.slice(start + 1), ...objects.slice(0, start)]
     .filter(isReady)
-    .slice(0, MOST_PEERS)
+    .slice(0, MAX_PEERS)
     .map((node) => [nameOf(node), [...toPods(nameOf(node)).slice(0, 1), ...toFlannel(node)]] as const);
   const own = toPods(self).slice(0, 2);
   return new Map([...others.filter(([, asked]) => asked.length), ...(own.length > 1 ? [[self, own] as const] : [])]);
 }
 
 /** A DNS query over TCP (RFC 1035, section 4.2.2). A ping would prove less: firewalld may forward only ICMP. */
-function podQuestion({ networking }: Cluster, pod: Pod): Omit<Question, 'excuseOfNode'> {
+function podCheck({ networking }: Cluster, pod: Pod): Omit<NetworkCheck, 'excuseOfNode'> {
   const query = dnsQuery(`kubernetes.default.svc.${networking.dnsDomain}`, 4);
   return {
     protocol: 'tcp',

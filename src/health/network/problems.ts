@@ -217,7 +217,7 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
   const oldestFirst = events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b)));
   const newest = new Map(oldestFirst.map((event) => [event.involvedObject?.uid ?? '', event]));
   const found = await Promise.all(
-    [...newest].slice(-MOST_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
+    [...newest].slice(-MAX_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
       const { namespace = '', name = '' } = event.involvedObject ?? {};
       const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
       if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending') return [];
@@ -228,7 +228,7 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
 }
 
 /** Pods whose events are followed up: after a power failure there may be thousands. */
-const MOST_PODS = 20;
+const MAX_PODS = 20;
 
 const timeOf = (event: ApiEvent): string =>
   event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
@@ -237,7 +237,7 @@ const timeOf = (event: ApiEvent): string =>
 async function errorsByNode(input: NetworkInput, path: ApiPath<Pod>, labelSelector: string) {
   const { api, signal } = input;
   const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
-  const unready = pods.filter((pod) => !isUp(pod)).slice(0, MOST_PODS);
+  const unready = pods.filter((pod) => !isUp(pod)).slice(0, MAX_PODS);
   const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
   return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
 }

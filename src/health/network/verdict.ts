@@ -4,7 +4,7 @@ import type { ProbeOutcome, ProbeResult, ProbeTarget } from '../../machines/prob
 import type { PodTraffic } from './traffic.ts';
 
 /** A connection that pods need. */
-export interface Question extends ProbeTarget {
+export interface NetworkCheck extends ProbeTarget {
   /** What its result means: '' if the check passed. */
   readonly judge: (result: ProbeOutcome) => string;
   /** The pods that respond, unless they use the network of their node. */
@@ -21,13 +21,13 @@ export type NetworkVerdict =
   | { readonly kind: 'unknown'; readonly error: string; readonly why: string };
 
 /** How probe.sh reports that nothing came back. */
-export const SILENCE = 'no response';
+export const NO_RESPONSE = 'no response';
 
 /** Decides whether the result of a probe on this node shows that pods cannot use the cluster. */
 export async function verdictOf(
   traffic: PodTraffic,
   node: string,
-  question: Question,
+  question: NetworkCheck,
   result: ProbeResult,
 ): Promise<NetworkVerdict> {
   const error = question.judge(result);
@@ -43,7 +43,7 @@ export async function verdictOf(
   const worksFromNode = fromNode.kind === 'passed';
   const why = ofServers || (await traffic.from(node, result.pod));
   if (why) return fromNode.kind === 'unknown' ? { kind: 'unknown', error, why } : fromNode;
-  if (error === SILENCE && isOwnService(question, result.pod)) {
+  if (error === NO_RESPONSE && isOwnService(question, result.pod)) {
     if (worksFromNode) return fromNode;
     if (fromNode.kind === 'unknown' && question.servers.length === 1) return fromNode;
   }
@@ -51,4 +51,4 @@ export async function verdictOf(
 }
 
 /** A pod can connect to itself through a Service only in hairpin mode, which other pods do not need. */
-const isOwnService = ({ servers }: Question, uid: string): boolean => servers.some((pod) => uidOf(pod) === uid);
+const isOwnService = ({ servers }: NetworkCheck, uid: string): boolean => servers.some((pod) => uidOf(pod) === uid);

@@ -118,7 +118,7 @@ const POD_LINES = 20;
 export async function observePods(look: ObservePodsInput): Promise<ObservedPods> {
   const { nodes, reached, published, wanted } = look;
   const [mirrors, seen] = await Promise.all([
-    lookAtMirrors(look),
+    readMirrors(look),
     readNodes(nodes, look, (node) => {
       const mine = wanted.declared.filter((pod) => pod.node === node.name && pod.via === 'file');
       return readNode(node, {
@@ -131,13 +131,13 @@ export async function observePods(look: ObservePodsInput): Promise<ObservedPods>
   const said = await Promise.all(
     seen.map(async (state) => {
       const agent = reached.find(({ name }) => name === state.node)?.agent;
-      return agent && isReached(state) ? { ...state, logs: await logsOf(agent, state, wanted, mirrors) } : state;
+      return agent && isReached(state) ? { ...state, logs: await readLogs(agent, state, wanted, mirrors) } : state;
     }),
   );
   return { nodes: said, mirrors, published };
 }
 
-async function lookAtMirrors({ api, nodes, signal }: ObservePodsInput): Promise<MirrorsSeen> {
+async function readMirrors({ api, nodes, signal }: ObservePodsInput): Promise<MirrorsSeen> {
   if (!api) return { kind: 'none' };
   if ('why' in api) return { kind: 'silent', why: api.why };
   try {
@@ -150,7 +150,7 @@ async function lookAtMirrors({ api, nodes, signal }: ObservePodsInput): Promise<
 }
 
 /** Errors and log lines of pods that do not run correctly; empty if all do, or if the node cannot be read. */
-async function logsOf(agent: NodeAgent, state: ReachedNode, wanted: DesiredPods, mirrors: MirrorsSeen) {
+async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPods, mirrors: MirrorsSeen) {
   const { node, manifests } = state;
   const ours = new Set(wanted.manifests.get(node)?.values());
   const mine = new Map(wanted.declared.filter((pod) => pod.node === node).map((pod) => [pod.podName, pod]));
@@ -162,8 +162,8 @@ async function logsOf(agent: NodeAgent, state: ReachedNode, wanted: DesiredPods,
     const manifest = manifests.find((each) => each.pod === pod) ?? manifestPod(mine.get(pod)?.manifest);
     return { pod, state: runOf(pod, state, manifest).state };
   });
-  const isUnseen = (pod: string) => mirrors.kind === 'seen' && !mirrors.pods.has(nameOnNode(pod, node));
-  if (runs.every((run) => ['running', 'unknown'].includes(run.state) && !isUnseen(run.pod)))
+  const lacksMirror = (pod: string) => mirrors.kind === 'seen' && !mirrors.pods.has(nameOnNode(pod, node));
+  if (runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod)))
     return new Map<string, string>();
   const ended = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
   return Promise.all([

@@ -41,7 +41,7 @@ export async function podStartErrors(
       };
       const end = ends.find(({ uid }) => uid === current);
       const said =
-        (end && endInWords(end)) ||
+        (end && terminationText(end)) ||
         (verdict.state === 'running' && !verdict.isOld ? '' : lastKubeletError(log, name, isMeant));
       return said ? [[name, said] as const] : [];
     }),
@@ -57,10 +57,10 @@ export function hasOwnLog({ state, isOld, pod }: PodVerdict): boolean {
 }
 
 /** Reasons without information: the cause is in the container's log. */
-const PLAIN = new Set(['', 'Error', 'Completed']);
+const PLAIN_REASONS = new Set(['', 'Error', 'Completed']);
 
-function endInWords({ reason, exitCode, message }: ContainerEnd): string {
-  if (PLAIN.has(reason)) return '';
+function terminationText({ reason, exitCode, message }: ContainerEnd): string {
+  if (PLAIN_REASONS.has(reason)) return '';
   return oneLine(message ? `${reason}: ${message}` : `${reason} (exit status ${exitCode})`);
 }
 
@@ -92,7 +92,7 @@ export function lastKubeletError(
   const line = lines.findLast(
     (each) => /^[EW]/.test(each) && each.includes(mark) && now - timeIn(each) <= RECENT_MS && isMeant(each),
   );
-  return line === undefined ? '' : oneLine(reasonIn(read(line).text));
+  return line === undefined ? '' : oneLine(reasonIn(parseLine(line).text));
 }
 
 /** Only for comparisons: klog prints no year. */
@@ -108,7 +108,7 @@ function reasonIn(message: string): string {
   const [, reason, quoted] =
     /failed to "\w+" for "(?:[^"\\]|\\.)*" with (\w+): ("(?:[^"\\]|\\.)*")/.exec(message) ?? [];
   if (reason === undefined || quoted === undefined) return message.replace(/^Error syncing pod, skipping: /, '');
-  return `${reason}: ${runtimeWords(unquoted(quoted))}`;
+  return `${reason}: ${runtimeWords(unquote(quoted))}`;
 }
 
 /** klog: `E1123 15:08:08.109045   22071 run.go:72] "command failed" err="…"`. */
@@ -130,15 +130,15 @@ export function lastMessage(log: string): string {
   const lines = log
     .split('\n')
     .filter((line) => line.trim() !== '')
-    .map(read);
+    .map(parseLine);
   const found = lines.findLast((line) => line.bad) ?? lines.at(-1);
   return oneLine(found?.text ?? '');
 }
 
 /** The message in a line of a log, without time, source and other fields. */
-function read(line: string): Line {
+function parseLine(line: string): Line {
   const klog = KLOG.exec(line);
-  if (klog) return { text: structured(klog[2] ?? ''), bad: klog[1] === 'E' || klog[1] === 'F' };
+  if (klog) return { text: structuredMessage(klog[2] ?? ''), bad: klog[1] === 'E' || klog[1] === 'F' };
   const entry = etcdEntry(line);
   if (entry) return entry;
   const [, level = '', text = ''] = COREDNS.exec(line) ?? [];
@@ -147,15 +147,15 @@ function read(line: string): Line {
 }
 
 /** `"command failed" err="…"` becomes `command failed: …`; other fields are omitted. */
-function structured(text: string): string {
+function structuredMessage(text: string): string {
   const [, message] = /^("(?:[^"\\]|\\.)*")(?= \w+=|$)/.exec(text) ?? [];
   if (message === undefined) return text;
   const [, error] = / err=("(?:[^"\\]|\\.)*")/.exec(text) ?? [];
-  return [message, ...(error === undefined ? [] : [error])].map(unquoted).join(': ');
+  return [message, ...(error === undefined ? [] : [error])].map(unquote).join(': ');
 }
 
 /** Go's quoting is similar to JSON; if it differs, the text is not changed. */
-const unquoted = (text: string): string => String(parseJson(text) ?? text);
+const unquote = (text: string): string => String(parseJson(text) ?? text);
 
 /** etcd writes one JSON object per line. */
 function etcdEntry(line: string): Line | undefined {

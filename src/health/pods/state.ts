@@ -28,15 +28,15 @@ export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodCompari
           ...declared.map((pod) => compareDeclaredPod(pod, state, seen)),
           ...compareOtherPods(declared, wanted.manifests.get(state.node) ?? new Map(), state, seen),
         ]
-      : unreachable(declared, state, seen);
+      : compareUnreachable(declared, state, seen);
     return pods.map((pod) => ({ ...pod, node: state.node }));
   });
   const rows = found.flatMap(({ row }) => row ?? []);
   return {
     rows,
-    problems: found.flatMap(({ node, pod, problems }) => problems.map((problem) => ({ ...problem, node, pod }))),
+    problems: found.flatMap(({ node, pod, problems }) => problems.map((each) => ({ ...each, node, pod }))),
     notes: [
-      ...(rows.length ? notObserved(seen) : []),
+      ...(rows.length ? notesOnUnknown(seen) : []),
       ...seen.nodes
         .filter(({ contact }) => contact.kind === 'reached' && contact.facts.transaction !== undefined)
         .map(({ node }) => `${node}: a revision is being installed, or is not confirmed yet`),
@@ -53,7 +53,9 @@ interface Compared {
 
 type Problem = Omit<PodProblem, 'node' | 'pod'>;
 
-function notObserved({ nodes, mirrors }: ObservedPods): readonly string[] {
+const problem = (code: PodProblemCode, what: string, hint: string): Problem => ({ code, what, hint });
+
+function notesOnUnknown({ nodes, mirrors }: ObservedPods): readonly string[] {
   const without = nodes.filter((node) => isReached(node) && node.runtime?.source !== 'crictl');
   const howKnown = ({ runtime }: NodeState) =>
     runtime?.source === 'cgroup' ? 'known by their cgroups only' : 'unknown';
@@ -66,11 +68,11 @@ function notObserved({ nodes, mirrors }: ObservedPods): readonly string[] {
   ];
 }
 
-function unreachable(declared: readonly DeclaredPod[], seen: NodeState, all: ObservedPods): readonly Compared[] {
+function compareUnreachable(declared: readonly DeclaredPod[], seen: NodeState, all: ObservedPods): readonly Compared[] {
   const { node, contact } = seen;
   const { why, hint = 'its pods continue to run; try again later' } =
     contact.kind === 'unreachable' ? contact : { why: 'only the API was queried', hint: undefined };
-  const problem: Problem = { code: 'unreachable', what: `cannot connect: ${oneLine(why)}`, hint: hint };
+  const failure = problem('unreachable', `cannot connect: ${oneLine(why)}`, hint);
   const pods = declared.map((pod): Compared => {
     const run = runOf(pod.podName, seen);
     const mirror = mirrorOf(pod.podName, run, node, all.mirrors);
@@ -85,12 +87,12 @@ function unreachable(declared: readonly DeclaredPod[], seen: NodeState, all: Obs
     } as const;
     return { row, pod: pod.podName, problems: [] };
   });
-  return [{ pod: undefined, problems: [problem] }, ...pods];
+  return [{ pod: undefined, problems: [failure] }, ...pods];
 }
 
-const apply = (node: string) => `\`bootstrap apply --node ${node}\``;
-const notApplied = (what: string, node: string): Problem => ({ code: 'not-applied', what, hint: apply(node) });
-const journal = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
+const applyCommand = (node: string) => `\`bootstrap apply --node ${node}\``;
+const notApplied = (what: string, node: string): Problem => problem('not-applied', what, applyCommand(node));
+const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
 
 interface Source {
   readonly state: SourceState;
@@ -116,11 +118,11 @@ function compareDeclaredPod(declared: DeclaredPod, seen: ReachedNode, all: Obser
   const twice: readonly Problem[] = others.length
     ? others.map((path) => otherFile(path, seen.node))
     : sources.has('file') && sources.has('http')
-      ? [{ code: 'two-sources', what: 'runs twice, from a file and from the URL', hint: apply(seen.node) }]
+      ? [problem('two-sources', 'runs twice, from a file and from the URL', applyCommand(seen.node))]
       : [];
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
   const problems = [...sourceProblem(declared, source, seen.node), ...twice];
-  return compared({ pod: podName, declared, source, path, run, problems }, seen, all);
+  return comparePod({ pod: podName, declared, source, path, run, problems }, seen, all);
 }
 
 function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
@@ -164,12 +166,11 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
   }
   if (state !== 'edited' && state !== 'missing') return [];
   const what = `its file on the node was ${state === 'edited' ? 'changed' : 'removed'} manually`;
-  return [{ code: 'edited', what, hint: `${apply(node)} restores it; to keep the change, edit the cluster file` }];
+  return [problem('edited', what, `${applyCommand(node)} restores it; to keep the change, edit the cluster file`)];
 }
 
-function otherFile(path: string, node: string): Problem {
-  return { code: 'two-sources', what: `another file declares it too: ${path}`, hint: `remove it on ${node}` };
-}
+const otherFile = (path: string, node: string): Problem =>
+  problem('two-sources', `another file declares it too: ${path}`, `remove it on ${node}`);
 
 /** Pods and manifests on a node that the cluster file does not declare. */
 function compareOtherPods(
@@ -188,7 +189,7 @@ function compareOtherPods(
     const { path, pod, digest, containers } = file;
     if (pod === undefined) {
       const what = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
-      return { pod, problems: [{ code: 'undeclared', what, hint: `remove it on ${node}` }] };
+      return { pod, problems: [problem('undeclared', what, `remove it on ${node}`)] };
     }
     // of several files with the same pod, the kubelet uses the last one
     if (taken.has(pod) || files.findLast((each) => each.pod === pod) !== file)
@@ -197,8 +198,8 @@ function compareOtherPods(
     const what = `is not in the cluster file: unmanaged file ${path}`;
     const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
     const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
-    const problems = [isOurs ? removed : ({ code: 'undeclared', what, hint } as const)];
-    return compared({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen, all);
+    const problems = [isOurs ? removed : problem('undeclared', what, hint)];
+    return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen, all);
   });
   for (const { pod } of files) if (pod !== undefined) taken.add(pod);
   const isNew = (pod: string) => !taken.has(pod) && taken.add(pod);
@@ -208,7 +209,7 @@ function compareOtherPods(
     .map((path) => {
       const pod = podOfFile(path);
       const source: Source = { state: 'left', isGiven: false };
-      return compared({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen, all);
+      return comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen, all);
     });
   const suffix = nameOnNode('', node);
   const withoutFile = (seen.runtime?.pods ?? [])
@@ -219,13 +220,13 @@ function compareOtherPods(
       const digest = digestIn(annotations);
       const run = runOf(pod, seen, { digest, containers: [] });
       if (configSource !== 'http')
-        return compared({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen, all);
+        return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen, all);
       const isServed = all.published?.get(node)?.has(pod) === true && polls(seen);
       const what = 'runs from a URL, but is not in the cluster file';
       const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
-      const problems = [isServed ? removed : ({ code: 'undeclared', what, hint } as const)];
+      const problems = [isServed ? removed : problem('undeclared', what, hint)];
       const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
-      return compared({ pod, source, run, problems }, seen, all);
+      return comparePod({ pod, source, run, problems }, seen, all);
     });
   return [...strays, ...stopped, ...withoutFile];
 }
@@ -235,7 +236,7 @@ function isStatic({ configSource, uid }: RuntimePod): boolean {
   return configSource === undefined ? /^[0-9a-f]{32}$/.test(uid) : configSource !== 'api';
 }
 
-function compared(
+function comparePod(
   { pod, declared, source, path, run, problems }: Comparison,
   seen: ReachedNode,
   { mirrors }: ObservedPods,
@@ -277,32 +278,30 @@ function runProblem(
       ? 'a kubelet removes pods only after it has connected to the API once; restore that first'
       : isByUrl
         ? `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`
-        : `the kubelet needs up to 20 s; after that ${journal(node)}`;
+        : `the kubelet needs up to 20 s; after that ${journalHint(node)}`;
   if (!isGiven)
-    return run.pod?.ready && run.state !== 'absent'
-      ? { code: 'still-running', what: `still runs${reason}`, hint }
-      : undefined;
+    return run.pod?.ready && run.state !== 'absent' ? problem('still-running', `still runs${reason}`, hint) : undefined;
   const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
   const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
   if (run.state === 'absent')
-    return { code: 'not-running', what: `does not run${reason || quoted(error)}`, hint: error ? journal(node) : hint };
+    return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
   if (run.isOld) {
     const [wanted = 'unknown', is = 'unknown'] = [digest, digestIn(run.pod?.annotations)].map((each) =>
       each?.slice(0, 8),
     );
-    return { code: 'older', what: `runs revision ${is}, but should run ${wanted}${reason}`, hint };
+    return problem('older', `runs revision ${is}, but should run ${wanted}${reason}`, hint);
   }
   if (run.state === 'exited') {
     const container = run.lacking.find(({ state }) => state === 'exited');
     const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
     const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
-    return { code: 'not-running', what, hint: `see \`bootstrap pods logs ${podName} --node ${node}\`` };
+    return problem('not-running', what, `see \`bootstrap pods logs ${podName} --node ${node}\``);
   }
   if (run.state !== 'waiting' && run.state !== 'down') return undefined;
   const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
   const what =
     run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
-  return { code: 'not-running', what: `${what}${quoted(error)}`, hint: journal(node) };
+  return problem('not-running', `${what}${quoted(error)}`, journalHint(node));
 }
 
 function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
@@ -328,13 +327,13 @@ function mirrorProblem(
   if (run.isYoung) return undefined;
   if (mirror.kind === 'missing') {
     const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node));
-    return { code: 'no-mirror', what: `runs, but has no mirror pod${error && `: "${error}"`}`, hint: journal(node) };
+    return problem('no-mirror', `runs, but has no mirror pod${error && `: "${error}"`}`, journalHint(node));
   }
   if (mirror.kind === 'stale') {
     // the mirror pod is kept until the old pod has terminated
     if (mirror.pod.isDeleted) return undefined;
     const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
-    return { code: 'stale-mirror', what, hint: `the kubelet updates it within a minute; after that ${journal(node)}` };
+    return problem('stale-mirror', what, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
   }
   if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
   const { waitingReason, waitingMessage, phase } = mirror.pod;
@@ -345,7 +344,7 @@ function mirrorProblem(
       ? ': its containers run, but a readiness probe fails'
       : '';
   const hint = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
-  return { code: 'not-ready', what: `is not Ready${why}`, hint };
+  return problem('not-ready', `is not Ready${why}`, hint);
 }
 
 /** The state of the user's pods, and the differences from the cluster file. */

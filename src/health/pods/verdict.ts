@@ -111,11 +111,11 @@ const UNKNOWN: PodVerdict = {
   isYoung: false,
 };
 
-const crashed = (crashes: number) => ({ crashes, hasFailed: crashes >= MAX_RESTARTS });
+const crashVerdict = (crashes: number) => ({ crashes, hasFailed: crashes >= MAX_RESTARTS });
 
 function judgeMirror({ name, digest }: Omit<DesiredPod, 'component'>, { mirrors, now, crashes }: ByApi): PodVerdict {
   const mirror = mirrors?.get(name);
-  const count = crashed(crashes?.get(name) ?? 0);
+  const count = crashVerdict(crashes?.get(name) ?? 0);
   if (!mirror) return { ...UNKNOWN, ...count, state: mirrors ? 'absent' : 'unknown' };
   const [state, isOld] = [mirrorState(mirror, now), digestIn(mirror.annotations) !== digest];
   return { ...UNKNOWN, ...(state === 'running' && !isOld ? {} : count), state, isOld };
@@ -163,7 +163,7 @@ function judgeRuntime(
   return {
     state,
     isOld,
-    ...crashed(Math.max(0, ...counted.map((each) => each.restarts))),
+    ...crashVerdict(Math.max(0, ...counted.map((each) => each.restarts))),
     restarts: pod.containers.reduce((sum, each) => sum + each.restarts, 0),
     since,
     pod,
@@ -199,7 +199,7 @@ function judgeLogs(name: string, runs: readonly PodRun[], before: readonly PodRu
   const expected = ({ uid }: PodRun): number => (before.find((each) => each.uid === uid)?.restarts ?? -1) + 1;
   const run = runs.find((each) => each.pod === name && each.restarts >= expected(each));
   if (!run) return { ...UNKNOWN, state: 'absent' };
-  return { ...UNKNOWN, ...crashed(run.restarts - expected(run)), restarts: run.restarts };
+  return { ...UNKNOWN, ...crashVerdict(run.restarts - expected(run)), restarts: run.restarts };
 }
 
 /** Undefined if one of the times is unknown. */

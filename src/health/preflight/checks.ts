@@ -14,7 +14,7 @@ import { below } from '../../util/json.ts';
 import { grouped, listed } from '../../util/text.ts';
 import type { ClusterProblem } from '../problem.ts';
 
-/** A problem of a machine that prevents a cluster from starting, or will cause trouble later. */
+/** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
 export interface PreflightFinding extends ClusterProblem {
   readonly node: string;
   /** How `preflight --fix` fixes it; undefined if it does not. */
@@ -29,10 +29,10 @@ export function isUnprovisioned({ current, transaction, manifests, files }: Node
 const MIB = 1024;
 const GIB = 1024 ** 2;
 /** The limits of kubeadm. */
-const MEMORY_KIB = 1700 * MIB;
-const PROCESSORS = 2;
+const MIN_MEMORY_KIB = 1700 * MIB;
+const MIN_PROCESSORS = 2;
 /** For images and logs of a control plane; the kubelet evicts pods below 10 % free space. */
-const DISK_KIB = 5 * GIB;
+const MIN_DISK_KIB = 5 * GIB;
 /** etcd's recommendation for the 99th percentile, in microseconds (etcd.io/docs, "What does the etcd warning…"). */
 const FSYNC_MICROSECONDS = 10_000;
 /** etcd warns above this limit: "the clock difference against peer … is too high" (rafthttp, probing_status.go). */
@@ -47,14 +47,15 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
   const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
   const machines = looks.flatMap((look): Machine[] => {
     const node = nodes.get(look.node);
-    return node ? [{ ...look, ...reading(look), cluster, node }] : [];
+    return node ? [{ ...look, ...reportReader(look), cluster, node }] : [];
   });
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
   const found = [
     ...machines.flatMap((machine) => {
       const { node } = machine;
       const own: PreflightFinding[] = [];
-      const say: Say = (severity, what, hint, fix) => void own.push({ node: node.name, severity, what, hint, fix });
+      const say: ReportWithSeverity = (severity, what, hint, fix) =>
+        void own.push({ node: node.name, severity, what, hint, fix });
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
       const context = { ...machine, opening, say, error, warn };
@@ -93,7 +94,7 @@ export function unavailableImages(
 }
 
 /** Combines the same problem of several machines, with all their names in `node`. */
-export function together(found: readonly PreflightFinding[]): readonly PreflightFinding[] {
+export function mergeFindings(found: readonly PreflightFinding[]): readonly PreflightFinding[] {
   const groups = grouped(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
   return [...groups.values()].flatMap((same) =>
     same.slice(0, 1).map((each) => ({ ...each, node: listed(same.map(({ node }) => node)) })),
@@ -102,15 +103,15 @@ export function together(found: readonly PreflightFinding[]): readonly Preflight
 
 /** A line for each problem with its solution, beginning with the names of its machines. */
 export function findingLines(found: readonly PreflightFinding[]): readonly string[] {
-  return together(found).map(
+  return mergeFindings(found).map(
     ({ node, what, hint, fix }) => `${node}: ${what}: ${hint}${fix ? ', or `bootstrap preflight --fix`' : ''}`,
   );
 }
 
 type Report = (what: string, hint: string, fix?: PreflightFinding['fix']) => void;
-type Say = (severity: PreflightFinding['severity'], ...finding: Parameters<Report>) => void;
+type ReportWithSeverity = (severity: PreflightFinding['severity'], ...finding: Parameters<Report>) => void;
 
-interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reading> {
+interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reportReader> {
   readonly cluster: Cluster;
   readonly node: ClusterNode;
 }
@@ -118,13 +119,13 @@ interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reading
 interface CheckContext extends Machine {
   /** Addresses of the machines whose firewall will be opened. */
   readonly opening: ReadonlySet<string>;
-  readonly say: Say;
+  readonly say: ReportWithSeverity;
   readonly error: Report;
   readonly warn: Report;
 }
 
 /** The values in a machine's report, by keyword; '' if missing. */
-function reading({ lines }: MachineReport) {
+function reportReader({ lines }: MachineReport) {
   const all = (word: string) => lines.get(word) ?? [];
   return {
     has: (word: string) => lines.has(word),
@@ -385,15 +386,15 @@ function checkHardware({ cluster, node, value, skew, uncertainty, say, error, wa
     );
   if (value('free', 1) === 'no')
     error('/var/lib is not writable', '`findmnt -T /var/lib` shows whether its file system is read-only');
-  else if (isLess('free', DISK_KIB))
+  else if (isLess('free', MIN_DISK_KIB))
     say(
       isLess('free', MIN_FREE_BYTES / 1024) ? 'error' : 'warning',
       `only ${Math.round(Number(value('free')) / MIB)} MiB are free in /var/lib`,
       'it is needed for images, logs and etcd data',
     );
   if (node.role !== 'control-plane') return;
-  if (isLess('memory', MEMORY_KIB)) warn('it has less than 1700 MB of memory', 'a control plane needs more');
-  if (isLess('processors', PROCESSORS)) warn('it has one processor', 'a control plane needs two');
+  if (isLess('memory', MIN_MEMORY_KIB)) warn('it has less than 1700 MB of memory', 'a control plane needs more');
+  if (isLess('processors', MIN_PROCESSORS)) warn('it has one processor', 'a control plane needs two');
   const sync = Number(value('sync'));
   if (cluster.etcd.kind === 'local' && sync > FSYNC_MICROSECONDS)
     warn(

@@ -9,7 +9,7 @@ import type { NodeState } from '../node-state.ts';
 import type { MirrorPod } from '../pods/mirror-pod.ts';
 import { lastMessage } from '../pods/problems.ts';
 import { mirrorState } from '../pods/verdict.ts';
-import { MAX_LAG } from '../quorum.ts';
+import { MAX_LAG_ENTRIES } from '../quorum.ts';
 import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';
 
@@ -88,10 +88,10 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
     if (!isApiCurrent) return own;
     return reported ?? starting('responds, but the kubelet has not reported its pod to the API');
   }
-  const trouble = node.trouble.get(component);
+  const startError = node.startErrors.get(component);
   // if the container has run before, the API and its log have more information
-  if (trouble !== undefined && (!isApiCurrent || reported?.state !== 'failing' || reported.cause === 'image'))
-    return failing(trouble, /^\w*Image/.test(trouble) ? 'image' : 'unhealthy');
+  if (startError !== undefined && (!isApiCurrent || reported?.state !== 'failing' || reported.cause === 'image'))
+    return failing(startError, /^\w*Image/.test(startError) ? 'image' : 'unhealthy');
   if (own) {
     if (reported?.state === 'failing') return reported;
     if (isApiCurrent && reported && reported.state !== 'ok')
@@ -152,13 +152,13 @@ function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now
   const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
   return {
     state: state === 'starting' ? 'starting' : 'failing',
-    detail: isPlain ? what : crashed(what, pod, log),
+    detail: isPlain ? what : crashText(what, pod, log),
     cause: /Image/.test(reason ?? '') ? 'image' : 'unhealthy',
   };
 }
 
 /** `CrashLoopBackOff, exit 1 (7 restarts): "the last line"`. */
-function crashed(what: string, pod: MirrorPod, log: string): string {
+function crashText(what: string, pod: MirrorPod, log: string): string {
   const { lastTermination: last, restarts } = pod;
   const reason = last?.reason && last.reason !== 'Error' && last.reason !== 'Completed' ? oneLine(last.reason, 40) : '';
   const head = [what, last ? `exit ${last.exitCode}` : '', reason].filter(Boolean).join(', ');
@@ -183,5 +183,5 @@ function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
   if (alarms.length) return failing(`alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`, cause);
   if (!healthy) return failing(`its member is unhealthy${problem ? `: ${oneLine(problem, 120)}` : ''}`);
   if (learner || !voter) return starting('its member is still a learner');
-  return lag > MAX_LAG ? starting(`its member is ${lag} entries behind`) : OK;
+  return lag > MAX_LAG_ENTRIES ? starting(`its member is ${lag} entries behind`) : OK;
 }

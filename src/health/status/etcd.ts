@@ -18,7 +18,7 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
     members: view.members.map((member) => memberStatus(member, members)),
     voters,
     healthyVoters,
-    unseen: voting.filter(({ name, healthy }) => !healthy && unreached.has(name)).length,
+    unknownVoters: voting.filter(({ name, healthy }) => !healthy && unreached.has(name)).length,
     needed,
     spare: healthyVoters - needed,
     leader: view.leader && oneLine(view.leader, 60),
@@ -60,8 +60,8 @@ export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boo
     const hint = expired ? EXPIRED : `${isSlow ? slowHint() : restart}; never delete their data`;
     return anyReached && etcd.voters > 1 ? [lost(what, hint), ...foreign] : foreign;
   }
-  const { healthyVoters, unseen, voters, needed } = etcd;
-  if (voters > 1 && healthyVoters + unseen < needed) {
+  const { healthyVoters, unknownVoters, voters, needed } = etcd;
+  if (voters > 1 && healthyVoters + unknownVoters < needed) {
     // these members have a quorum: recovering the missing ones would create a second cluster
     const readers = etcd.members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
     if (readers.length) {

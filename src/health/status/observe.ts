@@ -30,7 +30,7 @@ export interface ClusterObservation {
   /** The cluster directory belongs to a different cluster, or is out of date. */
   readonly outdated?: StaleDirectory | undefined;
   /** Nodes with stored revisions that contain a removed CA or key. */
-  readonly givenUp?: ReadonlyMap<string, readonly number[]>;
+  readonly removedTrust?: ReadonlyMap<string, readonly number[]>;
   /** The API endpoints that clients use; undefined if no API server responds. */
   readonly endpoints?: EndpointReport | undefined;
   /** The results of connecting to the API endpoint like clients. */
@@ -38,7 +38,7 @@ export interface ClusterObservation {
   /** Whether pods can use the cluster; undefined if no API server responds. */
   readonly podNetwork?: PodNetwork | undefined;
   /** What could not be checked through the API, as text. */
-  readonly unseen?: readonly string[];
+  readonly unchecked?: readonly string[];
   /** Nodes whose kubelet has no certificate that API servers can verify, although they must. */
   readonly uncertified?: { readonly nodes: ReadonlyMap<string, string>; readonly hint: string };
 }

@@ -13,8 +13,8 @@ import { type ClockSkew, type ComponentStatus, type NodeStatus, type Problem, pr
 const MIB = 1024 ** 2;
 
 /** Less free space is a warning; with less than a sixteenth of it, a revision may not fit. */
-const LOW_DISK = 1024 * MIB;
-const NO_DISK = 64 * MIB;
+const LOW_DISK_BYTES = 1024 * MIB;
+const NO_DISK_BYTES = 64 * MIB;
 
 /** Conditions of the cluster on which the solution for a node depends. */
 export interface ClusterCondition {
@@ -65,7 +65,7 @@ function neverApplied(
   { nodesWithData }: ClusterCondition,
 ): Problem {
   if (nodesWithData.length)
-    return problem('error', 'never-applied', `it has no revision, and ${lostData(nodesWithData)}`, lostHint(node));
+    return problem('error', 'never-applied', `it has no revision, and ${lostDataText(nodesWithData)}`, lostHint(node));
   if (reverted) {
     const what = `its first revision, ${reverted.revision}, was rolled back: ${reverted.why}`;
     return problem(
@@ -88,7 +88,7 @@ const namesOf = (components: readonly ComponentStatus[]) =>
     4,
   );
 
-const lostData = (nodesWithData: readonly string[]): string =>
+const lostDataText = (nodesWithData: readonly string[]): string =>
   `it has no etcd data, but ${listed(nodesWithData)} ${nodesWithData.length > 1 ? 'do' : 'does'}`;
 
 const lostHint = (node: string): string =>
@@ -150,8 +150,8 @@ function machineProblems({ node, disk, components }: NodeStatus, { contact, runt
   if (disk && !disk.writable) {
     const hint = `a file system becomes read-only when its disk fails: \`dmesg\` and \`findmnt\` on ${node} show details`;
     problems.push(problem('error', 'disk', '/var/lib/bootstrap is not writable', hint));
-  } else if (disk && disk.freeBytes < LOW_DISK) {
-    const severity = disk.freeBytes < NO_DISK ? 'error' : 'warning';
+  } else if (disk && disk.freeBytes < LOW_DISK_BYTES) {
+    const severity = disk.freeBytes < NO_DISK_BYTES ? 'error' : 'warning';
     problems.push(problem(severity, 'disk', `only ${bytesInWords(disk.freeBytes)} are free on its disk`, room));
   }
   const kubelet = components.find(({ component }) => component === 'kubelet');
@@ -238,7 +238,7 @@ function hintFor(
     if (state === 'unknown') return `check that ${node} uses systemd`;
     return `\`journalctl -u kubelet\` on ${node} shows why; ${apply} starts it`;
   }
-  if (component === 'etcd' && nodesWithData.length) return `${lostData(nodesWithData)}: ${lostHint(node)}`;
+  if (component === 'etcd' && nodesWithData.length) return `${lostDataText(nodesWithData)}: ${lostHint(node)}`;
   switch (cause) {
     case 'no-manifest':
       return `${apply} restores it`;
@@ -252,14 +252,14 @@ function hintFor(
       return 'run `bootstrap status` again when an API server responds';
     default:
   }
-  if (state === 'starting') return `run \`bootstrap status\` again in a minute; ${logs(node, component)}`;
+  if (state === 'starting') return `run \`bootstrap status\` again in a minute; ${logsHint(node, component)}`;
   // an earlier revision has the same files, so a rollback would not help
-  if (drift.length) return `${apply} restores the changed files; ${logs(node, component)}`;
+  if (drift.length) return `${apply} restores the changed files; ${logsHint(node, component)}`;
   const rollback = (revision.current ?? 1) > 1 ? `, or \`bootstrap rollback --node ${node}\`` : '';
-  return `if a change caused this, correct the cluster file and run ${apply}${rollback}; ${logs(node, component)}`;
+  return `if a change caused this, correct the cluster file and run ${apply}${rollback}; ${logsHint(node, component)}`;
 }
 
-function logs(node: string, component: NodeComponent): string {
+function logsHint(node: string, component: NodeComponent): string {
   return `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node} shows its log`;
 }
 
@@ -330,7 +330,7 @@ export function clientProblems({ cutOff, lost, current }: EndpointReport): reado
  * Problems that clients have with the endpoint while API servers are ready. If only this machine cannot connect, that is not a
  * problem: it may only have SSH access.
  */
-export function lookProblems(
+export function endpointProblems(
   endpoint: string | undefined,
   looks: readonly EndpointProbe[],
   nodes: readonly NodeState[],

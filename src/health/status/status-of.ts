@@ -11,7 +11,7 @@ import { certificateProblems, certificateStatuses, nodesWithExpired } from './ce
 import { componentsOf } from './components.ts';
 import { etcdProblems, etcdStatus } from './etcd.ts';
 import type { ClusterObservation, EtcdObservation } from './observe.ts';
-import { clientProblems, clockProblems, clockSkew, lookProblems, nodeProblems } from './problems.ts';
+import { clientProblems, clockProblems, clockSkew, endpointProblems, nodeProblems } from './problems.ts';
 import {
   type NodeStatus,
   type Problem,
@@ -55,7 +55,7 @@ export function statusOf(observed: ClusterObservation, bundles: readonly NodeFil
     ...(observed.endpoints ? clientProblems(observed.endpoints) : []),
     ...(podNetwork?.problems ?? []).map(({ isStarting: _, ...found }) => found),
     ...kubeletCertificateProblems(observed),
-    ...(applied && observed.looks?.length ? lookProblems(observed.endpoint, observed.looks, observed.nodes) : []),
+    ...(applied && observed.looks?.length ? endpointProblems(observed.endpoint, observed.looks, observed.nodes) : []),
   ];
   const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
   const { kind } = observed.etcd;
@@ -76,7 +76,7 @@ export function statusOf(observed: ClusterObservation, bundles: readonly NodeFil
     certificates,
     podNetwork: podNetwork?.nodes ?? [],
     schedulable: podNetwork?.schedulable,
-    unseen: [...(observed.unseen ?? []), ...(podNetwork?.unchecked ?? [])],
+    unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
     problems: worstFirst(problems),
   };
 }
@@ -220,14 +220,14 @@ function kubeletVersionProblem(node: string, kubelet: string, cluster: string): 
 }
 
 /** Whether this cluster directory is out of date, and which nodes still store a removed CA or key. */
-function trustProblems({ outdated, givenUp = new Map() }: ClusterObservation): readonly Problem[] {
+function trustProblems({ outdated, removedTrust = new Map() }: ClusterObservation): readonly Problem[] {
   const stale = (found: StaleDirectory) => {
     const what = `${staleDirectoryLines(found).join('; ')}. The reported state of the API and etcd may be wrong`;
     return problem('error', 'outdated', what, staleDirectoryHint(found));
   };
   return [
     ...(outdated ? [stale(outdated)] : []),
-    ...[...givenUp].map(([node, revisions]) => {
+    ...[...removedTrust].map(([node, revisions]) => {
       const numbers = revisions.map(String);
       const what = `keeps ${count(numbers.length, 'revision')} (${listed(numbers, 5)}) with a removed CA or key`;
       const hint = `\`bootstrap apply --node ${node}\` deletes ${numbers.length === 1 ? 'it' : 'them'}`;

@@ -44,7 +44,7 @@ export interface Status {
   /** What pods can use, by node; nodes without these checks are left out. */
   readonly podNetwork: readonly NodeNetwork[];
   /** What was not checked, as text. */
-  readonly unseen: readonly string[];
+  readonly unchecked: readonly string[];
   /** Whether a node accepts pods without tolerations; undefined if unknown. */
   readonly schedulable?: boolean | undefined;
   /** Worst first. */
@@ -115,7 +115,7 @@ export interface EtcdStatus {
   readonly voters: number;
   readonly healthyVoters: number;
   /** Voting members on unreachable nodes. */
-  readonly unseen: number;
+  readonly unknownVoters: number;
   readonly needed: number;
   /** How many more members may fail before etcd becomes read-only; negative if it already is. */
   readonly spare: number;

@@ -15,9 +15,9 @@ import { withEntries } from '../../util/json.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { ObjectChange } from '../plan/types.ts';
-import { byRank } from './apply-objects.ts';
+import { groupByRank } from './apply-objects.ts';
 import { differingFields, diffObject, type OnHidden, readLive } from './diff-objects.ts';
-import { discovery, placed, placedSoon } from './discovery.ts';
+import { openDiscovery, resolveNewObject, resolveObject } from './discovery.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
 
 /** Records which objects were created from files in `addons/`, one per line, so that they can be deleted with the files. */
@@ -65,14 +65,14 @@ export async function planAddons(
 ): Promise<readonly ObjectChange[]> {
   const addons = read();
   if (!addons) return [];
-  const known = new Set(await inventory(api));
-  const find = discovery(api);
+  const known = new Set(await readInventory(api));
+  const find = openDiscovery(api);
   const objects = addons.flatMap((addon) => addon.objects).filter((object) => !isDone(object, lineOf(object), known));
   // one timeout for all objects: with a broken webhook, each request would reach it
   const end = performance.now() + COMPARE_SECONDS * 1000;
   const changes = await mapConcurrent(objects, async (object): Promise<readonly ObjectChange[]> => {
     try {
-      const found = await placed(object, find);
+      const found = await resolveObject(object, find);
       // its CustomResourceDefinition may be in another addon
       if (!found) return [{ kind: 'create', object: objectName(object), fields: [] }];
       return (await diffObject(api, found, retryFor(Math.max(0, (end - performance.now()) / 1000)), onHidden)).changes;
@@ -84,22 +84,22 @@ export async function planAddons(
   });
   const stay = new Set(own.map(keyOf));
   for (const object of addons.flatMap((addon) => addon.objects))
-    stay.add(keyOf((await placed(object, find).catch(() => undefined)) ?? object));
+    stay.add(keyOf((await resolveObject(object, find).catch(() => undefined)) ?? object));
   const found = await mapConcurrent([...known], async (line): Promise<readonly string[]> => {
-    const object = await placed(refIn(line), find).catch(() => undefined);
-    if (!object || STAYS.has(object.kind) || stay.has(keyOf(object))) return [];
+    const object = await resolveObject(refIn(line), find).catch(() => undefined);
+    if (!object || NEVER_DELETED.has(object.kind) || stay.has(keyOf(object))) return [];
     // without permission to read the object, the inventory decides
     const isThere = await readLive(api, object, retryFor(10), onHidden);
     return isThere ? [objectName(object)] : [];
   });
   const left = found.flat().filter((object) => !prunes(object));
-  if (left.length) warn(...leftAddons(left));
+  if (left.length) warn(...keptAddonsWarning(left));
   const gone = found.flat().filter(prunes);
   return [...changes.flat(), ...gone.map((object) => ({ kind: 'delete', object, fields: [] }) as const)];
 }
 
 /** The warning and hint for objects that are in no file of `addons/`. */
-function leftAddons(objects: readonly string[]): readonly [what: string, hint: string] {
+function keptAddonsWarning(objects: readonly string[]): readonly [what: string, hint: string] {
   const [are, them] = objects.length === 1 ? ['is', 'it'] : ['are', 'them'];
   return [
     `${listed(objects, 5)} ${are} kept, although no file in addons/ contains ${them}`,
@@ -136,7 +136,7 @@ export async function applyAddons(
     api,
     // webhooks among the addons respond only when their pods run
     retry: retryFor(seconds, signal),
-    known: new Set(await inventory(api)),
+    known: new Set(await readInventory(api)),
     tell: (object, what) => {
       done.push(object);
       options.onObject(object, what);
@@ -146,9 +146,9 @@ export async function applyAddons(
   const wanted: ClusterObject[] = [];
   for (const addon of addons) wanted.push(...(await applyAddon(run, addon)));
   const stay = new Set(wanted.map(keyOf));
-  const find = discovery(api);
+  const find = openDiscovery(api);
   for (const line of before.toReversed()) {
-    const object = await placed(refIn(line), find);
+    const object = await resolveObject(refIn(line), find);
     if (object && deletes.has(objectName(object)) && !stay.has(keyOf(object))) await deleteAddon(run, object, line);
   }
   return done;
@@ -169,7 +169,7 @@ async function applyAddon(run: AddonsRun, { name: file, objects }: Addon): Promi
   const settle = async (awaited: readonly ClusterObject[]) => {
     const onPending = (now: readonly string[]) => run.onPending(file, now);
     const watch = watchObjects(api, awaited.map(objectPath));
-    const pending = await waitFor(() => lookAt(api, awaited, retry), {
+    const pending = await waitFor(() => checkReady(api, awaited, retry), {
       seconds: run.seconds,
       signal,
       watch,
@@ -180,10 +180,10 @@ async function applyAddon(run: AddonsRun, { name: file, objects }: Addon): Promi
       hint: '`kubectl describe` shows the reason; run the same command again to apply the remaining files',
     });
   };
-  for (const group of ranked(objects)) {
-    const find = discovery(api);
+  for (const group of groupByDependencies(objects)) {
+    const find = openDiscovery(api);
     const found = await mapConcurrent(group, async (object) => {
-      const target = await placedSoon(api, object, find, signal);
+      const target = await resolveNewObject(api, object, find, signal);
       if (!target)
         throw new BootstrapError('failed', `addons/${file}: the API has no ${object.kind} in ${object.apiVersion}`);
       const before = await readObject(api, objectPath(target), objectName(target), retry);
@@ -194,7 +194,7 @@ async function applyAddon(run: AddonsRun, { name: file, objects }: Addon): Promi
     // objects that existed before the addon are kept when its file is deleted
     const fresh = due.filter(({ before }) => !before);
     // record them first, so that objects of an interrupted run are also deleted with their file; a recorded Job counts as done
-    await note(run, ...fresh.filter(({ target }) => target.kind !== 'Job').map(({ line }) => line));
+    await addToInventory(run, ...fresh.filter(({ target }) => target.kind !== 'Job').map(({ line }) => line));
     const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
       const { object: after, kept } = await applyOne(api, target, false, retry);
       run.onKept(kept);
@@ -202,7 +202,7 @@ async function applyAddon(run: AddonsRun, { name: file, objects }: Addon): Promi
       run.tell(objectName(target), before ? 'changed' : 'created');
       return [target];
     });
-    await note(run, ...fresh.map(({ line }) => line));
+    await addToInventory(run, ...fresh.map(({ line }) => line));
     coming.push(...changed.flat());
     // custom resources need their definitions; pods may depend on each other or on later objects
     await settle(changed.flat().filter(({ kind }) => kind === 'CustomResourceDefinition'));
@@ -217,7 +217,7 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
   await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
   const look = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
   // its operator may have to clean up, so wait for this object before deleting the operator
-  const left = await waitFor(look, { seconds: GONE_SECONDS, signal, watch: watchObjects(api, [path]) });
+  const left = await waitFor(look, { seconds: DELETE_SECONDS, signal, watch: watchObjects(api, [path]) });
   if (left.length) throw new BootstrapError('failed', `${name} is still being deleted: it waits for ${left.join()}`);
   run.known.delete(line);
   await writeInventory(run);
@@ -235,7 +235,7 @@ function refIn(line: string): AddonObject {
 }
 
 /** Timeouts in seconds: for an object to be deleted, and for comparing all objects. */
-const GONE_SECONDS = 60;
+const DELETE_SECONDS = 60;
 const COMPARE_SECONDS = 10;
 
 /** A Job runs only once. It cannot be changed and may already have been deleted automatically. */
@@ -243,7 +243,7 @@ const isDone = ({ kind }: Pick<AddonObject, 'kind'>, line: string, known: Readon
   kind === 'Job' && known.has(line);
 
 /** Kinds that are never deleted, because that would also delete other users' objects or data. */
-const STAYS = new Set(['Namespace', 'CustomResourceDefinition', 'PersistentVolume', 'PersistentVolumeClaim']);
+const NEVER_DELETED = new Set(['Namespace', 'CustomResourceDefinition', 'PersistentVolume', 'PersistentVolumeClaim']);
 
 /** Identifies an object independently of its API version. */
 function keyOf({ apiVersion, kind, namespace, name }: Omit<AddonObject, 'data'>): string {
@@ -251,12 +251,12 @@ function keyOf({ apiVersion, kind, namespace, name }: Omit<AddonObject, 'data'>)
   return [group, kind, namespace ?? '', name].join(' ');
 }
 
-async function inventory(api: ObjectApi): Promise<readonly string[]> {
+async function readInventory(api: ObjectApi): Promise<readonly string[]> {
   const found = await readObject<ConfigMap>(api, objectPath(INVENTORY), objectName(INVENTORY), retryFor(10));
   return (found?.data?.['objects'] ?? '').split('\n').filter(Boolean);
 }
 
-async function note(run: AddonsRun, ...lines: readonly string[]): Promise<void> {
+async function addToInventory(run: AddonsRun, ...lines: readonly string[]): Promise<void> {
   if (lines.every((line) => run.known.has(line))) return;
   for (const line of lines) run.known.add(line);
   await writeInventory(run);
@@ -268,14 +268,14 @@ async function writeInventory({ api, known, retry }: AddonsRun): Promise<void> {
 }
 
 /** Sorts objects by their dependencies; unknown kinds come last. */
-function ranked(objects: readonly AddonObject[]): readonly (readonly AddonObject[])[] {
+function groupByDependencies(objects: readonly AddonObject[]): readonly (readonly AddonObject[])[] {
   const rank = (object: AddonObject) => {
     if (object.kind === 'Namespace') return 0;
     if (object.kind === 'CustomResourceDefinition') return 1;
     const known = applyRank(object);
     return known < 0 ? 1000 : 2 + known;
   };
-  return byRank(objects, rank);
+  return groupByRank(objects, rank);
 }
 
 const WORKLOADS = ['Deployment', 'DaemonSet', 'StatefulSet'] as const;
@@ -288,7 +288,7 @@ const workloadKind = (object: ClusterObject) =>
   WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');
 
 /** Whether CustomResourceDefinitions are established and workloads are ready. */
-async function lookAt(api: ApiClient, objects: readonly ClusterObject[], retry: RetryOptions) {
+async function checkReady(api: ApiClient, objects: readonly ClusterObject[], retry: RetryOptions) {
   const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
   const nodes = needsNode ? await api.list(PATHS.nodes.all) : [];
   const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {

@@ -45,7 +45,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     outcomes.push(outcome);
     options.onProgress?.(outcome);
   };
-  for (const group of byRank(wanted.objects, applyRank)) {
+  for (const group of groupByRank(wanted.objects, applyRank)) {
     await mapConcurrent(group, async (object) => {
       const before = await readObject(api, objectPath(object), objectName(object), retry);
       const applied = await applyOne(api, object, false, retry);
@@ -77,7 +77,7 @@ export function keptWarning({ object, field, manager }: KeptField): Diagnostic {
 }
 
 /** Groups objects that can be applied in parallel. */
-export function byRank<T>(objects: readonly T[], rank: (object: T) => number): readonly (readonly T[])[] {
+export function groupByRank<T>(objects: readonly T[], rank: (object: T) => number): readonly (readonly T[])[] {
   const groups = grouped(objects.map((object) => [rank(object), object]));
   return [...groups].sort(([a], [b]) => a - b).map(([, group]) => group);
 }

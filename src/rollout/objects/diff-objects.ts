@@ -92,15 +92,15 @@ export async function readLive(
 }
 
 /** Fields that the kube-apiserver sets. */
-const KEPT_BY_THE_SERVER = ['managedFields', 'resourceVersion', 'generation', 'uid', 'creationTimestamp', 'selfLink'];
+const SERVER_FIELDS = ['managedFields', 'resourceVersion', 'generation', 'uid', 'creationTimestamp', 'selfLink'];
 
 /** Sorted paths of all fields that differ between two versions of an object, without the fields that the kube-apiserver sets. */
 export const differingFields = (before: JsonMap, after: JsonMap): readonly string[] =>
-  [...fields(own(before), own(after), '')].sort();
+  [...fields(withoutServerFields(before), withoutServerFields(after), '')].sort();
 
-function own(object: JsonMap): JsonMap {
+function withoutServerFields(object: JsonMap): JsonMap {
   const metadata = object['metadata'];
-  const taken = Object.fromEntries(KEPT_BY_THE_SERVER.map((name) => [name, undefined]));
+  const taken = Object.fromEntries(SERVER_FIELDS.map((name) => [name, undefined]));
   return withEntries(object, { status: undefined, ...(isMap(metadata) && { metadata: withEntries(metadata, taken) }) });
 }
 

@@ -38,7 +38,7 @@ export async function collectionOf(api: ObjectApi, resource: string): Promise<st
 }
 
 /** Looks up the API resource of a kind. Each group version is requested once. */
-export function discovery(api: ObjectApi): Find {
+export function openDiscovery(api: ObjectApi): Find {
   const versions = new Map<string, ReturnType<typeof resourcesAt>>();
   return async ({ apiVersion, kind }) => {
     const path = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
@@ -49,20 +49,20 @@ export function discovery(api: ObjectApi): Find {
 }
 
 /** Resolves an object whose CustomResourceDefinition was just created: its kind appears in the API after a moment. */
-export async function placedSoon(
+export async function resolveNewObject(
   api: ObjectApi,
   object: AddonObject,
   find: Find,
   signal: AbortSignal,
 ): Promise<ClusterObject | undefined> {
-  for (let i = 0, asked = find; ; i += 1, asked = discovery(api)) {
-    const found = await placed(object, asked);
+  for (let i = 0, asked = find; ; i += 1, asked = openDiscovery(api)) {
+    const found = await resolveObject(object, asked);
     if (found || i === 10) return found;
     await pause(500, signal);
   }
 }
 
-export async function placed(object: AddonObject, find: Find): Promise<ClusterObject | undefined> {
+export async function resolveObject(object: AddonObject, find: Find): Promise<ClusterObject | undefined> {
   const resource = await find(object);
   if (!resource) return undefined;
   return { ...object, namespace: resource.namespaced ? (object.namespace ?? 'default') : undefined, resource };

@@ -30,7 +30,7 @@ export const isLeftByKubeadm = ({ object, field, manager }: KeptField): boolean 
   manager === 'kubeadm' && field === INHERITED.get(object);
 
 /** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
-const MOST_ROUNDS = 5;
+const MAX_ATTEMPTS = 5;
 
 /**
  * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields with the API
@@ -66,7 +66,7 @@ export async function applyOne(
     const before = body;
     for (const { field } of others) body = withoutField(body, field) ?? body;
     force = conflicts.length > 0 && !others.length;
-    if ((body === before && !force) || round === MOST_ROUNDS) throw applyError(name, object, answer);
+    if ((body === before && !force) || round === MAX_ATTEMPTS) throw applyError(name, object, answer);
     kept.push(...others.map((conflict) => ({ object: name, ...conflict })));
   }
 }
@@ -96,13 +96,13 @@ function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): B
  */
 export function withoutField(object: JsonMap, field: string): JsonMap | undefined {
   const left = without(object, field);
-  return left !== undefined && left !== GONE && isMap(left) ? left : undefined;
+  return left !== undefined && left !== REMOVED && isMap(left) ? left : undefined;
 }
 
-const GONE = Symbol('the value itself is what the path names');
+const REMOVED = Symbol('the value itself is what the path names');
 
-function without(value: Json, path: string): Json | typeof GONE | undefined {
-  if (path === '') return GONE;
+function without(value: Json, path: string): Json | typeof REMOVED | undefined {
+  if (path === '') return REMOVED;
   if (isMap(value) && path.startsWith('.')) return withoutKey(value, path.slice(1));
   if (isList(value) && path.startsWith('[')) return withoutItem(value, path);
   return undefined;
@@ -114,7 +114,7 @@ function withoutKey(map: JsonMap, path: string): JsonMap | undefined {
   for (const key of keys.sort((a, b) => b.length - a.length)) {
     if (!path.startsWith(key)) continue;
     const left = without(map[key] as Json, path.slice(key.length));
-    if (left !== undefined) return withEntries(map, { [key]: left === GONE ? undefined : left });
+    if (left !== undefined) return withEntries(map, { [key]: left === REMOVED ? undefined : left });
   }
   return undefined;
 }
@@ -126,7 +126,7 @@ function withoutItem(list: readonly Json[], path: string): Json | undefined {
   if (index < 0) return undefined;
   const left = without(list[index] as Json, path.slice(selector[0].length));
   if (left === undefined) return undefined;
-  return list.flatMap((item, i) => (i !== index ? [item] : left === GONE ? [] : [left]));
+  return list.flatMap((item, i) => (i !== index ? [item] : left === REMOVED ? [] : [left]));
 }
 
 /** Selectors are `name="coredns"` or `containerPort=53,protocol="TCP"` for maps, `="a"` for items of a set, and `0` for an index. */

@@ -79,7 +79,7 @@ export interface ResolvedEndpoints {
   /** Undefined if no control-plane node is updated, or none has ever run. */
   readonly endpoints: EndpointReport | undefined;
   /** The generation records on the control-plane nodes, if they were read. */
-  readonly witnesses?: GenerationRecords;
+  readonly records?: GenerationRecords;
 }
 
 /** Maximum number of workers to check if no endpoint is removed: the oldest ones, which are most likely to use previous endpoints. */
@@ -128,14 +128,14 @@ export function resolveEndpoints(
       throw new BootstrapError('usage', message);
     }
     // in parallel, so that both share the same request to each node
-    const [{ witnesses }, controlPlane] = await Promise.all([
+    const [{ records }, controlPlane] = await Promise.all([
       readGenerationRecords(connections.controlPlane),
       reachableAt(connections),
       ...connections.controlPlane.map((node) => connections.observer.refresh(node)),
     ]);
     // for a stale cluster directory, the plan explains why nothing may change
-    const unresolved = { rendered, connections, endpoints: undefined, witnesses };
-    if (findStaleDirectory(rendered.trust, [...witnesses.values()])) return unresolved;
+    const unresolved = { rendered, connections, endpoints: undefined, records };
+    if (findStaleDirectory(rendered.trust, [...records.values()])) return unresolved;
     const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
     if (!hasRun && drop === undefined) return unresolved;
     const known = knownTo(rendered, cluster);
@@ -149,7 +149,7 @@ export function resolveEndpoints(
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await again(settled);
     const changed = withDesiredFiles(connections, fresh.bundles);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
-    return { rendered: fresh, connections: changed, endpoints, witnesses };
+    return { rendered: fresh, connections: changed, endpoints, records };
   });
 }
 

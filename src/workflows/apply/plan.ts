@@ -9,7 +9,7 @@ import {
   findStaleDirectory,
   type GenerationRecord,
   generationsObject,
-  isNoted,
+  isUpToDate,
   readGenerationRecords,
 } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
@@ -134,12 +134,12 @@ export async function planRollout(
   const { cluster } = loaded;
   const { trust } = rendered;
   const hosts = connections.workers.filter(({ name }) => chosen.has(name));
-  const known = resolved.witnesses ?? new Map<NodeAgent, GenerationRecord>();
-  const { witnesses: read, unreachable } = await readGenerationRecords(
+  const known = resolved.records ?? new Map<NodeAgent, GenerationRecord>();
+  const { records: read, unreachable } = await readGenerationRecords(
     [...connections.controlPlane, ...hosts].filter(({ agent }) => !known.has(agent)),
   );
-  const witnesses = new Map([...known, ...read]);
-  const outdated = findStaleDirectory(trust, [...witnesses.values()]);
+  const records = new Map([...known, ...read]);
+  const outdated = findStaleDirectory(trust, [...records.values()]);
   const isStale = outdated !== undefined;
   const rollout = cluster.controlPlaneNodes.some(({ name }) => chosen.has(name))
     ? { ...(await rolloutRequestOf(request, resolved, warn)), isOutdated: isStale }
@@ -185,7 +185,7 @@ export async function planRollout(
     surveyed,
     unprovisioned: new Set(fresh.map(({ name }) => name)),
     changing: [...own, ...workers].filter((each) => nodeChanges(each.plan)),
-    unnoted: [...witnesses].flatMap(([agent, witness]) => (isNoted(trust, witness) ? [] : [agent])),
+    unnoted: [...records].flatMap(([agent, record]) => (isUpToDate(trust, record) ? [] : [agent])),
   };
   const due: PlannedTask[] = [];
   for (const task of tasks) {

@@ -26,7 +26,7 @@ import { restoreFiles } from '../apply/stored-directory.ts';
 import { readControlPlane } from './read-kubeadm-nodes.ts';
 
 /** Reads something from the API of a cluster. @param kubeconfig its path */
-function askCluster<T>(
+function queryCluster<T>(
   run: Run,
   space: Workspace,
   kubeconfig: string,
@@ -53,7 +53,7 @@ export async function readManagedCluster(
   const ask = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
-    return askCluster(run, space, kubeconfig, (api) => restoreFiles(api, space, dryRun));
+    return queryCluster(run, space, kubeconfig, (api) => restoreFiles(api, space, dryRun));
   };
   const { text: applied, written } = await ask().catch((error: unknown) => {
     // the keys are on the nodes
@@ -81,7 +81,7 @@ export async function readManagedCluster(
 
 /** Reads a running kubeadm cluster: its API, then its control-plane nodes. @param kubeconfig its path */
 export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig: string, options: KubeadmOptions) {
-  const found = await askCluster(run, space, kubeconfig, readKubeadmObjects);
+  const found = await queryCluster(run, space, kubeconfig, readKubeadmObjects);
   const { cluster: first, others } = found;
   const { server } = readKubeconfig(kubeconfig, space.show(kubeconfig));
   const madeBy = `\`bootstrap init --from-cluster\` from ${server}`;

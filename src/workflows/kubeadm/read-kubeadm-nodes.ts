@@ -65,7 +65,7 @@ export function readControlPlane(
       const found = new Map(
         cluster.controlPlaneNodes.map(({ name }, i) => [name, nodes[i]?.files ?? new Map()] as const),
       );
-      if (!managed) rejectOthers(found);
+      if (!managed) rejectMixedClusters(found);
       return {
         /** Settings of the nodes that differ from the cluster's configuration. */
         running: [...versionOf(nodes, cluster.version.text), ...placeSettings(nodes.map(({ settings }) => settings))],
@@ -196,7 +196,7 @@ function versionOf(nodes: readonly NodeFound[], configured: string): readonly Pl
 }
 
 /** @throws BootstrapError `refused` if the machines belong to different clusters */
-function rejectOthers(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): void {
+function rejectMixedClusters(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): void {
   const [[first, files] = ['', new Map<string, string>()], ...others] = nodes;
   for (const path of ['ca.crt', 'etcd/ca.crt', 'front-proxy-ca.crt', 'sa.pub'].map((file) => `${PKI}/${file}`)) {
     const other = others.find(([, theirs]) => theirs.get(path)?.trim() !== files.get(path)?.trim());
@@ -254,7 +254,7 @@ function isKubeadmsOwn(component: PodComponent, name: string, values: readonly s
 /** Fields that are compared separately. The startup probe follows from spec.timeouts. */
 const COMPARED = new Set(['command', 'args', 'env', 'image', 'name', 'resources', 'startupProbe', 'volumeMounts']);
 
-const GRACE = 'terminationGracePeriodSeconds';
+const GRACE_PERIOD = 'terminationGracePeriodSeconds';
 
 /**
  * Compares a manifest of kubeadm, possibly edited since, with the one that would replace it.
@@ -285,10 +285,10 @@ export function manifestDifferences(
   });
   const { resources } = container ?? {};
   const others = [
-    ...differing(container, wanted, COMPARED).map((key) => here(key)),
-    ...differing(below(pod, 'spec'), below(data, 'spec'), new Set(['containers', 'volumes']))
+    ...differingKeys(container, wanted, COMPARED).map((key) => here(key)),
+    ...differingKeys(below(pod, 'spec'), below(data, 'spec'), new Set(['containers', 'volumes']))
       // only bootstrap's etcd manifest has it, kubeadm's does not
-      .filter((key) => key !== GRACE || at(found, ['spec', key]) !== undefined)
+      .filter((key) => key !== GRACE_PERIOD || at(found, ['spec', key]) !== undefined)
       .map((key) => locate(found, ['spec', key])),
     ...listAt(pod, 'spec', 'containers').flatMap((_, i) =>
       i === index ? [] : [locate(found, ['spec', 'containers', i])],
@@ -392,7 +392,7 @@ function splitImage(image: string): { readonly repository: string; readonly tag:
   return repository === undefined || tag === undefined ? undefined : { repository, tag };
 }
 
-function differing(a: Json | undefined, b: Json | undefined, without: ReadonlySet<string>): readonly string[] {
+function differingKeys(a: Json | undefined, b: Json | undefined, without: ReadonlySet<string>): readonly string[] {
   const keys = new Set([a, b].flatMap((each) => (isMap(each) ? Object.keys(each) : [])));
   return [...keys].filter((key) => !without.has(key) && !sameJson(below(a, key), below(b, key)));
 }

@@ -95,8 +95,8 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       mapConcurrent(machines, (machine) => inspect(machine, request, observe), MACHINES_AT_ONCE),
     );
     // workers do not record every generation
-    const { witnesses } = await readGenerationRecords(connections.controlPlane.filter(({ name }) => !names.has(name)));
-    const outdated = findStaleDirectory(rendered.trust, [...witnesses.values()]);
+    const { records } = await readGenerationRecords(connections.controlPlane.filter(({ name }) => !names.has(name)));
+    const outdated = findStaleDirectory(rendered.trust, [...records.values()]);
     if (outdated?.kind === 'behind' && !request.force && !dryRun) rejectStaleDirectory(outdated);
     const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
     const result = {
@@ -186,9 +186,9 @@ export async function resetTarget(
 
 /** Why a machine does not belong to this cluster, according to its records; undefined if it does. */
 async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
-  const { witnesses, unreachable } = await readGenerationRecords([{ agent }]);
+  const { records, unreachable } = await readGenerationRecords([{ agent }]);
   for (const error of unreachable.values()) throw error;
-  const outdated = findStaleDirectory(trust, [...witnesses.values()]);
+  const outdated = findStaleDirectory(trust, [...records.values()]);
   return outdated && staleDirectoryLines(outdated).join('; ');
 }
 

@@ -139,13 +139,13 @@ export async function restoreRotation(
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   return withConnections(run, { space, cluster, rendered, needed }, async ({ controlPlane }) => {
-    const { witnesses } = await readGenerationRecords(controlPlane);
-    const outdated = findStaleDirectory(rendered.trust, [...witnesses.values()]);
+    const { records } = await readGenerationRecords(controlPlane);
+    const outdated = findStaleDirectory(rendered.trust, [...records.values()]);
     if (outdated?.kind !== 'behind') {
       rejectStaleDirectory(outdated);
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
     }
-    const [newest] = [...witnesses].sort(([, a], [, b]) => b.generations.length - a.generations.length);
+    const [newest] = [...records].sort(([, a], [, b]) => b.generations.length - a.generations.length);
     const generations = newest?.[1].generations ?? [];
     const bundles = newest ? await trustBundlesOn(newest[0]) : new Map();
     const own = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);

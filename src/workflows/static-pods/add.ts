@@ -37,7 +37,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const read = readPods({ file: manifest.shown, text: manifest.text });
   const [pod, second] = read.pods;
   const errors = read.faults.filter(({ severity }) => severity === 'error');
-  if (!pod) throw cannotAdd(manifest, errors);
+  if (!pod) throw notAddedError(manifest, errors);
   if (second && options.name !== undefined) {
     const message = `--name ${options.name}: ${manifest.shown} contains ${count(read.pods.length, 'pod')}, which cannot all have the same name`;
     throw new BootstrapError('usage', message, { hint: 'use a separate file for each pod, or leave --name out' });
@@ -51,7 +51,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
     manifest,
     parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml',
   );
-  if (!errors.length) rejectOther(input, manifest, placed, pod, names);
+  if (!errors.length) rejectDifferentCopy(input, manifest, placed, pod, names);
   const { current, entries } = input;
   const via = options.via ?? 'file';
   const wanted = wantedNodes(input, options.node);
@@ -114,7 +114,7 @@ function wantedNodes({ cluster }: ChangeInput, names: readonly string[] | undefi
 }
 
 /** An existing copy must be identical. @throws BootstrapError `cluster-file` if it belongs to another pod */
-function rejectOther(
+function rejectDifferentCopy(
   { space, entries }: ChangeInput,
   manifest: Manifest,
   { path, isCopy }: ReturnType<typeof placeManifest>,
@@ -129,10 +129,10 @@ function rejectOther(
         'to change that pod, edit that file and run `bootstrap apply`; to add another pod, use --name',
       ]
     : [`${space.show(path)} already exists with another content`, 'remove it if it is no longer needed, or use --name'];
-  throw cannotAdd(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
+  throw notAddedError(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
 }
 
-function cannotAdd({ shown }: Manifest, faults: readonly Diagnostic[], cause?: unknown): BootstrapError {
+function notAddedError({ shown }: Manifest, faults: readonly Diagnostic[], cause?: unknown): BootstrapError {
   const errors = faults.filter(({ severity }) => severity === 'error');
   const message = `${shown} is not added: ${count(errors.length, 'error')}`;
   return new BootstrapError('cluster-file', message, { faults, cause });
@@ -152,7 +152,7 @@ function addFaults(error: unknown, manifest: Manifest, current: CurrentFile, ent
     })
     // leave out warnings about the rest of the cluster file, whose line numbers have changed
     .filter(({ severity, at }) => severity === 'error' || !isIn(at, current.shown));
-  return cannotAdd(manifest, faults, error);
+  return notAddedError(manifest, faults, error);
 }
 
 const isIn = (at: Located | undefined, file: string): boolean =>

@@ -71,7 +71,7 @@ export const placeOf = ({ at: { origin } }: Entry): string => describeOrigin(ori
  * @returns also the name for messages: `default/static-web`, or the source of several pods
  * @throws BootstrapError `usage` with what to do
  */
-export function entriesMeant(
+export function findEntries(
   entries: readonly Entry[],
   name: string,
   verb: 'remove' | 'stop' | 'start',
@@ -88,7 +88,7 @@ export function entriesMeant(
     throw new BootstrapError('usage', `${podName} does not run on ${missing.join(', ')}`, { hint });
   }
   const shared = bySource.length ? undefined : found.find(({ pods }) => pods.length > 1);
-  if (shared) throw notAlone(shared, podName, verb);
+  if (shared) throw sharedEntryError(shared, podName, verb);
   return { podName, entries: found };
 }
 
@@ -103,7 +103,7 @@ function parsePodName(entries: readonly Entry[], name: string): string {
   return podOfName(name, pods, []);
 }
 
-function notAlone(entry: Entry, podName: string, verb: string): BootstrapError {
+function sharedEntryError(entry: Entry, podName: string, verb: string): BootstrapError {
   const others = entry.pods.filter((pod) => pod !== podName);
   const from = entry.source ?? 'its manifest';
   const message = `${podName} is defined together with ${others.join(', ')} in ${from} (${placeOf(entry)})`;
@@ -116,7 +116,7 @@ function notAlone(entry: Entry, podName: string, verb: string): BootstrapError {
 }
 
 /** Nodes in the order of the cluster file without duplicates; undefined if these are all nodes. */
-export function concerned(cluster: Cluster, nodes: readonly string[]): readonly string[] | undefined {
+export function affectedNodes(cluster: Cluster, nodes: readonly string[]): readonly string[] | undefined {
   const all = allNodes(cluster).map(({ name }) => name);
   return all.every((name) => nodes.includes(name)) ? undefined : all.filter((name) => nodes.includes(name));
 }

@@ -5,7 +5,7 @@ import { nodeOptions } from '../../operation/nodes.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';
-import { COPIES, concerned, type Entry, entriesMeant } from './entries.ts';
+import { affectedNodes, COPIES, type Entry, findEntries } from './entries.ts';
 
 /** Removes a pod's entries, or only these nodes from them. */
 export function removePod(
@@ -13,7 +13,7 @@ export function removePod(
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const { podName, entries } = entriesMeant(all, name, 'remove', nodes);
+  const { podName, entries } = findEntries(all, name, 'remove', nodes);
   const left = (entry: Entry) => (nodes.length ? entry.nodes.filter((node) => !nodes.includes(node)) : []);
   const gone = entries.filter((entry) => !left(entry).length);
   // in descending order, so that the other indexes stay valid
@@ -23,7 +23,7 @@ export function removePod(
       const file = { ...current, text: now };
       const rest = left(entry);
       return rest.length
-        ? withFields('staticPods', file, entry.index, narrowed(entry, rest))
+        ? withFields('staticPods', file, entry.index, narrowEntry(entry, rest))
         : withoutEntry('staticPods', file, entry.index);
     }, current.text);
   const paths = gone.flatMap((entry) => copyOf(space, entry) ?? []);
@@ -31,7 +31,7 @@ export function removePod(
     text,
     said: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
     data: { pods: [...new Set(entries.flatMap(({ pods }) => pods))], nodes: nodes.length ? nodes : null },
-    nodes: concerned(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.nodes)),
+    nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.nodes)),
     ...(paths.length && {
       copies: {
         paths,
@@ -42,7 +42,7 @@ export function removePod(
 }
 
 /** The fields of an entry for the remaining nodes. */
-function narrowed({ written, writtenStopped }: Entry, rest: readonly string[]): EntryFields {
+function narrowEntry({ written, writtenStopped }: Entry, rest: readonly string[]): EntryFields {
   const nodes = written?.filter((node) => rest.includes(node)) ?? rest;
   if (typeof writtenStopped !== 'object') return { nodes };
   const stopped = writtenStopped.filter((node) => rest.includes(node));
@@ -57,7 +57,7 @@ function copyOf({ dir }: Workspace, { file, pods }: Entry): string | undefined {
   return file === join(dir, COPIES, `${namespace}_${name}.yaml`) ? file : undefined;
 }
 
-const OTHER = { stop: 'start', start: 'stop' } as const;
+const OPPOSITE = { stop: 'start', start: 'stop' } as const;
 
 /**
  * Records in the cluster file where a pod is stopped. Its manifest is then moved out of the manifests directory, but kept on the
@@ -69,7 +69,7 @@ export function setStopped(
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const { podName, entries } = entriesMeant(all, name, verb, nodes);
+  const { podName, entries } = findEntries(all, name, verb, nodes);
   const meant = (entry: Entry) => (nodes.length ? entry.nodes.filter((node) => nodes.includes(node)) : entry.nodes);
   const text = entries.reduce((now, entry) => {
     const stopped = stoppedAfter(entry, verb, meant(entry));
@@ -88,8 +88,8 @@ export function setStopped(
       stopped: verb === 'stop',
       nodes: nodes.length ? nodes : null,
     },
-    nodes: concerned(cluster, entries.flatMap(meant)),
-    undo: `bootstrap pods ${OTHER[verb]} ${shellQuoted(podName)}${nodeOptions(nodes)}`,
+    nodes: affectedNodes(cluster, entries.flatMap(meant)),
+    undo: `bootstrap pods ${OPPOSITE[verb]} ${shellQuoted(podName)}${nodeOptions(nodes)}`,
   };
 }
 

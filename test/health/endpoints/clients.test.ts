@@ -48,7 +48,7 @@ describe('the API endpoints that clients use', () => {
       { node: 'mute', servers: [{ host: 'new.example.com', port: 6443 }], problem: 'it responds with 403' },
     ]);
     const few = await findApiClients(server.api, { controlPlane: ['cp1'], hasProxy: true, now: NOW, most: 1 });
-    expect([few.workers.map((each) => each.node), few.unasked]).toEqual([['w1'], 5]);
+    expect([few.workers.map((each) => each.node), few.skippedWorkers]).toEqual([['w1'], 5]);
   });
 
   test('are read from the ConfigMaps for joining machines and for kube-proxy, whose pods read it at startup', async () => {

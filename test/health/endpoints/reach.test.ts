@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { describe, expect, test } from 'vitest';
 import { type ApiIdentity, type Forward, probeEndpoint } from '../../../src/health/endpoints/reach.ts';
-import { lookProblems } from '../../../src/health/status/problems.ts';
+import { endpointProblems } from '../../../src/health/status/problems.ts';
 import { testAuthority } from '../../support/probe-pki.ts';
 import { httpsServer, tcpServer } from '../../support/probe-servers.ts';
 import { nodeOf, REFUSED } from '../../support/status-fixtures.ts';
@@ -37,7 +37,11 @@ async function site(behind: readonly ('ready' | 'dead')[], names: readonly strin
       { name: 'cp1', forward: fromNode },
     ];
     const looks = await probeEndpoint(place, machines, 4, pki, new AbortController().signal);
-    return lookProblems('api:6443', looks, [nodeOf('cp1')]).map(({ severity, what, hint }) => [severity, what, hint]);
+    return endpointProblems('api:6443', looks, [nodeOf('cp1')]).map(({ severity, what, hint }) => [
+      severity,
+      what,
+      hint,
+    ]);
   };
 }
 
@@ -80,13 +84,13 @@ describe('the endpoint is checked like by its clients', () => {
 
   test('a timeout on a busy machine is not reported as long as all API servers are ready', () => {
     const late = [{ from: 'cp1', tries: 3, failed: [{ problem: 'timeout' as const, seen: 'no answer within 5 s' }] }];
-    expect(lookProblems('api:6443', late, [nodeOf('cp1'), nodeOf('cp2')])).toEqual([]);
+    expect(endpointProblems('api:6443', late, [nodeOf('cp1'), nodeOf('cp2')])).toEqual([]);
     const down = nodeOf('cp2', { health: { 'kube-apiserver': REFUSED } });
-    expect(lookProblems('api:6443', late, [nodeOf('cp1'), down])).toHaveLength(1);
+    expect(endpointProblems('api:6443', late, [nodeOf('cp1'), down])).toHaveLength(1);
   });
 
   test('if no API server is ready, only that is reported, not the endpoint', () => {
     const down = nodeOf('cp1', { health: { 'kube-apiserver': REFUSED } });
-    expect(lookProblems('api:6443', [{ from: 'cp1', tries: 1, failed: [{ seen: 'x' }] }], [down])).toEqual([]);
+    expect(endpointProblems('api:6443', [{ from: 'cp1', tries: 1, failed: [{ seen: 'x' }] }], [down])).toEqual([]);
   });
 });

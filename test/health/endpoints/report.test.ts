@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import type { ObservedClients, WorkerSeen } from '../../../src/health/endpoints/clients.ts';
+import type { ObservedClients, ObservedWorker } from '../../../src/health/endpoints/clients.ts';
 import { hasClientsToMove } from '../../../src/health/endpoints/reach.ts';
 import {
   dropEndpoint,
@@ -19,15 +19,15 @@ const [OLD, NEW] = [at('old.example.com'), at('new.example.com')];
 const fresh: Endpoints = { current: NEW, former: [] };
 const moved = movedTo({ current: OLD, former: [] }, NEW, MONDAY);
 
-const worker = (node: string, ...servers: readonly ReturnType<typeof at>[]): WorkerSeen => ({
+const worker = (node: string, ...servers: readonly ReturnType<typeof at>[]): ObservedWorker => ({
   node,
   servers,
   problem: undefined,
 });
-const silent: WorkerSeen = { node: 'w9', servers: [], problem: 'it is not ready' };
+const silent: ObservedWorker = { node: 'w9', servers: [], problem: 'it is not ready' };
 
 function seen(
-  workers: readonly WorkerSeen[],
+  workers: readonly ObservedWorker[],
   names: readonly string[] = [OLD.host, NEW.host],
   more: Partial<ObservedClients> = {},
   endpoints: Reachable['endpoints'] = undefined,
@@ -36,7 +36,7 @@ function seen(
     controlPlane: new Map(
       ['cp1', 'cp2'].map((name, i) => [name, { names, endpoints, hosts: [name, `10.0.0.1${i + 1}`] }]),
     ),
-    clients: { workers, unasked: 0, objects: [], isProxyLagging: false, ...more },
+    clients: { workers, skippedWorkers: 0, objects: [], isProxyLagging: false, ...more },
   };
 }
 
@@ -102,7 +102,7 @@ describe('the report', () => {
     expect(report.former).toEqual([
       { endpoint: 'old.example.com:6443', until: MONDAY.toISOString(), workers: ['w1'], objects: [] },
     ]);
-    expect(report.unseen).toEqual([{ node: 'w9', why: 'it is not ready' }]);
+    expect(report.unknownWorkers).toEqual([{ node: 'w9', why: 'it is not ready' }]);
     expect(report.cutOff).toEqual([{ node: 'w1', endpoint: 'old.example.com:6443', controlPlane: ['cp1', 'cp2'] }]);
     expect(endpointReport(moved, seen([worker('w1', at('10.0.0.12'))], [NEW.host])).cutOff).toEqual([
       { node: 'w1', endpoint: '10.0.0.12:6443', controlPlane: ['cp2'] },
@@ -120,7 +120,7 @@ describe('the report', () => {
 });
 
 describe('an old endpoint', () => {
-  const drop = (text: string, { workers = [] as readonly WorkerSeen[], more = {} } = {}) =>
+  const drop = (text: string, { workers = [] as readonly ObservedWorker[], more = {} } = {}) =>
     dropEndpoint(moved, endpointReport(moved, seen(workers, undefined, more)), text, TUESDAY);
   const refusal = (...input: Parameters<typeof drop>) => failureOf(Promise.resolve().then(() => drop(...input)));
 

@@ -28,7 +28,7 @@ vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
 }));
 vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
   ...(await original()),
-  readGenerationRecords: async () => ({ witnesses: new Map() }) as never,
+  readGenerationRecords: async () => ({ records: new Map() }) as never,
   findStaleDirectory: () => undefined,
 }));
 vi.mock(import('../../../src/operation/connections.ts'), () => ({
