@@ -152,7 +152,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a real etcd of three me
     for (const root of [dir, foreign]) rmSync(root, { recursive: true, force: true });
   });
 
-  test('has the same state as according to etcdctl', async () => {
+  test('has the state that etcdctl reports', async () => {
     const view = await until('well', isWell);
     expect(view).toMatchObject({ needed: 2, healthyVoters: 3, disagreements: [] });
     expect(view.members.filter(({ leader }) => leader)).toHaveLength(1);
@@ -274,7 +274,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a real etcd of three me
     await until('caught up', (view) => isWell(view) && hasCaughtUp(view));
   });
 
-  test('with only one member left: it responds, but is not healthy', async () => {
+  test('responds, but is not healthy, if only one member is left', async () => {
     await stop('cp2', 'SIGKILL');
     await stop('cp3', 'SIGKILL');
     const view = await until('without a leader', ({ members }) => members[0]?.problem === 'it has no leader');

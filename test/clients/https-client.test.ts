@@ -118,7 +118,7 @@ describe('a response', () => {
   });
 });
 
-describe('a server without a response', () => {
+describe('a request fails if the server', () => {
   test('does not listen', async () => {
     expect(await failure(ask({ host: '127.0.0.1', port: 1 }))).toMatchObject({
       problem: 'refused',
@@ -140,12 +140,12 @@ describe('a server without a response', () => {
     });
   });
 
-  test('is unreachable if the forwarded socket was deleted', async () => {
+  test('is unreachable because the forwarded socket was deleted', async () => {
     const error = await failure(ask({ path: socketPath() }));
     expect(error).toMatchObject({ problem: 'unreachable', seen: 'the connection to the node was lost' });
   });
 
-  test('causes a timeout before the handshake, before the response, and during it', async () => {
+  test('hangs before the handshake, before the response, or during it', async () => {
     const mute = await tcpServer(() => undefined);
     const slow = await httpsServer({ leaf }, () => undefined);
     const stuck = await httpsServer({ leaf }, (_, answer) => void answer.write('{'));
@@ -158,7 +158,7 @@ describe('a server without a response', () => {
     expect(await failure(servedLeaf('x', { reach: mute, seconds: 0.2 }))).toMatchObject({ problem: 'timeout' });
   });
 
-  test('is interrupted, with the reason of the signal', async () => {
+  test('has not responded before an interruption, with the reason of the signal', async () => {
     const slow = await httpsServer({ leaf }, () => undefined);
     const controller = new AbortController();
     setTimeout(() => controller.abort(new Error('enough')), 50);
@@ -191,7 +191,7 @@ describe('a server without a response', () => {
   });
 });
 
-describe('a server with an invalid certificate is rejected', () => {
+describe('a server certificate is rejected', () => {
   let heard = 0;
   const served = async (options: Parameters<TestAuthority['issue']>[0], from = authority) =>
     httpsServer({ leaf: await from.issue(options) }, (_, answer) => {
@@ -214,30 +214,33 @@ describe('a server with an invalid certificate is rejected', () => {
       { addresses: ['10.0.0.12'] },
       { problem: 'wrong-name', seen: 'its certificate is not for 10.0.0.11 but for kubernetes, 10.0.0.12' },
     ],
-  ])('%s', async (_, options, expected) => {
+  ])('if it is %s', async (_, options, expected) => {
     expect(await failure(ask(await served(options)))).toMatchObject({ code: 'failed', ...expected });
   });
 
-  test('from a different CA with the same name, although the connection goes to loopback', async () => {
+  test('if it is from a different CA with the same name, although the connection goes to loopback', async () => {
     const error = await failure(ask(await served({ addresses: ['10.0.0.11', '127.0.0.1'] }, foreign)));
     expect(error).toMatchObject({ problem: 'tls', seen: expect.stringMatching(/unknown CA|another CA/) });
   });
 
-  test('for loopback only: the requested name is checked, not the address of the connection', async () => {
+  test('if it is only valid for loopback, because the requested name is checked', async () => {
     const error = await failure(ask(await served({ addresses: ['127.0.0.1'], dnsNames: ['localhost'] })));
     expect(error).toMatchObject({ problem: 'wrong-name' });
   });
 });
 
 describe('our own certificate', () => {
-  test.each(['TLSv1.2', undefined] as const)('of another CA is refused, and that is said (%s)', async (maxVersion) => {
-    const reach = await httpsServer({ leaf, clientCa: foreign.ca, ...(maxVersion && { maxVersion }) }, (_, answer) =>
-      answer.end('ok'),
-    );
-    const error = await failure(ask(reach));
-    // Node's server, unlike Go's, just closes the connection after a TLS 1.3 handshake
-    expect(['tls', 'broken']).toContain(error.problem);
-  });
+  test.each(['TLSv1.2', undefined] as const)(
+    'is rejected if it is from a different CA, and the error reports this (%s)',
+    async (maxVersion) => {
+      const reach = await httpsServer({ leaf, clientCa: foreign.ca, ...(maxVersion && { maxVersion }) }, (_, answer) =>
+        answer.end('ok'),
+      );
+      const error = await failure(ask(reach));
+      // Node's server, unlike Go's, just closes the connection after a TLS 1.3 handshake
+      expect(['tls', 'broken']).toContain(error.problem);
+    },
+  );
 
   test('is never printed if it is invalid', () => {
     const text = `-----BEGIN EC PRIVATE KEY-----\n${'c2VjcmV0'.repeat(8)}\n-----END EC PRIVATE KEY-----\n`;

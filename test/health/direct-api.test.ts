@@ -74,7 +74,7 @@ describe('the addresses of an API', () => {
     expect(shown(specOf(1, { controlPlaneEndpoint: '10.0.0.11:443' }))).toHaveLength(2);
   });
 
-  it('are those on which the API server listens, and its certificate must be valid for them', () => {
+  it('are the listening addresses of the API servers, whose certificates must be valid for them', () => {
     const apiServer = { bindPort: 7443, extraArgs: { 'bind-address': '10.9.9.9', 'secure-port': 8443 } };
     expect(shown(specOf(1, { apiServer }))).toEqual(['10.9.9.9:8443 (cp1) 10.0.0.11']);
     const nodes = [{ name: 'cp1', addresses: ['fd00::0011'] }];

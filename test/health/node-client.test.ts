@@ -12,7 +12,7 @@ const ETCD = `spec:
       command: [etcd, --listen-client-urls=https://127.0.0.1:2379, --listen-peer-urls=https://10.0.0.11:2380]
 `;
 
-test('reads the certificate of each server of a node, also with a client certificate', async () => {
+test('the certificate of each server of a node is read, even if it requires a client certificate', async () => {
   const authority = await testAuthority();
   const [leaf, own] = [await authority.issue(), await authority.issue()];
   const old = await authority.issue({ made: -20, validity: 10 });

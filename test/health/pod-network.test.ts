@@ -141,7 +141,7 @@ test('status reports "No problems found" only if pods can use the cluster', asyn
   );
 });
 
-describe('an error contains the layer, the message of its component, and the fix', () => {
+describe('an error contains the layer, the message of its component, and the fix if', () => {
   const only = async (given: Given) => {
     const { problems } = await observe(given);
     expect(problems.map(({ what }) => what)).toHaveLength(1);
@@ -149,7 +149,7 @@ describe('an error contains the layer, the message of its component, and the fix
     return `${node} ${what}\n${hint}`;
   };
 
-  test('the CNI plugin is not where containerd searches it', async () => {
+  test('containerd does not find the CNI plugin', async () => {
     const creating = { waiting: { reason: 'ContainerCreating' } };
     const message =
       'Failed to create pod sandbox: rpc error: code = Unknown desc = failed to setup network for sandbox "1f": plugin type="flannel" failed (add): failed to find plugin "flannel" in path [/usr/lib/cni]';
@@ -327,7 +327,7 @@ describe('a failure that healthy clusters also have is not checked:', () => {
   });
 });
 
-describe('not an error:', () => {
+describe('it is not an error', () => {
   test('that CoreDNS cannot connect to itself through its Service', async () => {
     const probe: Given['probe'] = (node, { protocol }) => (node === 'cp1' && protocol === 'udp' ? silent : undefined);
     expect(await observe({ probe, fromNode: working })).toMatchObject({ problems: [], unchecked: [] });

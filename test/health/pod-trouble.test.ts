@@ -46,8 +46,8 @@ async function told(pods: readonly RuntimePod[], log: readonly string[], ends: r
   return (await podStartErrors(agent, [ETCD], runtime)).get('etcd-cp1');
 }
 
-describe("shows the container runtime's message if a pod does not start", () => {
-  test('if its image cannot be pulled, or its sandbox cannot be created', async () => {
+describe('the message of the container runtime', () => {
+  test('is shown if the image of a pod cannot be pulled, or its sandbox cannot be created', async () => {
     expect(await told([pod('new')], [complaint('04:00:10', 'uid-new', NOT_FOUND)])).toBe(
       'ErrImagePull: registry.k8s.io/etcd:9.9.9: not found',
     );
@@ -56,7 +56,7 @@ describe("shows the container runtime's message if a pod does not start", () => 
     );
   });
 
-  test('if its container ran out of memory, or could not be started', async () => {
+  test('is shown if a container ran out of memory, or could not be started', async () => {
     const end = { uid: 'uid-new', container: 'etcd', exitCode: 137, reason: 'OOMKilled', message: '' };
     const crashing = [pod('new', { containers: container('exited', 2) })];
     expect(await told(crashing, [], [end])).toBe('OOMKilled (exit status 137)');
@@ -67,7 +67,7 @@ describe("shows the container runtime's message if a pod does not start", () => 
     expect(await told(crashing, [], [{ ...end, exitCode: 1, reason: 'Error' }])).toBeUndefined();
   });
 
-  test('but not those of an older pod with the same name', async () => {
+  test('is not shown if it belongs to an older pod with the same name', async () => {
     const old = complaint('04:00:10', 'uid-old', NOT_FOUND);
     expect(await told([pod('new')], [old])).toBeUndefined();
     expect(await told([pod('old', { ready: false })], [old])).toBeUndefined();
@@ -78,7 +78,7 @@ describe("shows the container runtime's message if a pod does not start", () => 
     expect(await told([], [complaint('04:00:10', 'uid-gone', NOT_FOUND), later])).toBeUndefined();
   });
 
-  test('but not if the pod is running', async () => {
+  test('is not shown if the pod is running', async () => {
     const log = [complaint('04:00:10', 'uid-new', NOT_FOUND)];
     expect(await told([pod('new', { containers: container('running') })], log)).toBeUndefined();
   });

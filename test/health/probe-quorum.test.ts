@@ -112,7 +112,7 @@ describe('in all possible states of 1 to 7 members', () => {
     expect(refused).toEqual([]);
   });
 
-  test('counts the existing members, whatever the order of the responses', () => {
+  test('the existing members are counted, whatever the order of the responses', () => {
     fc.assert(
       fc.property(
         fc.array(fc.constantFrom(...STATES), { minLength: 1, maxLength: 7 }),
@@ -139,11 +139,11 @@ describe('in all possible states of 1 to 7 members', () => {
   });
 });
 
-describe('three members', () => {
+describe('with three members', () => {
   const reasons = (states: readonly State[], change?: Partial<EndpointStatus>, name = 'cp1', options = {}) =>
     reasonsNotToStop(etcdView(reports(states, change)), name, options);
 
-  test('all healthy: any of them may be stopped, and the leader is known', () => {
+  test('any member may be stopped if all are healthy, and the leader is known', () => {
     const view = etcdView(reports(['healthy', 'healthy', 'healthy']));
     expect(view).toMatchObject({ needed: 2, healthyVoters: 3, leader: 'cp1', disagreements: [] });
     expect(view.members.map(({ name, leader, lag, endpointNode }) => ({ name, leader, lag, endpointNode }))).toEqual([
@@ -154,7 +154,7 @@ describe('three members', () => {
     for (const name of ['cp1', 'cp2', 'cp3']) expect(reasonsNotToStop(view, name)).toEqual([]);
   });
 
-  test('one dead: it may be stopped, the others not, and the reason is reported', () => {
+  test('only the dead member may be stopped if one is dead, and the reason is reported', () => {
     const states = ['healthy', 'healthy', 'dead'] as const;
     expect(reasons(states, {}, 'cp3')).toEqual([]);
     expect(reasons(states, {}, 'cp2')).toEqual([
@@ -189,7 +189,7 @@ describe('three members', () => {
     expect(view.disagreements).not.toEqual([]);
   });
 
-  test('an alarm prevents it', () => {
+  test('no member may be stopped during an alarm', () => {
     const given = reports(['healthy', 'healthy', 'healthy']).map((report) => ({
       ...report,
       alarms: [{ memberId: '2', alarm: 'NOSPACE' }],
@@ -197,7 +197,7 @@ describe('three members', () => {
     expect(reasonsNotToStop(etcdView(given), 'cp1')).toEqual(['etcd member cp2 has raised the alarm NOSPACE']);
   });
 
-  test('a learner or a member that has never started prevents it', () => {
+  test('no member may be stopped while one is a learner or has never started', () => {
     expect(reasons(['healthy', 'healthy', 'healthy', 'learner'])).toEqual(['etcd member cp4 is still a learner']);
     expect(reasons(['healthy', 'healthy', 'healthy', 'unstarted'])).toEqual([
       'etcd member https://10.0.0.4:2380 is not healthy: it has never started',
@@ -229,7 +229,7 @@ describe('three members', () => {
   });
 });
 
-describe('one or two members', () => {
+describe('with one or two members', () => {
   test.each([[['healthy']], [['healthy', 'healthy']]] as const)(
     '%j cannot lose one, unless that is meant',
     (states) => {

@@ -412,7 +412,7 @@ describe('each error results in exactly its own problem:', () => {
   });
 });
 
-describe('not reported as a problem:', () => {
+describe('status reports no problem for', () => {
   const none = (observed: ClusterObservation) => expect(problemsOf(observed).map(told)).toEqual([]);
 
   test('a held lock, with a revision in progress', () => {
@@ -424,10 +424,10 @@ describe('not reported as a problem:', () => {
   test('an expired lock', () => {
     none(withNode('cp1', { contact: reached({ lock: { token: 't', who: 'x', since: 'y', secondsLeft: -5 } }) }));
   });
-  test('a rolled-back revision when the cluster file matches the current one again', () => {
+  test('a rolled-back revision if the cluster file matches the current one again', () => {
     none(withNode('cp1', { contact: reached({ reverted: { revision: 5, at: 'a', why: 'w' } }) }));
   });
-  test('a clock that may be wrong, because the connection is too slow to be certain; this is reported', () => {
+  test('a clock that may be wrong if the connection is too slow to be certain, but mentions it', () => {
     const contact = {
       kind: 'reached',
       facts: nodeFactsAt(NOW + 1500),

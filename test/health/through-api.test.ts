@@ -57,12 +57,12 @@ test('a pod of the desired manifest results in that manifest, byte for byte', ()
   expect([pods?.get('kube-scheduler')?.ready, health.kubelet?.ok]).toEqual([true, true]);
 });
 
-test("shows the differences from another manifest, without the API server's defaults", () => {
+test("a pod of a different manifest shows the differences, without the API server's defaults", () => {
   const { contents } = nodeThroughApi(view(manifest('--v=2')), bundleOf(manifest('--v=4')));
   expect(contents.get(PATH)?.toString()).toBe(emitYaml(manifest('--v=2')));
 });
 
-test('detects a manual change of a manifest, although its digest is unchanged', () => {
+test('a manual change of a manifest is detected, although its digest is unchanged', () => {
   const bundle = bundleOf(manifest('--authorization-mode=RBAC'));
   const { metadata } = manifest('--authorization-mode=RBAC');
   const edited = { ...manifest('--authorization-mode=AlwaysAllow'), metadata } as JsonMap;
@@ -94,7 +94,7 @@ test('status reports missing pods', () => {
   expect(problems([wanted])).toContain('not-applied');
 });
 
-test('identifies the cluster by the addresses of its nodes', () => {
+test('the cluster is identified by the addresses of its nodes', () => {
   const { pods } = view(manifest('--advertise-address=10.0.0.1'));
   const node = { status: { addresses: [{ type: 'InternalIP', address: '10.0.0.2' }] } };
   expect(addressesIn({ pods, nodes: new Map([['x', node]]) })).toEqual(['10.0.0.2', '10.0.0.1']);

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import type { ApiClient } from '../../src/clients/api-client.ts';
 import { deadWebhooks, removedIn, unreadableObjects } from '../../src/health/upgrade-findings.ts';
 
-test('lists each API version that is used and removed in the next minor version once', () => {
+test('a used API version that the next minor version removes is listed once', () => {
   const line = (version: string, removed: string, asked: number) =>
     `apiserver_requested_deprecated_apis{group="flowcontrol.apiserver.k8s.io",removed_release="${removed}",resource="flowschemas",subresource="",version="${version}"} ${asked}\n`;
   const metrics = `# TYPE x gauge\n${line('v1beta3', '1.37', 1)}${line('v1beta3', '1.37', 1)}${line('v1', '1.40', 1)}${line('v1beta2', '1.36', 0)}apiserver_requested_deprecated_apis{group="",removed_release="",resource="endpoints",subresource="",version="v1"} 1\n`;
@@ -34,7 +34,7 @@ test('objects that the next minor version cannot read are listed in the form tha
   expect(await unreadableObjects(api([{}]), 36)).toEqual([]);
 });
 
-test('reports a webhook that must be called for pods and does not respond', async () => {
+test('a webhook that must be called for pods is reported if it does not respond', async () => {
   const webhook = (name: string, resources: readonly string[], more: object = {}) => ({
     name,
     clientConfig: { service: { namespace: 'ops', name } },

@@ -45,8 +45,8 @@ async function site(behind: readonly ('ready' | 'dead')[], names: readonly strin
   };
 }
 
-describe('the endpoint is checked like by its clients', () => {
-  test('it is not a problem if it always leads to a ready API server, even if only nodes can connect', async () => {
+describe('the check of the endpoint', () => {
+  test('reports no problem if it always leads to a ready API server, even if only nodes can connect', async () => {
     const problems = await site(['ready']);
     expect(await problems()).toEqual([]);
     expect(await problems(direct, nowhere)).toEqual([]);
@@ -82,14 +82,14 @@ describe('the endpoint is checked like by its clients', () => {
     expect(hint).toContain('`bootstrap apply`');
   });
 
-  test('a timeout on a busy machine is not reported as long as all API servers are ready', () => {
+  test('ignores a timeout on a busy machine as long as all API servers are ready', () => {
     const late = [{ from: 'cp1', tries: 3, failed: [{ problem: 'timeout' as const, seen: 'no answer within 5 s' }] }];
     expect(endpointProblems('api:6443', late, [nodeOf('cp1'), nodeOf('cp2')])).toEqual([]);
     const down = nodeOf('cp2', { health: { 'kube-apiserver': REFUSED } });
     expect(endpointProblems('api:6443', late, [nodeOf('cp1'), down])).toHaveLength(1);
   });
 
-  test('if no API server is ready, only that is reported, not the endpoint', () => {
+  test('reports nothing about the endpoint if no API server is ready', () => {
     const down = nodeOf('cp1', { health: { 'kube-apiserver': REFUSED } });
     expect(endpointProblems('api:6443', [{ from: 'cp1', tries: 1, failed: [{ seen: 'x' }] }], [down])).toEqual([]);
   });

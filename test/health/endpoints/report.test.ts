@@ -43,7 +43,7 @@ function seen(
 const hosts = (known: Endpoints) => keptEndpoints(known).map(({ host }) => host);
 
 describe('the names of a certificate', () => {
-  test('match like in clients: addresses in any notation, and wildcards for one label', () => {
+  test('match addresses in any notation, and a wildcard matches one label', () => {
     const names = namesOf(['API.example.com', 'FD00:0:0:0:0:0:0:1', '10.0.0.1', '*.apps.example.com']);
     const good = ['api.Example.com', 'fd00::1', '10.0.0.1', 'a.apps.example.com'];
     expect(good.filter((host) => isFor(names, host))).toEqual(good);
@@ -124,7 +124,7 @@ describe('an old endpoint', () => {
     dropEndpoint(moved, endpointReport(moved, seen(workers, undefined, more)), text, TUESDAY);
   const refusal = (...input: Parameters<typeof drop>) => failureOf(Promise.resolve().then(() => drop(...input)));
 
-  test.each(['old.example.com', 'OLD.example.com:6443'])('is given up as %s where nobody uses it', (text) => {
+  test.each(['old.example.com', 'OLD.example.com:6443'])('is removed as %s if no client uses it', (text) => {
     expect(drop(text, { workers: [worker('w1', NEW)] }).former).toEqual([
       { ...OLD, until: MONDAY.toISOString(), dropped: TUESDAY.toISOString() },
     ]);

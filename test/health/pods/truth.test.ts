@@ -156,10 +156,10 @@ describe('a pod by file', () => {
   });
 });
 
-describe('its mirror pod', () => {
+describe('the mirror pod of a static pod', () => {
   const problems = (given: Parameters<typeof told>[0]) => told(given).problems;
 
-  test('may be missing for reasons of the API', () => {
+  test('may be missing because the API rejects it or does not respond', () => {
     expect(problems({ mirrors: shown() })).toEqual(['no-mirror: runs, but has no mirror pod']);
     const said = node({ kubeletSays: new Map([['default/static-web', 'Failed creating a mirror pod: forbidden']]) });
     expect(problems({ nodes: [said], mirrors: shown() })).toEqual([
@@ -386,7 +386,7 @@ describe('an undeclared pod', () => {
 });
 
 describe('a node', () => {
-  test('that is unreachable only has information of the API', () => {
+  test('that is unreachable shows only what the API reports', () => {
     const { rows, problems } = truth({
       nodes: [node({ unreachable: 'no route to host' })],
       mirrors: shown([CALLED, mirror()]),
