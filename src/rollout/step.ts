@@ -8,11 +8,11 @@ import type { NodeFacts } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
-import { type CheckResult, retryable, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
+import { type CheckResult, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
+import { type Action, type NodeChange, NotReady } from './disrupt-node.ts';
 import type { OnEvent } from './events.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan/types.ts';
-import type { StepOutcome } from './take-steps.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
@@ -87,46 +87,42 @@ export interface StepContext {
   readonly gate?: string | undefined;
 }
 
-/**
- * Activates a revision, waits until the node is ready, and commits the revision. A failed revision is rolled back if there is a
- * previous one.
- */
-export async function takeStep(given: StepContext, checks: NodeChecks, step: Step): Promise<StepOutcome> {
+/** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
+export function revisionChange(given: StepContext, checks: NodeChecks, step: Step): NodeChange {
   const confirmSeconds = given.confirmSeconds && given.confirmSeconds + stopSeconds(step);
   const context = { ...given, confirmSeconds };
   const { onEvent, signal } = context;
-  const { node, plan, revision, hasBefore } = step;
+  const { node, revision } = step;
   const began = performance.now();
-  // pods that only start may depend on pods that the restarted kubelet stops
-  const podsFirst = hasBefore && (isInProgress(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
-  let pending: readonly string[];
-  try {
-    pending = await putInPlace(context, checks, step, { heartbeat: true, podsFirst });
-  } catch (error) {
-    if (signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds };
-    // another process holds the lock, or nothing was started: there is nothing to roll back
-    if (error instanceof BootstrapError && (error.code === 'locked' || error.code === 'refused'))
-      return { kind: 'failed', error };
-    if (error instanceof BootstrapError && error.code === 'unreachable')
-      return { kind: 'failed', error: lost(step, error, confirmSeconds) };
-    pending = [withoutNodeName(node.name, error)];
-  }
-  if (pending.length) {
-    const what = `revision ${revision} does not work on ${node.name}: ${pending.join('; ')}`;
-    const message = [what, ...(await rollBackNode(context, checks, step, pending))].join('\n');
-    const hint = 'correct cluster.yaml and run `bootstrap apply` again';
-    return { kind: 'failed', error: new BootstrapError('failed', message, { hint }) };
-  }
-  const what = checks.unproven?.() ?? [];
-  if (what.length) onEvent({ kind: 'unproven', node: node.name, what });
-  try {
-    await commitStep(context, step, began);
-    return { kind: 'done' };
-  } catch (error) {
-    // report it even if the user has interrupted the run
-    if (!(error instanceof BootstrapError)) throw error;
-    return { kind: 'failed', error };
-  }
+  return {
+    actions: turnsOf(step).map((turn) => activation(context, checks, step, turn)),
+    commit: async () => {
+      const what = checks.unproven?.() ?? [];
+      if (what.length) onEvent({ kind: 'unproven', node: node.name, what });
+      try {
+        await commitStep(context, step, began);
+        return { kind: 'done' };
+      } catch (error) {
+        // report it even if the user has interrupted the run
+        if (!(error instanceof BootstrapError)) throw error;
+        return { kind: 'failed', error };
+      }
+    },
+    recover: async (error) => {
+      if (signal.aborted && !(error instanceof NotReady))
+        return { kind: 'interrupted', isPlaced: true, confirmSeconds };
+      // another process holds the lock, or nothing was started: there is nothing to roll back
+      if (error instanceof BootstrapError && (error.code === 'locked' || error.code === 'refused'))
+        return { kind: 'failed', error };
+      if (error instanceof BootstrapError && error.code === 'unreachable')
+        return { kind: 'failed', error: lost(step, error, confirmSeconds) };
+      const pending = error instanceof NotReady ? error.pending : [withoutNodeName(node.name, error)];
+      const what = `revision ${revision} does not work on ${node.name}: ${pending.join('; ')}`;
+      const message = [what, ...(await rollBackNode(context, checks, step, pending))].join('\n');
+      const hint = 'correct cluster.yaml and run `bootstrap apply` again';
+      return { kind: 'failed', error: new BootstrapError('failed', message, { hint }) };
+    },
+  };
 }
 
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
@@ -181,48 +177,30 @@ export function rejectChangedNode({ node, plan }: Pick<Step, 'node' | 'plan'>, f
 export const isInProgress = ({ unfinished }: NodePlan): boolean =>
   unfinished !== undefined && unfinished.state !== 'preparing';
 
-interface PutOptions {
-  /** The kubelet must send a heartbeat after its restart. */
-  readonly heartbeat: boolean;
-  /** Replaces running pods before the kubelet is restarted. */
-  readonly podsFirst?: boolean;
-  /** Stops waiting, because another node has failed. */
-  readonly isLost?: () => boolean;
-}
+/** What is replaced: only pods, then the kubelet; or everything at once. */
+type Turn = 'pods' | 'kubelet' | 'all';
 
 /**
- * Activates the revision and waits until the node is ready. Does not commit it. @returns the checks that still fail
- * An unreachable node is retried for `SILENCE` seconds: activating a revision twice is harmless.
  * A kubelet that has just started treats the old pods as orphans. It starts changed pods immediately, next to the old ones, and
  * they fail because their ports are in use (observed with 1.36.2). So the kubelet is restarted after the pods are replaced, or
  * after half of the timeout, since the old kubelet may be why they are not ready.
  */
-export async function putInPlace(
-  context: StepContext,
-  checks: NodeChecks,
-  step: Step,
-  options: PutOptions,
-): Promise<readonly string[]> {
-  const { plan } = step;
+function turnsOf({ plan, hasBefore }: Step): readonly Turn[] {
+  // pods that only start may depend on pods that the restarted kubelet stops
+  const replacesPods = hasBefore && (isInProgress(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const isRestarted = plan.kubelet === 'restart' || plan.kubelet === 'reload';
   // a revision that an earlier run has activated may still need the kubelet restart
-  const isDue = (isRestarted && plan.pods.length > 0) || plan.unfinished !== undefined;
-  const act = (turn: Turn) => activateAndProve(context, checks, step, options, turn);
-  if (!options.podsFirst || !isDue || plan.givesUpIdentity) return (await act('all')).pending;
-  const { pending, hasFailed } = await act('pods');
-  return hasFailed ? pending : (await act('kubelet')).pending;
+  const hasBoth = (isRestarted && plan.pods.length > 0) || plan.unfinished !== undefined;
+  return replacesPods && hasBoth && !plan.givesUpIdentity ? ['pods', 'kubelet'] : ['all'];
 }
 
-/** What is replaced: only pods, then the kubelet; or everything at once. */
-type Turn = 'pods' | 'kubelet' | 'all';
-
-async function activateAndProve(
-  { onEvent, signal, proofSeconds, confirmSeconds }: StepContext,
+/** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */
+export function activation(
+  { onEvent, proofSeconds, confirmSeconds }: StepContext,
   checks: NodeChecks,
   step: Step,
-  { heartbeat, isLost = () => false }: PutOptions,
   turn: Turn,
-): Promise<{ readonly pending: readonly string[]; readonly hasFailed: boolean }> {
+): Action {
   const { node, plan, revision, isLearner } = step;
   const { name, bundle, agent } = node;
   const later = turn === 'pods';
@@ -231,43 +209,25 @@ async function activateAndProve(
   const begun = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
   const declared = bundle.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
   const changed = plan.unfinished ? declared : begun;
-  await checks.begin({ stops, changed, heartbeat: heartbeat && !later && plan.kubelet !== 'none' });
-  let isPlaced = false;
-  let hasFailed = false;
-  let tries = 0;
-  const activate = async (): Promise<void> => {
-    tries += 1;
-    // discarding its certificate also restarts the kubelet: once is enough
-    const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
-    const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
-    if (plan.givesUpIdentity) await agent.renewKubelet();
-    isPlaced = true;
-    // the second turn is only reported if it restarts the kubelet
-    if (turn === 'kubelet' && plan.kubelet === 'none') return;
-    const files = placed.length + removed.length;
-    onEvent({ kind: 'activated', node: name, files, kubelet: later ? 'none' : plan.kubelet });
-  };
-  const look = async (): Promise<CheckResult> => {
-    if (!isPlaced) {
-      // the command may still be running on the node after the connection broke
-      const lacking = await retryable(name, activate, tries ? ['unreachable', 'locked'] : ['unreachable']);
-      if (lacking) return lacking;
-    }
-    const seen = await retryable(name, () => checks.isProven(), ['unreachable', 'failed']);
-    hasFailed = seen.kind === 'failed';
-    return seen.kind === 'pending' && isLost() ? { ...seen, kind: 'failed' } : seen;
-  };
-  const ended = new AbortController();
-  // a check of a node that has lost power would first wait for several timeouts
-  const silence = new Promise<never>((_, reject) => node.monitor(UNREACHABLE_SECONDS, ended.signal).catch(reject));
-  const pending = await waitFor(() => Promise.race([look(), silence]), {
+  return {
+    before: () => checks.begin({ stops, changed, heartbeat: !later && plan.kubelet !== 'none' }),
+    run: async () => {
+      // discarding its certificate also restarts the kubelet: once is enough
+      const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
+      const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
+      if (plan.givesUpIdentity) await agent.renewKubelet();
+      // the second turn is only reported if it restarts the kubelet
+      if (turn === 'kubelet' && plan.kubelet === 'none') return;
+      const files = placed.length + removed.length;
+      onEvent({ kind: 'activated', node: name, files, kubelet: later ? 'none' : plan.kubelet });
+    },
+    isRepeatable: true,
+    isReady: () => checks.isProven(),
     seconds: (later ? proofSeconds / 2 : proofSeconds) + (turn === 'kubelet' ? 0 : stopSeconds(step)),
-    signal,
-    pauseMs: 1000,
+    mayTimeOut: later,
     watch: checks.watch,
-    onPending: (pending) => onEvent({ kind: 'proof', node: name, pending }),
-  }).finally(() => ended.abort());
-  return { pending, hasFailed };
+    monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal),
+  };
 }
 
 /** Rolls back a failed revision, if possible. @returns the last log lines of the failed components, and what happened to the node */

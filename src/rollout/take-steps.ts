@@ -1,6 +1,4 @@
-import { runProgram } from '../machines/run-program.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { oneLine } from '../util/text.ts';
 
 export type StepOutcome =
   | { readonly kind: 'done' }
@@ -8,7 +6,7 @@ export type StepOutcome =
   /** Interrupted by the user; `confirmSeconds` if the node will automatically roll back the activated revision. */
   | { readonly kind: 'interrupted'; readonly isPlaced: boolean; readonly confirmSeconds: number };
 
-interface NodeStep {
+export interface NodeStep {
   readonly node: string;
   /** @throws BootstrapError if no revision was activated */
   take(): Promise<StepOutcome>;
@@ -81,21 +79,3 @@ export function interrupted(
 
 const untouchedLines = (nodes: readonly string[]): readonly string[] =>
   nodes.length ? [`not changed: ${nodes.join(', ')}`] : [];
-
-/**
- * Runs the user's `--gate` program with the node's name as argument, without a timeout.
- * @throws BootstrapError `refused` if it exits with a status other than 0
- */
-export async function askGateProgram(
-  { gate, signal }: { readonly gate?: string | undefined; readonly signal: AbortSignal },
-  node: string,
-): Promise<void> {
-  if (gate === undefined) return;
-  const { status, stdout, stderr } = await runProgram([gate, node], { signal, opensKeys: true });
-  if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
-  if (status === 0) return;
-  if (status === 126 || status === 127) throw new BootstrapError('usage', `--gate: ${gate} cannot be run`);
-  const last = oneLine(`${stdout}\n${stderr}`.trim().split('\n').at(-1) ?? '', 400);
-  const message = `${node} was not changed: ${gate} exited with status ${status}${last && `: ${last}`}`;
-  throw new BootstrapError('refused', message, { hint: 'run the same command again to resume' });
-}

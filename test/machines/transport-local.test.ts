@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { openTransport } from '../../src/machines/open-transport.ts';
 import type { Transport } from '../../src/machines/transport.ts';
-import { askGateProgram } from '../../src/rollout/take-steps.ts';
+import { askGateProgram } from '../../src/rollout/disrupt-node.ts';
 import { emptyDir } from '../support/cli.ts';
 import { clusterOf, file } from '../support/spec.ts';
 import { processesWith, programs, ran, told, until } from '../support/transport-fixtures.ts';

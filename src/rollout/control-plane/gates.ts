@@ -21,22 +21,26 @@ export interface ControlPlane {
   readonly controlPlane: readonly ManagedNode[];
   /** All control-plane nodes in the cluster file. */
   readonly nodes: readonly string[];
-  /** The node is being rolled back. */
-  readonly isReturn?: boolean;
+}
+
+/** What the checks before a control-plane node must know about the cluster. */
+export interface Gates extends ControlPlane {
+  /** The change cannot wait for new etcd members, because none can join before it is done. */
+  readonly keepsMembers?: boolean | undefined;
+  /** Nodes that an earlier run has started together with this one: one of them has to be first. */
+  readonly startedTogether?: ReadonlySet<string>;
+  /** Set if the node's member has not joined etcd yet. */
+  readonly joining?: PendingMember | undefined;
 }
 
 /**
  * Waits until the node can be updated safely: etcd keeps its quorum, another kube-apiserver is ready, other nodes are settled.
- * @param ours nodes that an earlier run has started together with this one: one of them has to be first
- * @param joining set if the node's member has not joined etcd yet
  * @throws BootstrapError `refused` with the reasons if that takes longer than `gateSeconds`
  */
 export async function passGates(
   context: ApplyContext,
-  { controlPlane, nodes, isReturn = false }: ControlPlane,
   node: string,
-  ours: ReadonlySet<string>,
-  joining?: PendingMember | undefined,
+  { controlPlane, nodes, keepsMembers, startedTogether, joining }: Gates,
 ): Promise<void> {
   const { observer, onEvent, signal, gateSeconds } = context;
   const others = controlPlane.filter(({ name }) => name !== node);
@@ -44,7 +48,7 @@ export async function passGates(
   const look = async () => {
     const [{ readyApis, etcd }, unrest] = await Promise.all([
       observer.cluster(),
-      Promise.all(others.map((other) => unrestOn(context, other, ours.has(other.name)))),
+      Promise.all(others.map((other) => unrestOn(context, other, startedTogether?.has(other.name) === true))),
     ]);
     const isReadyElsewhere = [...readyApis].some((name) => name !== node);
     // if its own kube-apiserver is down too, there is nothing to lose, and this step may fix it
@@ -55,7 +59,7 @@ export async function passGates(
     const mayElect = leaderlessSince !== undefined && performance.now() - leaderlessSince < ELECTION_MS;
     return checkResult([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
-      ...(joining ? etcd.mayNotAdd(joining.peerUrls) : etcd.mayNotLose(node, isReturn)),
+      ...(joining ? etcd.mayNotAdd(joining.peerUrls) : etcd.mayNotLose(node, keepsMembers)),
       ...(isLast ? [`the apiserver of ${node} is the only one that is ready`] : []),
       ...unrest.flat(),
     ]);

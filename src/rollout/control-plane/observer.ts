@@ -229,15 +229,15 @@ function clusterView(view: EtcdView, readyApis: ReadonlySet<string>, notToLose: 
 
 /**
  * With one or two members an outage cannot be avoided, and the plan says so. The exception is a pair to which other members are
- * still to be added: those join first. A rollback cannot wait for them, because no member can join before it is done.
+ * still to be added: those join first.
  * @param nodes all nodes of the cluster
- * @returns a function of a node, and whether that is being rolled back
+ * @returns a function of a node, and `Gates.keepsMembers`
  */
 function mayNotLose(view: EtcdView, nodes: readonly string[]) {
   const isMember = (name: string) => view.members.some((member) => (member.endpointNode ?? member.name) === name);
   const isPair = view.members.filter(({ voter }) => voter).length === 2;
-  return (node: string, isReturn = false): readonly string[] => {
-    const missing = isPair && !isReturn ? nodes.filter((name) => !isMember(name)) : [];
+  return (node: string, keepsMembers = false): readonly string[] => {
+    const missing = isPair && !keepsMembers ? nodes.filter((name) => !isMember(name)) : [];
     const against = reasonsNotToStop(view, node, { acceptOutage: !missing.length });
     if (!missing.length || !against.length) return against;
     const first = `first \`bootstrap apply ${missing.map((name) => `--node ${name}`).join(' ')}\``;

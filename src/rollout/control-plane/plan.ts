@@ -34,8 +34,8 @@ export interface RolloutRequest
   readonly livingApi: () => Promise<string | undefined>;
   /** The cluster directory is stale: the differences are shown, but nothing may be changed, so nothing is rejected. */
   readonly isOutdated?: boolean;
-  /** A rollback: the desired files are already stored on the nodes as a revision, and the etcd membership does not change. */
-  readonly isReturn?: boolean;
+  /** Only files change: no etcd member joins or leaves, and each keeps the flags that it was first started with. */
+  readonly keepsMembers?: boolean;
   /** If etcd has lost its data on all nodes, a new etcd cluster is created. */
   readonly createsNewEtcd?: boolean | undefined;
   /** If the plan ends the emulation of the previous minor, nothing is done: the caller plans again and keeps it. */
@@ -46,12 +46,12 @@ export type Planned = Awaited<ReturnType<typeof planAll>>;
 
 /** Plans what `apply` would do now. @throws BootstrapError if nodes cannot be read, or `refused` in a state that `apply` cannot fix */
 export async function planAll(request: RolloutRequest, observer: Observer) {
-  const { chosen, cluster, diff, now, isOutdated = false, isReturn = false } = request;
+  const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer);
   const { situation } = found;
-  const areFixed = isOutdated || isReturn || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
+  const areFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
   const members = areFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);
-  const controlPlane = isReturn ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);
+  const controlPlane = keepsMembers ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
   const leaves = findEmulationEnd(change);
   // the caller plans again with the emulation

@@ -9,6 +9,7 @@ import { checkResult, retryable, waitFor, withoutNodeName } from '../../util/wai
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
+import { type Disruption, disruptNode, type NodeChange, runAction } from '../disrupt-node.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
@@ -16,25 +17,25 @@ import { modeOf } from '../plan/order.ts';
 import { observedDigest } from '../plan/plan-document.ts';
 import type { FileChange, Mode, NodePlan, Plan } from '../plan/types.ts';
 import {
+  activation,
   commitStep,
   isHealthyAfterRollback,
   isInProgress,
   keepStep,
   lastLogLines,
   type NodeChecks,
-  putInPlace,
   rejectChangedNode,
   replacesExistingFiles,
   revertStep,
+  revisionChange,
   type Step,
   stageStep,
-  takeStep,
   unhealthyAfterRollback,
 } from '../step.ts';
 import { type Survey, survey } from '../survey.ts';
-import { askGateProgram, interrupted, takeSteps } from '../take-steps.ts';
-import { addMember, moveLeader, moveMember, promoteWhenReady, removeEtcdMember } from './change-members.ts';
-import { type ControlPlane, passGates } from './gates.ts';
+import { interrupted, type NodeStep, takeSteps } from '../take-steps.ts';
+import { addMember, moveMember, promoteWhenReady, removeEtcdMember } from './change-members.ts';
+import { type Gates, passGates } from './gates.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext, ClusterView, Observer } from './observer.ts';
 import { named, type Planned, planAll, type RolloutRequest, surveyed } from './plan.ts';
@@ -50,17 +51,27 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
   const back = await rollBackOthers(context, asked, made);
   const planned = back ? await planAll(asked, context.observer) : made;
   const request = { ...asked, controlPlane: planned.controlPlane };
-  await takePlanned(context, request, planned);
-  // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
-  if (back) await proveReturned(context, request, planned.plan, back, began);
-}
-
-async function takePlanned(context: ApplyContext, request: RolloutRequest, planned: Planned): Promise<void> {
-  const { plan, survey, members } = planned;
+  const { plan, members } = planned;
   for (const node of members.misplaced) await moveMember(context, named(request, node));
   for (const member of members.dead) await removeEtcdMember(context, member);
+  const steps = await stageRevisions(context, request, planned);
+  if (plan.mode === 'rolling') await takeSteps(rollingSteps(context, request, steps), context.signal);
+  else if (steps.length) {
+    await rejectIfRunning(context, request, plan, steps);
+    await startAllAtOnce(context, steps, plan.mode);
+  }
+  // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
+  if (back) await proveReturned(context, request, plan, back, began);
+}
+
+/** Copies the revisions to the nodes that change. */
+async function stageRevisions(
+  context: ApplyContext,
+  request: RolloutRequest,
+  { plan, survey, members }: Planned,
+): Promise<readonly ControlPlaneStep[]> {
   const wanted = plan.nodes.filter(nodeChanges);
-  if (!wanted.length) return;
+  if (!wanted.length) return [];
   const next = ({ bundle }: ManagedNode) => runningWith(bundle);
   const leaps = await etcdMinorUpgrades(request.controlPlane, survey.running, wanted, next);
   const steps = await Promise.all(
@@ -74,11 +85,8 @@ async function takePlanned(context: ApplyContext, request: RolloutRequest, plann
       return { ...staged, hasBefore, leap: leaps.get(node.name), joining };
     }),
   );
-  const allAtOnce = plan.mode !== 'rolling';
-  context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce });
-  if (!allAtOnce) return rollOut(context, request, steps);
-  await rejectIfRunning(context, request, plan, steps);
-  await startAllAtOnce(context, steps, plan.mode);
+  context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
+  return steps;
 }
 
 /** A step that only replaces expired certificates. Rolling it back would not help. */
@@ -180,7 +188,7 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
       continue;
     }
     // an earlier run may have left several unconfirmed: that must not prevent their rollback
-    if (isRolling) await passGates(context, { ...request, controlPlane: [], isReturn: true }, name, new Set());
+    if (isRolling) await passGates(context, name, { nodes: request.nodes, controlPlane: [], keepsMembers: true });
     onEvent({ kind: 'reverting', node: name, why: [why] });
     await revertStep(node, 'a different revision is desired');
     await observer.refresh(node);
@@ -257,63 +265,71 @@ export function controlPlaneChecks(
 }
 
 /**
- * Updates control-plane nodes one at a time: preflight checks, activation, readiness checks, commit. The first node that does not
- * become ready is rolled back, and the rollout stops.
+ * Updates control-plane nodes one at a time. The first node that does not become ready is rolled back, and the rollout stops.
  * @param steps in the order of the plan, in which unfinished ones come first
- * @throws BootstrapError `refused` before a step, `failed` after one, with the failed checks
  */
-export async function rollOut(
+export function rollingSteps(
   context: ApplyContext,
-  fleet: ControlPlane,
+  { controlPlane, nodes, keepsMembers }: Gates,
   steps: readonly ControlPlaneStep[],
-): Promise<void> {
-  const { observer, signal } = context;
-  const take = async (step: ControlPlaneStep, rest: readonly ControlPlaneStep[]) => {
+): readonly NodeStep[] {
+  return steps.map((step, i) => {
     const { node, plan, hasBefore, leap, joining } = step;
-    // an earlier run has started them together, because there was no quorum to lose
-    const ours = new Set(rest.filter((each) => isInProgress(each.plan)).map((each) => each.node.name));
-    // an earlier run has done everything but the readiness checks and the commit: nothing is restarted
-    const isSettled = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
-    if (!isSettled) {
-      await askGateProgram(context, node.name);
-      await passGates(context, fleet, node.name, ours, joining);
-    }
-    rejectChangedNode(step, await node.agent.facts(factsRequest(node)));
+    // because there was no quorum to lose
+    const begun = steps.slice(i + 1).filter((each) => isInProgress(each.plan));
+    const gates = { controlPlane, nodes, keepsMembers, startedTogether: new Set(begun.map((each) => each.node.name)) };
+    const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
-    if (joining) await addMember(context, joining);
-    else if (etcd && etcd.kind !== 'start') await moveLeader(context, node.name);
-    const moveBack = etcd && (await moveMember(context, node));
-    const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
-    let learner = joining;
-    const checks: NodeChecks = {
-      ...own,
-      isProven: async () => {
-        if (learner && (await promoteWhenReady(context, learner))) {
-          await node.agent.apiServer('start');
-          learner = undefined;
-        }
-        return own.isProven();
-      },
-      mustKeep: async (pending) => {
-        if (leap && !canDowngradeEtcd(leap, node.name, await observer.cluster())) {
-          // if this cannot be recorded on the node, the next run finds the revision unconfirmed
-          await keepStep(context, step, pending).catch((error: unknown) => {
-            if (!(error instanceof BootstrapError)) throw error;
-          });
-          return `all other members are newer than etcd ${minorText(leap.from)}, so that version would not start`;
-        }
+    const begin = async (): Promise<NodeChange> => {
+      if (joining) await addMember(context, joining);
+      const moveBack = etcd && (await moveMember(context, node));
+      const checks = memberChecks(context, step, async () => {
         // it may have run for hours, and other nodes may depend on it now
-        if (isSettled) await passGates(context, { ...fleet, isReturn: true }, node.name, ours);
+        if (isMade) await passGates(context, node.name, { ...gates, keepsMembers: true });
         await moveBack?.();
-        return undefined;
-      },
+      });
+      // no automatic rollback to a revision that can no longer start
+      const confirmSeconds = hasBefore && !leap?.isLast ? context.confirmSeconds : 0;
+      return revisionChange({ ...context, confirmSeconds }, checks, { ...step, isLearner: joining !== undefined });
     };
-    // no automatic rollback to a revision that can no longer start
-    const confirmSeconds = hasBefore && !leap?.isLast ? context.confirmSeconds : 0;
-    return takeStep({ ...context, confirmSeconds }, checks, { ...step, isLearner: joining !== undefined });
+    const disruption: Disruption = {
+      node: node.name,
+      controlPlane: { ...gates, context, joining, stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start' },
+      isMade,
+      verify: async () => rejectChangedNode(step, await node.agent.facts(factsRequest(node))),
+      begin,
+    };
+    return { node: node.name, take: () => disruptNode(context, disruption) };
+  });
+}
+
+/** Readiness checks that also promote a learner, and keep an etcd version that cannot be downgraded. */
+function memberChecks(context: ApplyContext, step: ControlPlaneStep, beforeRollback: () => Promise<void>): NodeChecks {
+  const { observer } = context;
+  const { node, plan, leap } = step;
+  const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
+  let learner = step.joining;
+  return {
+    ...own,
+    isProven: async () => {
+      if (learner && (await promoteWhenReady(context, learner))) {
+        await node.agent.apiServer('start');
+        learner = undefined;
+      }
+      return own.isProven();
+    },
+    mustKeep: async (pending) => {
+      if (leap && !canDowngradeEtcd(leap, node.name, await observer.cluster())) {
+        // if this cannot be recorded on the node, the next run finds the revision unconfirmed
+        await keepStep(context, step, pending).catch((error: unknown) => {
+          if (!(error instanceof BootstrapError)) throw error;
+        });
+        return `all other members are newer than etcd ${minorText(leap.from)}, so that version would not start`;
+      }
+      await beforeRollback();
+      return undefined;
+    },
   };
-  const each = steps.map((step, i) => ({ node: step.node.name, take: () => take(step, steps.slice(i + 1)) }));
-  await takeSteps(each, signal);
 }
 
 /** A manifest that is hidden until the etcd member of its node is a voter. */
@@ -346,10 +362,17 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
     steps.map(async (step) => {
       const { node } = step;
       try {
-        const checks = controlPlaneChecks(context.observer, node, false);
-        // at first boot there was no kube-apiserver for the kubelet to connect to
-        const pending = await putInPlace(forGood, checks, step, { heartbeat: isRenewal, isLost: () => isLost });
-        return { step, pending };
+        const own = controlPlaneChecks(context.observer, node, false);
+        const checks: NodeChecks = {
+          ...own,
+          // at first boot there was no kube-apiserver for the kubelet to connect to
+          begin: (expected) => own.begin({ ...expected, heartbeat: expected.heartbeat && isRenewal }),
+          isProven: async () => {
+            const seen = await retryable(node.name, own.isProven, ['unreachable', 'failed']);
+            return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
+          },
+        };
+        return { step, pending: await runAction(context, node.name, activation(forGood, checks, step, 'all')) };
       } catch (error) {
         // otherwise the others might wait for this one forever
         isLost = true;

@@ -8,6 +8,7 @@ import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_TROUBLE, troubleOn } from '../control-plane/observer.ts';
+import { disruptNode, type NodeChange } from '../disrupt-node.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import {
   isHealthyAfterRollback,
@@ -15,13 +16,13 @@ import {
   rejectChangedNode,
   replacesExistingFiles,
   revertStep,
+  revisionChange,
   SETTLE_MS,
   type StepContext,
   stageStep,
-  takeStep,
   unhealthyAfterRollback,
 } from '../step.ts';
-import { askGateProgram, type StepOutcome, takeSteps } from '../take-steps.ts';
+import { type StepOutcome, takeSteps } from '../take-steps.ts';
 import { workerChecks } from './check-pods.ts';
 import { atOnce, type MaxUnavailable, planWorker, type WorkerPlan, type WorkerPlanOptions } from './plan.ts';
 
@@ -64,7 +65,10 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   const due = await settled(context, planned);
   if (!due) return { kind: 'done' };
   await rejectLossOfAccess(due);
-  await askGateProgram(context, due.node.name);
+  return disruptNode(context, { node: due.node.name, begin: () => stageRevision(context, due) });
+}
+
+async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<NodeChange> {
   const { node, plan } = due;
   const staged = await stageStep(context, due, context.deliver);
   const hasBefore = await replacesExistingFiles(staged, 'file');
@@ -77,7 +81,7 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
   const complaints = (pending: readonly string[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
-  return takeStep({ ...context, proofSeconds, confirmSeconds }, all, { ...staged, hasBefore });
+  return revisionChange({ ...context, proofSeconds, confirmSeconds }, all, { ...staged, hasBefore });
 }
 
 /** Settles an unfinished revision that is no longer desired. @returns what remains to be done; undefined if nothing does */

@@ -13,19 +13,18 @@ import type { Run } from '../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/releases.ts';
-import { moveLeader } from '../../rollout/control-plane/change-members.ts';
-import { passGates } from '../../rollout/control-plane/gates.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
+import { type Action, disruptNode, type NodeChange, NotReady, runAction } from '../../rollout/disrupt-node.ts';
 import { drainObstacles, nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
 import { lastLogLines, type NodeChecks, SETTLE_MS } from '../../rollout/step.ts';
-import { askGateProgram, type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
+import { takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText, textAt } from '../../util/json.ts';
 import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
-import { retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
+import { checkResult, withoutNodeName } from '../../util/wait.ts';
 import type { PlannedTask, Task, TaskContext, TaskInput } from './plan.ts';
 import { drain } from './removed-nodes.ts';
 
@@ -210,13 +209,11 @@ async function upgradePackages(
   const steps = ready.map(({ node, change }) => {
     const isOwn = connections.controlPlane.some(({ name }) => name === node.name);
     const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
-    const work = async (): Promise<StepOutcome> => {
-      await askGateProgram(context, node.name);
-      if (isOwn) await passGates(context, fleet, node.name, new Set());
-      // a kubelet of another minor version restarts all static pods, because their hashes change
-      if (isOwn && change.programs.length) await moveLeader(context, node.name);
-      return upgradeNode(run, { node, change, checks, force, seconds: times.proofSeconds, connections });
-    };
+    const upgrade = { node, change, checks, force, seconds: times.proofSeconds, connections };
+    // a kubelet of another minor version restarts all static pods, because their hashes change
+    const role = isOwn ? { ...fleet, context, stopsEtcd: change.programs.length > 0 } : undefined;
+    const begin = async () => packageChange(run, upgrade);
+    const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
     return { isOwn, node: node.name, take: isOwn ? work : () => withNodeLocks([node], run.who, work) };
   });
   const own = steps.filter(({ isOwn }) => isOwn);
@@ -266,94 +263,96 @@ interface NodeUpgrade extends Machine {
   readonly connections: Connections;
 }
 
-async function upgradeNode(run: Run, upgrade: NodeUpgrade): Promise<StepOutcome> {
-  const { node, change, connections, checks, seconds } = upgrade;
-  const uncordon = async () => uncordonNode(await readyApi(connections), node.name, new AbortController().signal);
-  try {
-    if (change.drains) {
-      await drain(run, await readyApi(connections), node.name, { seconds, force: upgrade.force, forAWhile: true });
-      run.note('is drained', node.name);
-    }
-    for (const program of change.programs) await upgradeProgram(run, upgrade, program);
-    if (!change.programs.length) {
-      // an earlier run was interrupted before the node was healthy
-      await checks.begin({ stops: [], changed: [], heartbeat: false });
-      const pending = await awaitHealthy(run, upgrade, seconds);
-      if (pending.length)
-        throw new BootstrapError('failed', `${node.name} does not become healthy: ${pending.join('; ')}`);
-    }
-  } catch (error) {
-    // the next run completes the checks
-    if (run.signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds: 0 };
-    // the installed version is one that worked before
-    if (error instanceof BootstrapError && error.code !== 'unreachable') await uncordon().catch(() => undefined);
-    throw error;
-  }
-  await uncordon();
-  return { kind: 'done' };
+/** Drains the node if necessary, installs one program after the other, and uncordons it. */
+function packageChange(run: Run, upgrade: NodeUpgrade): NodeChange {
+  const { node, change, connections, seconds, force } = upgrade;
+  const { name, packages } = node;
+  const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
+  const versionOf = async ({ program, to }: ProgramChange) => (await packages?.installed())?.versions[program] ?? to;
+  const draining: Action = {
+    run: async () => {
+      await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+      run.note('is drained', name);
+    },
+    isReady: async () => checkResult([]),
+    seconds,
+  };
+  let installing: ProgramChange | undefined;
+  let began = 0;
+  const installs = change.programs.map((each): Action => {
+    const { program, from, to } = each;
+    return {
+      ...programAction(upgrade, each),
+      run: async () => {
+        [installing, began] = [each, performance.now()];
+        run.waiting(`${name}: installing ${program} ${to}`);
+        await packages?.install(program);
+      },
+      onReady: async () => {
+        const now = await versionOf(each);
+        const what = from === now ? `${program} ${now} was restarted` : `${program} ${from} → ${now}`;
+        run.note(`${what} (${secondsText((performance.now() - began) / 1000)})`, name);
+      },
+    };
+  });
+  const notHealthy = async ({ pending, message }: NotReady): Promise<BootstrapError> => {
+    if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`);
+    const what = `${name} does not become healthy with ${installing.program} ${await versionOf(installing)}: ${message}`;
+    const lines = [what, await lastLogLines(node, pending), await rollBackProgram(run, upgrade, installing)];
+    return new BootstrapError('failed', lines.filter(Boolean).join('\n'));
+  };
+  return {
+    // without a program, an earlier run was interrupted before the node was healthy
+    actions: [...(change.drains ? [draining] : []), ...(installs.length ? installs : [programAction(upgrade)])],
+    commit: () => uncordon().then(() => ({ kind: 'done' })),
+    recover: async (cause) => {
+      const error = cause instanceof NotReady ? await notHealthy(cause).catch((other: unknown) => other) : cause;
+      // the next run completes the checks
+      if (run.signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds: 0 };
+      // the installed version is one that worked before
+      if (error instanceof BootstrapError && error.code !== 'unreachable') await uncordon().catch(() => undefined);
+      throw error;
+    },
+  };
+}
+
+/** The checks around a change of a program. */
+function programAction({ node: { agent, bundle }, checks, seconds }: NodeUpgrade, change?: ProgramChange): Action {
+  const isOwn = (path: string) => bundle.files.some((file) => file.path === path);
+  return {
+    without: { agent, manifests: change && replacesPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [] },
+    before: () => checks.begin({ stops: [], changed: [], heartbeat: change?.program === 'kubelet' }),
+    isReady: checks.isProven,
+    watch: checks.watch,
+    seconds,
+  };
 }
 
 /**
  * A kubelet of another minor version gives all static pods new UIDs. It would stop etcd below the running API server, and start the new
- * pods while the old ones still use their ports. So the control plane of the node stops in order before, and starts after it.
+ * pods while the old ones still use their ports. With equal versions, an earlier run has installed the package, but the old kubelet
+ * still runs.
  */
-async function withoutControlPlane(
-  { node: { agent, bundle } }: NodeUpgrade,
-  { program, from, to }: ProgramChange,
-  install: () => Promise<unknown> | undefined,
-): Promise<void> {
-  // with equal versions, an earlier run has installed the package, but the old kubelet still runs
-  const keepsPods = program !== 'kubelet' || (from !== to && releaseOf(from)?.minor === releaseOf(to)?.minor);
-  const paths = keepsPods ? [] : COMPONENT_MANIFESTS.filter((path) => bundle.files.some((file) => file.path === path));
-  try {
-    if (paths.length) await agent.moveManifests('hide', paths);
-    await install();
-  } finally {
-    if (paths.length) await agent.moveManifests('show', paths);
-  }
-}
+const replacesPods = ({ program, from, to }: ProgramChange): boolean =>
+  program === 'kubelet' && (from === to || releaseOf(from)?.minor !== releaseOf(to)?.minor);
 
-async function upgradeProgram(run: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<void> {
-  const { program, from, to } = change;
-  const { node, checks, seconds } = upgrade;
-  const { name, packages } = node;
-  const began = performance.now();
-  await checks.begin({ stops: [], changed: [], heartbeat: program === 'kubelet' });
-  run.waiting(`${name}: installing ${program} ${to}`);
-  await withoutControlPlane(upgrade, change, () => packages?.install(program));
-  const pending = await awaitHealthy(run, upgrade, seconds);
-  const now = (await packages?.installed())?.versions[program] ?? to;
-  if (!pending.length) {
-    const took = secondsText((performance.now() - began) / 1000);
-    const what = from === now ? `${program} ${now} was restarted` : `${program} ${from} → ${now}`;
-    run.note(`${what} (${took})`, name);
-    return;
-  }
-  const message = `${name} does not become healthy with ${program} ${now}: ${pending.join('; ')}`;
-  const lines = [message, await lastLogLines(node, pending), await rollBackProgram(run, upgrade, change)];
-  throw new BootstrapError('failed', lines.filter(Boolean).join('\n'));
-}
+/** Timeout in seconds for a node to become healthy with its previous version. */
+const ROLLBACK_SECONDS = 120;
 
-/** Reinstalls the previous version. @returns the result as text */
-async function rollBackProgram(run: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {
+/** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text */
+async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {
   const { program, from } = change;
-  const { node, checks } = upgrade;
+  const { name, packages } = upgrade.node;
+  const run = async () => packages?.back(program);
   try {
-    await checks.begin({ stops: [], changed: [], heartbeat: program === 'kubelet' });
-    await withoutControlPlane(upgrade, change, () => node.packages?.back(program));
-    const left = await awaitHealthy({ ...run, signal: new AbortController().signal }, upgrade, 120);
+    const action = { ...programAction(upgrade, change), run, seconds: ROLLBACK_SECONDS };
+    const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
     const state = left.length ? `but the node is not healthy: ${left.join('; ')}` : 'and the node is healthy';
     return `${program} ${from} was reinstalled, ${state}`;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return `${program} ${from} could not be reinstalled: ${withoutNodeName(node.name, error)}`;
+    return `${program} ${from} could not be reinstalled: ${withoutNodeName(name, error)}`;
   }
-}
-
-function awaitHealthy({ signal, waiting }: Run, { node: { name }, checks }: NodeUpgrade, seconds: number) {
-  const onPending = (pending: readonly string[]) => waiting(`${name}: waiting for ${pending.join('; ')}`);
-  const look = () => retryable(name, () => checks.isProven(), ['unreachable', 'failed']);
-  return waitFor(look, { seconds, signal, onPending, pauseMs: 1000, watch: checks.watch });
 }
 
 /** A version change of a program on a machine. */

@@ -287,7 +287,7 @@ async function rolloutRequestOf(
     createsNewEtcd,
     keepsEmulation,
     objectChanges,
-    ...(onlyFiles ? { networking: undefined, isReturn: true } : { networking: cluster.networking }),
+    ...(onlyFiles ? { networking: undefined, keepsMembers: true } : { networking: cluster.networking }),
   };
 }
 

@@ -10,17 +10,16 @@ import { type Connections, readyApi, refreshAll, withApi } from '../../operation
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { nodePath } from '../../render/cluster/object.ts';
-import { moveLeader } from '../../rollout/control-plane/change-members.ts';
-import { GATE_SECONDS, passGates } from '../../rollout/control-plane/gates.ts';
+import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
+import { type Disruption, disruptNode, type NodeChange, NotReady } from '../../rollout/disrupt-node.ts';
 import { requireNode, uncordonNode } from '../../rollout/drain.ts';
-import { askGateProgram } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { secondsText } from '../../util/text.ts';
-import { type CheckResult, checkResult, retryable, waitFor } from '../../util/wait.ts';
+import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { drain } from '../apply/removed-nodes.ts';
 
 export interface MaintenanceRequest {
@@ -43,15 +42,16 @@ export interface MaintenanceRequest {
  */
 export function drainNodes(run: Run, request: MaintenanceRequest): Promise<readonly string[]> {
   const { nodes, seconds, force } = request;
-  return withTurns(run, request, [], async (connections, awaitTurn) => {
+  return withTurns(run, request, [], async (connections, disrupt) => {
     const api = await readyApi(connections);
     for (const node of nodes) await requireNode(api, node, run.signal);
     const unended: string[] = [];
     for (const node of nodes) {
-      await run.step(`draining ${node}`, async () => {
-        await awaitTurn(node);
+      const begin = async (): Promise<NodeChange> => {
         unended.push(...(await drain(run, api, node, { seconds, force })));
-      });
+        return { actions: [], commit: async () => ({ kind: 'done' }), recover: (error) => Promise.reject(error) };
+      };
+      await run.step(`draining ${node}`, () => disrupt(node, begin));
       run.note('is drained', node);
     }
     return unended;
@@ -74,25 +74,32 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
  * @throws BootstrapError `refused` before a node that the cluster needs; `failed` if a node does not become healthy
  */
 export function rebootNodes(run: Run, request: MaintenanceRequest): Promise<void> {
-  return withTurns(run, request, request.nodes, async (connections, awaitTurn) => {
+  return withTurns(run, request, request.nodes, async (connections, disrupt) => {
     const all = [...connections.controlPlane, ...connections.workers];
     for (const name of request.nodes) {
       const node = all.find((each) => each.name === name);
       if (!node) throw new Error(`${name} is not connected`);
-      await run.step(`restarting ${name}`, () => reboot(run, request, connections, node, awaitTurn));
+      await run.step(`restarting ${name}`, async () => {
+        const before = await node.agent.facts(factsRequest(node));
+        rejectUnsettled(name, before);
+        await disrupt(name, () => reboot(run, request, connections, node, before));
+      });
     }
   });
 }
 
 /**
  * Connects to the control-plane nodes and these machines, and locks what will change.
- * @param work gets a function that waits until the cluster can do without a node, and transfers its etcd leadership
+ * @param work gets `disruptNode` for the nodes of this cluster
  */
 function withTurns<T>(
   run: Run,
   { space, cluster, rendered, nodes, seconds, gate }: MaintenanceRequest,
   machines: readonly string[],
-  work: (connections: Connections, awaitTurn: (node: string) => Promise<void>) => Promise<T>,
+  work: (
+    connections: Connections,
+    disrupt: (node: string, begin: Disruption['begin']) => Promise<unknown>,
+  ) => Promise<T>,
 ): Promise<T> {
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const input = { space, cluster, rendered, needed: new Set(machines), machines: new Set([...names, ...machines]) };
@@ -103,56 +110,52 @@ function withTurns<T>(
     const { signal, onEvent } = run;
     const times = { gateSeconds: GATE_SECONDS, proofSeconds: seconds, confirmSeconds: 0 };
     const context: ApplyContext = { observer, signal, onEvent, gate, ...times };
-    const awaitTurn = async (node: string) => {
-      await askGateProgram(context, node);
-      if (!names.includes(node)) return;
-      await passGates(context, { controlPlane, nodes: names }, node, new Set());
-      await moveLeader(context, node);
-    };
+    const role = { context, controlPlane, nodes: names, stopsEtcd: true };
+    const disrupt = (node: string, begin: Disruption['begin']) =>
+      disruptNode(context, { node, controlPlane: names.includes(node) ? role : undefined, begin });
     await refreshAll(connections);
-    return record(() => work(connections, awaitTurn));
+    return record(() => work(connections, disrupt));
   });
 }
 
+/** Drains a node. @returns its restart, in which the script on the node stops the API server before etcd */
 async function reboot(
   run: Run,
   { seconds, force }: MaintenanceRequest,
   connections: Connections,
   node: ManagedNode,
-  awaitTurn: (node: string) => Promise<void>,
-): Promise<void> {
-  const { signal, waiting } = run;
+  before: NodeFacts,
+): Promise<NodeChange> {
   const { name, agent } = node;
-  const before = await agent.facts(factsRequest(node));
-  rejectUnsettled(name, before);
-  await awaitTurn(name);
   await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
   run.note('is drained', name);
-  const isBack = await restartChecks(connections, node, before);
+  const isReady = await restartChecks(connections, node, before);
   const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
   const began = performance.now();
-  const restart = async () => {
-    await agent.reboot().catch(async (error: unknown) => {
-      if (!signal.aborted) await uncordon().catch(() => undefined);
+  const restart = () =>
+    agent.reboot().catch(async (error: unknown) => {
+      if (!run.signal.aborted) await uncordon().catch(() => undefined);
       throw error;
     });
-    const onPending = (left: readonly string[]) => waiting(`${name}: waiting for ${left.join('; ')}`);
-    const look = () => retryable(name, isBack, ['unreachable', 'failed']);
-    return waitFor(look, { seconds, pauseMs: 2000, signal, onPending });
+  return {
+    actions: [{ run: restart, isReady, seconds, pauseMs: 2000 }],
+    commit: async () => {
+      const took = secondsText((performance.now() - began) / 1000);
+      const isCordoned = !(await uncordon());
+      run.note(`was restarted, and is healthy (${took})${isCordoned ? '; it stays cordoned, as before' : ''}`, name);
+      return { kind: 'done' };
+    },
+    recover: async (error) => {
+      if (error instanceof NotReady)
+        throw new BootstrapError('failed', `${name} is not healthy after its restart: ${error.message}`, {
+          hint: `\`bootstrap status\` shows the problem. Then run \`bootstrap nodes uncordon ${name}\`: until then, no new pods run there`,
+        });
+      if (!run.signal.aborted) throw error;
+      throw new BootstrapError('failed', `interrupted while ${name} was restarting`, {
+        hint: `it stays cordoned until \`bootstrap nodes uncordon ${name}\``,
+      });
+    },
   };
-  const pending = await restart().catch((error: unknown) => {
-    if (!signal.aborted) throw error;
-    throw new BootstrapError('failed', `interrupted while ${name} was restarting`, {
-      hint: `it stays cordoned until \`bootstrap nodes uncordon ${name}\``,
-    });
-  });
-  if (pending.length)
-    throw new BootstrapError('failed', `${name} is not healthy after its restart: ${pending.join('; ')}`, {
-      hint: `\`bootstrap status\` shows the problem. Then run \`bootstrap nodes uncordon ${name}\`: until then, no new pods run there`,
-    });
-  const took = secondsText((performance.now() - began) / 1000);
-  const isCordoned = !(await uncordon());
-  run.note(`was restarted, and is healthy (${took})${isCordoned ? '; it stays cordoned, as before' : ''}`, name);
 }
 
 /** @throws BootstrapError `refused` if the node would not be the same after a restart */

@@ -3,7 +3,8 @@ import { type MemberReport, unreachableMember } from '../../../src/health/etcd-r
 import type { NodeClient } from '../../../src/health/node-client.ts';
 import { withNodeLocks } from '../../../src/machines/node-locks.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
-import { rollOut, startAllAtOnce } from '../../../src/rollout/control-plane/roll-out.ts';
+import { rollingSteps, startAllAtOnce } from '../../../src/rollout/control-plane/roll-out.ts';
+import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import { pause } from '../../../src/util/concurrency.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { failing, fakeCluster, GOOD, lost } from '../../support/control-plane-fixtures.ts';
@@ -13,6 +14,9 @@ beforeEach(
     void vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance', 'setInterval', 'clearInterval'] }),
 );
 afterEach(() => void vi.useRealTimers());
+
+const rollOut = (...[context, ...rest]: Parameters<typeof rollingSteps>) =>
+  takeSteps(rollingSteps(context, ...rest), context.signal);
 
 /** The result with fake timers. */
 async function outcome(work: Promise<unknown>): Promise<BootstrapError | 'done'> {
@@ -274,10 +278,10 @@ describe('the etcd quorum', () => {
   const dead = (name: string) => ({ ...unreachableMember(name, 'connection refused'), isDead: true });
 
   /** The result of a step on cp1. */
-  async function stepOnFirst(cluster: ReturnType<typeof seeing>, nodes = NODES, isReturn = false) {
+  async function stepOnFirst(cluster: ReturnType<typeof seeing>, nodes = NODES, keepsMembers = false) {
     const { context, fleet, stepOf, observer, changes } = fakeCluster(nodes);
     const seen = { ...context, observer: { ...observer, cluster } };
-    const said = await outcome(rollOut(seen, { ...fleet, isReturn }, [stepOf('cp1')]));
+    const said = await outcome(rollOut(seen, { ...fleet, keepsMembers }, [stepOf('cp1')]));
     return { said: textOf(said), changes: changes() };
   }
 

@@ -1,0 +1,157 @@
+import type { NodeAgent } from '../machines/agent.ts';
+import { runProgram } from '../machines/run-program.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { oneLine } from '../util/text.ts';
+import { type CheckResult, retryable, type Watch, waitFor } from '../util/wait.ts';
+import { moveLeader } from './control-plane/change-members.ts';
+import { type Gates, passGates } from './control-plane/gates.ts';
+import type { ApplyContext } from './control-plane/observer.ts';
+import type { StepContext } from './step.ts';
+import type { StepOutcome } from './take-steps.ts';
+
+/** A change that takes a node out of service: a new revision, new packages, a reboot. */
+export interface Disruption {
+  readonly node: string;
+  /** Left out for workers. */
+  readonly controlPlane?: ControlPlaneRole | undefined;
+  /** An earlier run has made the change, so nothing stops: only the readiness checks are left. */
+  readonly isMade?: boolean;
+  /** @throws BootstrapError if the node is no longer as it was planned */
+  readonly verify?: () => Promise<void>;
+  /** Called once the cluster can do without the node. */
+  readonly begin: () => Promise<NodeChange>;
+}
+
+/** What the cluster loses with a control-plane node. */
+interface ControlPlaneRole extends Gates {
+  readonly context: ApplyContext;
+  readonly stopsEtcd: boolean;
+}
+
+export interface NodeChange {
+  /** The node must be ready after each one. */
+  readonly actions: readonly Action[];
+  /** Called once the node is ready after the last action. */
+  readonly commit: () => Promise<StepOutcome>;
+  /** Undoes what can be undone. @param error `NotReady`, or the error of an action */
+  readonly recover: (error: unknown) => Promise<StepOutcome>;
+}
+
+export interface Action {
+  /** Manifests that are removed while it runs. The API server stops before etcd, and starts after it. */
+  readonly without?: { readonly agent: NodeAgent; readonly manifests: readonly string[] };
+  /** Records the state of the node, with which `isReady` compares. */
+  readonly before?: () => Promise<void>;
+  readonly run?: () => Promise<unknown>;
+  /** Running it twice is harmless: it is repeated while the node is unreachable, and counts for the timeout. */
+  readonly isRepeatable?: boolean;
+  readonly isReady: () => Promise<CheckResult>;
+  readonly onReady?: () => Promise<void>;
+  /** Timeout for the node to become ready. */
+  readonly seconds: number;
+  /** After the timeout, the next action runs anyway. */
+  readonly mayTimeOut?: boolean;
+  readonly pauseMs?: number;
+  /** Reports changes in the API that `isReady` depends on. */
+  readonly watch?: Watch | undefined;
+  /** Rejects if the machine stops responding, until the signal is aborted. */
+  readonly monitor?: (signal: AbortSignal) => Promise<unknown>;
+}
+
+/** A node did not become ready after an action. */
+export class NotReady extends Error {
+  readonly pending: readonly string[];
+
+  constructor(pending: readonly string[]) {
+    super(pending.join('; '));
+    this.pending = pending;
+  }
+}
+
+type ActionContext = Pick<StepContext, 'onEvent' | 'signal'>;
+
+/**
+ * Takes a node out of service and back, without endangering the cluster. The caller must hold the lock of the node.
+ * @throws BootstrapError `refused` before the node has changed
+ */
+export async function disruptNode(
+  context: ActionContext & Pick<StepContext, 'gate'>,
+  { node, controlPlane, isMade = false, verify, begin }: Disruption,
+): Promise<StepOutcome> {
+  if (!isMade) {
+    await askGateProgram(context, node);
+    if (controlPlane) await passGates(controlPlane.context, node, controlPlane);
+  }
+  await verify?.();
+  if (controlPlane?.stopsEtcd) await moveLeader(controlPlane.context, node);
+  const { actions, commit, recover } = await begin();
+  try {
+    for (const action of actions) {
+      const pending = await runAction(context, node, action);
+      if (pending.length) throw new NotReady(pending);
+      await action.onReady?.();
+    }
+  } catch (error) {
+    return recover(error);
+  }
+  return commit();
+}
+
+/** Runs an action and waits until the node is ready, without any checks before. @returns the checks that still fail */
+export async function runAction(
+  { onEvent, signal }: ActionContext,
+  node: string,
+  action: Action,
+): Promise<readonly string[]> {
+  const { without, seconds, pauseMs = 1000, watch } = action;
+  let isDone = false;
+  const run = async (): Promise<void> => {
+    const hidden = without?.manifests.length ? without : undefined;
+    try {
+      await hidden?.agent.moveManifests('hide', hidden.manifests);
+      await action.run?.();
+      isDone = true;
+    } finally {
+      await hidden?.agent.moveManifests('show', hidden.manifests);
+    }
+  };
+  await action.before?.();
+  if (!action.isRepeatable) await run();
+  let tries = 0;
+  let hasFailed = false;
+  const check = async (): Promise<CheckResult> => {
+    if (!isDone) {
+      // the command may still be running on the node after the connection broke
+      const lacking = await retryable(node, run, tries++ ? ['unreachable', 'locked'] : ['unreachable']);
+      if (lacking) return lacking;
+    }
+    const seen = await retryable(node, action.isReady, ['unreachable', 'failed']);
+    hasFailed = seen.kind === 'failed';
+    return seen;
+  };
+  const ended = new AbortController();
+  // a check of a node that has lost power would first wait for several timeouts
+  const silence = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
+  const onPending = (pending: readonly string[]) => onEvent({ kind: 'proof', node, pending });
+  const options = { seconds, signal, pauseMs, watch, onPending };
+  const pending = await waitFor(() => Promise.race([check(), silence]), options).finally(() => ended.abort());
+  return action.mayTimeOut && !hasFailed ? [] : pending;
+}
+
+/**
+ * Runs the user's `--gate` program with the node's name as argument, without a timeout.
+ * @throws BootstrapError `refused` if it exits with a status other than 0
+ */
+export async function askGateProgram(
+  { gate, signal }: { readonly gate?: string | undefined; readonly signal: AbortSignal },
+  node: string,
+): Promise<void> {
+  if (gate === undefined) return;
+  const { status, stdout, stderr } = await runProgram([gate, node], { signal, opensKeys: true });
+  if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
+  if (status === 0) return;
+  if (status === 126 || status === 127) throw new BootstrapError('usage', `--gate: ${gate} cannot be run`);
+  const last = oneLine(`${stdout}\n${stderr}`.trim().split('\n').at(-1) ?? '', 400);
+  const message = `${node} was not changed: ${gate} exited with status ${status}${last && `: ${last}`}`;
+  throw new BootstrapError('refused', message, { hint: 'run the same command again to resume' });
+}
