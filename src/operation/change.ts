@@ -1,12 +1,15 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import {
   findStaleDirectory,
+  type GenerationRecords,
   readApiRecord,
   readGenerationRecords,
   rejectStaleDirectory,
+  type StaleDirectory,
 } from '../health/generations.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
+import type { BootstrapError } from '../util/errors.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import { apisOf, type Connections, type ConnectionsInput, withConnections } from './connections.ts';
 import { type RecordOptions, recordInHistory } from './history.ts';
@@ -17,6 +20,21 @@ export type RecordChange = <T>(
   work: () => Promise<T>,
   details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure'>,
 ) => Promise<T>;
+
+/** What the connected nodes have recorded about the generations of the cluster. */
+export interface Generations {
+  readonly records: GenerationRecords;
+  /** Nodes that have become unreachable. */
+  readonly unreachable: ReadonlyMap<string, BootstrapError>;
+  /** Why the cluster directory must not change anything. */
+  readonly outdated: StaleDirectory | undefined;
+}
+
+/** A cluster that this run may change. */
+export interface Change {
+  readonly record: RecordChange;
+  readonly generations: Generations;
+}
 
 interface ChangeInput extends ConnectionsInput {
   readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
@@ -33,17 +51,36 @@ export const NO_LOCKS = () => [];
  */
 export function withChange<T>(
   run: Run,
-  { locks = ({ controlPlane }) => controlPlane, ...input }: ChangeInput,
-  work: (connections: Connections, record: RecordChange) => Promise<T>,
+  input: ChangeInput,
+  work: (connections: Connections, change: Change) => Promise<T>,
 ): Promise<T> {
   return withConnections(run, input, (connections) =>
-    withNodeLocks(locks(connections), run.who, async () => {
-      const { records } = await readGenerationRecords([...connections.controlPlane, ...connections.workers]);
-      rejectStaleDirectory(findStaleDirectory(input.rendered.trust, [...records.values()]));
-      const apis = apisOf(connections);
-      return work(connections, (change, details) => recordInHistory({ space: input.space, apis, ...details }, change));
-    }),
+    beginChange(run, input, connections, (change) => work(connections, change)),
   );
+}
+
+/** Like `withChange`, for a cluster that is already connected. */
+export function beginChange<T>(
+  run: Run,
+  { space, rendered, locks = ({ controlPlane }) => controlPlane }: Pick<ChangeInput, 'space' | 'rendered' | 'locks'>,
+  connections: Connections,
+  work: (change: Change) => Promise<T>,
+): Promise<T> {
+  return withNodeLocks(locks(connections), run.who, async () => {
+    const generations = await readGenerations(connections, rendered);
+    rejectStaleDirectory(generations.outdated);
+    const apis = apisOf(connections);
+    return work({ generations, record: (change, details) => recordInHistory({ space, apis, ...details }, change) });
+  });
+}
+
+/** Compares the cluster directory with the records on these nodes. */
+export async function readGenerations(
+  { controlPlane, workers }: Pick<Connections, 'controlPlane' | 'workers'>,
+  { trust }: Pick<RenderedDirectory, 'trust'>,
+): Promise<Generations> {
+  const { records, unreachable } = await readGenerationRecords([...controlPlane, ...workers]);
+  return { records, unreachable, outdated: findStaleDirectory(trust, [...records.values()]) };
 }
 
 /**

@@ -12,7 +12,8 @@ import type { Run } from '../operation/run.ts';
 import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
-import { type Applied, type ApplyClusterRequest, apply } from './apply/apply.ts';
+import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
+import type { Applied } from './apply/run-tasks.ts';
 import { COPIES, type Entry, entriesOf } from './static-pods/entries.ts';
 
 /** The exact content of the cluster file. */
@@ -110,7 +111,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
       if (plan.leaves && !change.leavesMinor) throw otherMinor(change);
       request.check?.(plan, rendered);
     };
-    const applied = await apply(run, { ...request, onConfirmed, check });
+    const applied = await applyCluster(run, { ...request, onConfirmed, check });
     if (!applied.unreached.size) await removeCopies(run, request.space, change);
     return applied;
   } catch (error) {

@@ -1,6 +1,12 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
-import { type PreflightFinding, preflightFindings, unavailableImages } from '../health/preflight/checks.ts';
+import {
+  findingLines,
+  isUnprovisioned,
+  type PreflightFinding,
+  preflightFindings,
+  unavailableImages,
+} from '../health/preflight/checks.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { machinePackages } from '../machines/packages.ts';
@@ -17,6 +23,7 @@ import { prepareArguments } from '../render/machine-options.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { withoutNodeName } from '../util/wait.ts';
+import type { PlannedTask, Task, TaskInput } from './apply/task.ts';
 
 export interface PreflightRequest {
   readonly space: Workspace;
@@ -48,6 +55,26 @@ export async function runPreflight(
   const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
   return [...failed, ...preflightFindings(cluster, seen.flat())];
 }
+
+/** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
+export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
+  const { loaded, machines, surveyed, connections, signal } = input;
+  const fresh = machines.filter(({ name }) => {
+    const facts = surveyed.get(name)?.facts;
+    return facts !== undefined && isUnprovisioned(facts);
+  });
+  // a machine that is unreachable from here does not prevent others from joining
+  const reachable = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
+  const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
+  const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
+  return {
+    newMachines: fresh.map(({ name }) => name),
+    failedChecks: findingLines(failed),
+    warnings: findingLines(problems.filter((each) => !failed.includes(each))),
+  };
+}
+
+export const preflightChecks: Task = (input) => preflightTask(input, input.force === true);
 
 /** Runs the preflight checks, and fixes what is safe to fix. @returns the remaining problems */
 export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {
@@ -107,7 +134,7 @@ async function fixAsChange(
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...needed]);
   const locks = ({ controlPlane, workers }: Connections) =>
     [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
-  return withChange(run, { space, cluster, rendered, needed, machines, locks }, async (connections, record) => {
+  return withChange(run, { space, cluster, rendered, needed, machines, locks }, async (connections, { record }) => {
     await confirm?.(fixable);
     await refreshAll(connections);
     return record(fix);

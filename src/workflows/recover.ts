@@ -16,10 +16,16 @@ import { BootstrapError } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
-import { type Applied, type ApplyClusterRequest, apply, recovery } from './apply/apply.ts';
+import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
+import { controlPlaneNodes, controlPlaneTask, generation } from './apply/node-tasks.ts';
+import { missingPackages, newPackages, upgradedPackages } from './apply/packages.ts';
+import { podNetwork } from './apply/pod-network.ts';
+import type { Applied } from './apply/run-tasks.ts';
+import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { unreadable } from './encryption-status.ts';
 import { findUnfinishedRestore, type RestorePoint, readSnapshotFile, restore } from './etcd/restore.ts';
-import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn } from './etcd/snapshot.ts';
+import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn, timeInName } from './etcd/snapshot.ts';
+import { preflightChecks, preflightTask } from './preflight.ts';
 
 /** The state of the etcd data, read from the machines without the API. */
 export type EtcdDataState =
@@ -70,7 +76,7 @@ export interface RecoverRequest extends ApplyClusterRequest {
 export async function recover(run: Run, request: RecoverRequest): Promise<Applied> {
   const { space, loaded, tell, confirmLoss: confirm } = request;
   const { cluster } = loaded;
-  if (cluster.etcd.kind === 'external') return apply(run, request);
+  if (cluster.etcd.kind === 'external') return applyCluster(run, request);
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const input = { space, cluster, rendered, needed: new Set<string>() };
   const { damage, file } = await withChange(run, input, async (connections) => {
@@ -85,7 +91,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
     await saveSnapshot(run, { space, cluster, rendered, connections }, target);
     return { damage: found, file: target };
   });
-  if (damage.kind === 'none') return apply(run, request);
+  if (damage.kind === 'none') return applyCluster(run, request);
   if (file === undefined) throw noSnapshot(damage);
   const restored = { space, loaded, rendered, file, acceptsUnknown: false, confirm };
   // before an empty cluster is created for it
@@ -98,7 +104,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
     // restoring only some of the members would create a second cluster
     const nodes = new Set([...begun.keys(), ...(isAnew ? damage.holders : [])]);
     await restore(run, { ...restored, nodes, isAnew });
-    return apply(run, request);
+    return applyCluster(run, request);
   }
   const lists = rendered.identities.encryption?.providers ?? new Map();
   const unread = await run.step('finding encrypted objects in the snapshot', () =>
@@ -115,6 +121,26 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   return applied;
 }
 
+/** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
+function emptyClusterTasks(sha256: string): TasksFor {
+  // recorded on the nodes until the snapshot is restored
+  const awaitRestore: Task = ({ connections }) => ({
+    when: always,
+    run: () =>
+      Promise.all(connections.controlPlane.map(({ agent }) => agent.awaitRestore(sha256, timeInName(Date.now())))),
+  });
+  return replaceTasks(
+    APPLY,
+    [preflightChecks, (input) => preflightTask(input, true)],
+    [newPackages, missingPackages],
+    [generation, awaitRestore, generation],
+    [controlPlaneNodes, controlPlaneTask({ createsNewEtcd: true })],
+    [upgradedPackages],
+    // the data is restored first
+    [podNetwork],
+  );
+}
+
 /** Creates an empty cluster that can decrypt the content of the snapshot. */
 async function createEmptyCluster(
   run: Run,
@@ -129,7 +155,7 @@ async function createEmptyCluster(
     await request.onConfirmed?.();
   };
   try {
-    return await apply(run, { ...request, tasks: recovery(sha256), createsNewEtcd: true, onConfirmed });
+    return await applyCluster(run, { ...request, tasks: emptyClusterTasks(sha256), onConfirmed });
   } catch (error) {
     // old keys are copied to the nodes only for this purpose
     if (!isDecided) await forget();

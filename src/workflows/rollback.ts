@@ -14,13 +14,14 @@ import type { Connections } from '../operation/connections.ts';
 import { machinesFor } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { storedUnencrypted } from '../pki/encryption.ts';
-import type { Expired } from '../rollout/plan/expired.ts';
-import { planChanges } from '../rollout/plan/has-changes.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
-import { type Applied, type ApplyRequest, ROLL_BACK, runTasks } from './apply/apply.ts';
-import { planRollout, type RolloutPlan } from './apply/plan.ts';
+import { podImages } from './apply/images.ts';
+import { controlPlaneTask, ONLY_FILES, workersTask } from './apply/node-tasks.ts';
+import { planTasks } from './apply/plan.ts';
+import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts';
+import type { NodesTask, Task, TaskList } from './apply/task.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'> {
@@ -29,7 +30,7 @@ export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirm
   readonly to: number | undefined;
   readonly dryRun: boolean;
   /** @param targets node name → the revision it is rolled back to */
-  readonly show: (plan: Plan, unreached: RolloutPlan['unreached'], targets: ReadonlyMap<string, number>) => void;
+  readonly show: (plan: Plan, unreached: Applied['unreached'], targets: ReadonlyMap<string, number>) => void;
 }
 
 /**
@@ -41,39 +42,57 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
   const { cluster } = loaded;
   const machines = machinesFor(cluster, chosen);
   const input = { space, cluster, rendered, needed, machines, ...(dryRun && { locks: NO_LOCKS }) };
-  const applied = await withChange(run, input, (connections) => rollbackConnected(run, request, connections));
+  const applied = await withChange(run, input, async (all, change) => {
+    const { connections, targets } = await run.step('finding previous revisions', () => findTargets(run, request, all));
+    const desired = { rendered, connections, endpoints: undefined };
+    const tasks = rollbackTasks(request, targets);
+    const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
+    const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
+    if (dryRun) {
+      const { plan, input } = await planTasks(run, { ...request, ...desired, generations: change.generations }, tasks);
+      return { plan, unreached: input.unreached, revisions: new Map(), objects: [], approved: [] };
+    }
+    return runTasks(run, { ...request, show }, change, desired, tasks);
+  });
   if (!dryRun && !applied.unreached.size) await forgetTargets(space);
   return applied;
 }
 
-async function rollbackConnected(run: Run, request: RollbackRequest, all: Connections): Promise<Applied> {
+/** What `rollback` does, in this order. It may be urgent, so obstacles such as a wrong clock do not prevent it. */
+function rollbackTasks({ space, to }: RollbackRequest, targets: ReadonlyMap<string, RollbackTarget>): TaskList {
+  const deliver = async ({ name }: ManagedNode) => targets.get(name)?.revision ?? 0;
+  const rememberTargets: Task = () => ({
+    run: () => (to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
+  });
+  const tasks = [
+    validCertificates,
+    podImages,
+    rememberTargets,
+    controlPlaneTask({ ...ONLY_FILES, deliver }),
+    workersTask(deliver),
+  ];
+  return tasks.map(despiteObstacles);
+}
+
+function despiteObstacles(task: Task | NodesTask): Task | NodesTask {
+  const clear = <T>(planned: T | undefined) => planned && { ...planned, obstacles: [] };
+  return typeof task === 'function'
+    ? async (input, earlier) => clear(await task(input, earlier))
+    : { planNodes: async (input) => clear(await task.planNodes(input)) };
+}
+
+/** @returns also the connections, in which the desired files of the chosen nodes are those of their targets */
+async function findTargets(run: Run, request: RollbackRequest, all: Connections) {
   const { rendered, chosen, needed = chosen } = request;
   const { trust } = rendered;
   const interrupted = readTargets(request.space);
   const targets = new Map<string, RollbackTarget>();
   const unreachable = new Map(all.unreachable);
-  const connections = await run.step('finding previous revisions', async (): Promise<Connections> => {
-    const controlPlane = await Promise.all(
-      all.controlPlane.map(async (node) => {
-        if (!chosen.has(node.name)) return node;
-        return earlier(node);
-      }),
-    );
-    const workers = await Promise.all(all.workers.map(earlierWorkers));
-    return { ...all, controlPlane, workers: workers.flat(), unreachable };
-  });
-  const deliver = async ({ name }: ManagedNode) => targets.get(name)?.revision ?? 0;
-  const resolved = { rendered, connections, endpoints: undefined };
-  const found = await run.step('comparing the nodes with their previous revisions', () =>
-    planRollout(run, { ...request, onlyFiles: true, deliver }, resolved, ROLL_BACK),
+  const controlPlane = await Promise.all(
+    all.controlPlane.map((node) => (chosen.has(node.name) ? earlier(node) : node)),
   );
-  const { plan, surveyed, unreached } = found;
-  for (const [node, { expired }] of surveyed) if (chosen.has(node)) rejectExpired(node, expired);
-  request.show(plan, unreached, new Map([...targets].map(([node, { revision }]) => [node, revision])));
-  if (request.dryRun || !planChanges(plan)) return { plan, revisions: new Map(), objects: [], unreached };
-  await request.confirm();
-  await (request.to === undefined ? saveTargets(request.space, targets) : forgetTargets(request.space));
-  return { plan, unreached, ...(await runTasks(run, { ...found, connections }, request)) };
+  const workers = (await Promise.all(all.workers.map(earlierWorkers))).flat();
+  return { connections: { ...all, controlPlane, workers, unreachable }, targets };
 
   async function earlier<T extends ManagedNode>(node: T): Promise<T> {
     const facts = await node.agent.facts(factsRequest(node));
@@ -111,12 +130,16 @@ async function rollbackConnected(run: Run, request: RollbackRequest, all: Connec
 }
 
 /** The certificates in an old revision may have expired since it was applied. */
-function rejectExpired(node: string, { wanted: [path] }: Expired): void {
-  if (path === undefined) return;
-  const message = `${node} cannot be rolled back: certificates of that revision have expired, such as ${path}`;
-  const hint = 'restore the previous cluster file and run `bootstrap apply`, which installs valid certificates';
-  throw new BootstrapError('refused', message, { hint });
-}
+const validCertificates: Task = ({ surveyed, chosen }) => {
+  for (const [node, { expired }] of surveyed) {
+    const [path] = expired.wanted;
+    if (path === undefined || !chosen.has(node)) continue;
+    const message = `${node} cannot be rolled back: certificates of that revision have expired, such as ${path}`;
+    const hint = 'restore the previous cluster file and run `bootstrap apply`, which installs valid certificates';
+    throw new BootstrapError('refused', message, { hint });
+  }
+  return undefined;
+};
 
 /**
  * The default target of a rollback. If a revision is in progress and not confirmed, that is the current revision. Otherwise it is

@@ -8,7 +8,11 @@ import type { EmulationEnd } from '../rollout/changes/versions.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
-import { type Applied, type ApplyClusterRequest, apply } from './apply/apply.ts';
+import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
+import { controlPlaneNodes, controlPlaneTask } from './apply/node-tasks.ts';
+import { newPackages, upgradedPackages } from './apply/packages.ts';
+import type { Applied } from './apply/run-tasks.ts';
+import { replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -125,10 +129,6 @@ export function keepEmulation({ cluster, current }: ChangeInput, { from }: Emula
   return changed({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
 }
 
-/** Not if the cluster file ends it, or if the version is from a command-line option, which cannot be kept in that file. */
-export const canKeepEmulation = (cluster: Pick<Cluster, 'spec' | 'isUpgradeFinished'>): boolean =>
-  !cluster.isUpgradeFinished && !versionOption(cluster);
-
 const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
   [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
 
@@ -139,23 +139,57 @@ export function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError
   return new BootstrapError('refused', message, { hint });
 }
 
-/** Like `apply`, but a new minor version keeps emulating the previous one. @param options with which the cluster file was read */
+/** The first steps of an upgrade over several minors, and its undoing. */
+export const WITHOUT_PACKAGES = replaceTasks(APPLY, [newPackages], [upgradedPackages]);
+
+/** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
+export class EmulationEnds extends Error {
+  readonly end: EmulationEnd;
+
+  constructor(end: EmulationEnd) {
+    super(`the plan ends the emulation of ${end.from}`);
+    this.end = end;
+  }
+}
+
+const keepingEmulation = controlPlaneTask({
+  onEmulationEnd: (end) => {
+    throw new EmulationEnds(end);
+  },
+});
+
+const finishedUpgrade: Task = ({ loaded }) => ({
+  check: requireTried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
+});
+
+/** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
+export const guardEmulation =
+  (tasks: TasksFor): TasksFor =>
+  (cluster) => {
+    if (cluster.isUpgradeFinished) return [finishedUpgrade, ...tasks(cluster)];
+    // a version from a command-line option cannot be kept in the cluster file
+    return (versionOption(cluster) ? tasks : replaceTasks(tasks, [controlPlaneNodes, keepingEmulation]))(cluster);
+  };
+
+/**
+ * After `EmulationEnds`, applies the cluster file with the emulation.
+ * @param options with which the cluster file was read
+ * @throws `error` if it is another one
+ */
 export async function applyWithEmulation(
   run: Run,
   request: ApplyClusterRequest,
   options: ClusterOptions,
+  error: unknown,
 ): Promise<Applied> {
-  const { cluster } = request.loaded;
-  if (cluster.isUpgradeFinished)
-    return apply(run, { ...request, check: requireTried(cluster, 'apply it without spec.upgrade.finished first') });
-  const keepsEmulation = canKeepEmulation(cluster);
-  const applied = await apply(run, { ...request, keepsEmulation });
-  const { leaves } = applied.plan;
-  if (!keepsEmulation || !leaves) return applied;
-  const change = await checkChange(request.space, options, (input) => keepEmulation(input, leaves));
-  if (!request.frozen) return applyChange(run, { ...request, loaded: change.loaded }, change);
-  run.note(`a downgrade to ${leaves.from} stays possible until spec.upgrade.finished is ${cluster.version.text}`);
-  return apply(run, { ...request, loaded: change.loaded });
+  if (!(error instanceof EmulationEnds)) throw error;
+  const change = await checkChange(request.space, options, (input) => keepEmulation(input, error.end));
+  const { loaded } = change;
+  if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
+  run.note(
+    `a downgrade to ${error.end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`,
+  );
+  return applyCluster(run, { ...request, loaded });
 }
 
 /** Applies `--finish`. */

@@ -3,8 +3,9 @@ import { chosenNodes } from '../../operation/nodes.ts';
 import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { type ApplyClusterRequest, apply as applyNow } from '../../workflows/apply/apply.ts';
-import { applyWithEmulation } from '../../workflows/upgrade.ts';
+import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
+import type { Applied } from '../../workflows/apply/run-tasks.ts';
+import { applyWithEmulation, guardEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
 import { appliedData, appliedText } from '../output/apply-text.ts';
@@ -19,7 +20,7 @@ import {
   withRollout,
 } from '../rollout/rollout-request.ts';
 import { keyProgress, type OpenedCluster, openCluster } from '../workspace.ts';
-import { plan, readPlanFile } from './plan.ts';
+import { plan, readPlanFile, tasksFor } from './plan.ts';
 
 /** `apply`: applies the cluster file, or a saved plan if nothing has changed since. */
 export async function apply(options: ApplyOptions & SshOptions, planFile?: string): Promise<number> {
@@ -33,34 +34,47 @@ export async function apply(options: ApplyOptions & SshOptions, planFile?: strin
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  if (planFile === undefined)
-    return applyOpened(opened, options, (run, request) => applyWithEmulation(run, request, options));
-  const kept = { file: planFile, plan: await readPlanDocument(readPlanFile(planFile, opened.cluster), planFile) };
+  if (planFile !== undefined) return applySavedPlan(opened, options, planFile);
+  const request = applyRequest(opened, options);
+  const applied = await withRollout(opened, 'bootstrap apply', options.frozen === true, (run) =>
+    applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
+      applyWithEmulation(run, request, options, error),
+    ),
+  );
+  return reportApplied(opened, options, applied);
+}
+
+async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file: string): Promise<number> {
+  const kept = { file, plan: await readPlanDocument(readPlanFile(file, opened.cluster), file) };
   const node = options.node ?? kept.plan.nodes.map((each) => each.node);
   const deleted = kept.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
   const loaded = { ...opened.loaded, prunes: (object: string) => deleted?.includes(object) === true };
   // passing a reviewed plan is the confirmation
   return applyOpened({ ...opened, loaded }, { ...options, node, yes: true }, (run, request) =>
-    applyNow(run, { ...request, kept }),
+    applyCluster(run, { ...request, kept }),
   );
 }
 
-/** `apply` for a loaded cluster. @param workflow applies the changes, and may do more */
+/** For commands that apply a loaded cluster. @param workflow applies the changes, and may do more */
 export async function applyOpened(
   opened: OpenedCluster,
   options: ApplyOptions,
-  workflow: typeof applyNow = applyNow,
+  workflow: typeof applyCluster,
 ): Promise<number> {
+  const request = applyRequest(opened, options);
+  const applied = await withRollout(opened, 'bootstrap apply', options.frozen === true, (run) =>
+    workflow(run, request),
+  );
+  return reportApplied(opened, options, applied);
+}
+
+function applyRequest(opened: OpenedCluster, options: ApplyOptions): ApplyClusterRequest {
   const { io, loaded, cluster } = opened;
-  const chosen = chosenNodes(cluster, options.node);
-  const { frozen = false } = options;
-  const request: ApplyClusterRequest = {
-    ...rolloutRequest(opened, options, chosen),
-    frozen,
-    allowsOlder: options.allowOlder,
-    dropEndpoint: options.dropEndpoint,
-    force: options.force === true,
-    tasks: options.tasks,
+  const { frozen, dropEndpoint, force } = options;
+  return {
+    ...rolloutRequest(opened, options, chosenNodes(cluster, options.node)),
+    ...{ frozen, dropEndpoint, force },
+    tasks: tasksFor(options),
     onKey: keyProgress(io),
     showRendered: (rendered) => {
       io.progress('');
@@ -68,7 +82,10 @@ export async function applyOpened(
       if (!frozen) noteRendered(io, rendered);
     },
   };
-  const applied = await withRollout(opened, 'bootstrap apply', frozen, (run) => workflow(run, request));
+}
+
+function reportApplied(opened: OpenedCluster, options: ApplyOptions, applied: Applied): number {
+  const { io } = opened;
   // if there are changes, their plan lists these files
   if (!planChanges(applied.plan)) warnOfStrays(io, applied.plan);
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));

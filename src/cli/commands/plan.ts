@@ -11,11 +11,12 @@ import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { count } from '../../util/text.ts';
-import { APPLY } from '../../workflows/apply/apply.ts';
-import { planDigest, plan as planNow } from '../../workflows/apply/plan.ts';
+import { APPLY, frozenTasks, planCluster } from '../../workflows/apply/apply.ts';
+import { planDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
+import type { TasksFor } from '../../workflows/apply/task.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
-import { canKeepEmulation, keepEmulation, noDowngrade } from '../../workflows/upgrade.ts';
+import { EmulationEnds, guardEmulation, keepEmulation, noDowngrade } from '../../workflows/upgrade.ts';
 import type { ReaderOptions } from '../command-parts.ts';
 import { reportFaults } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
@@ -27,7 +28,7 @@ type PlanOptions = ApplyOptions & { readonly out?: string };
 
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
 export async function plan({ kubeconfig, ...options }: PlanOptions & ReaderOptions): Promise<number> {
-  if (kubeconfig === undefined) return planOpened(await openCluster(options), options, true);
+  if (kubeconfig === undefined) return planKeepingEmulation(await openCluster(options), options);
   const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
   reportFaults(loaded.warnings, io);
   const chosen = chosenNodes(cluster, options.node);
@@ -43,8 +44,27 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
   io.result({ ...planData(found), unreached }, () => planText(found, io, space.show(space.clusterFile)));
 }
 
-/** `plan` for a loaded cluster. @param keepsEmulation keep the downgrade to the previous minor version possible, like `apply` */
-export async function planOpened(opened: OpenedCluster, options: PlanOptions, keepsEmulation = false): Promise<number> {
+export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): TasksFor =>
+  tasks ?? (frozen ? frozenTasks(allowOlder) : APPLY);
+
+/** Keeps the downgrade to the previous minor version possible, like `apply`. */
+async function planKeepingEmulation(opened: OpenedCluster, options: PlanOptions): Promise<number> {
+  try {
+    return await planOpened(opened, { ...options, tasks: guardEmulation(tasksFor(options)) });
+  } catch (error) {
+    if (!(error instanceof EmulationEnds)) throw error;
+    // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
+    if (options.out !== undefined) throw noDowngrade(error.end, 'this plan cannot be saved');
+    const { loaded, current, said } = await checkChange(opened.space, options, (input) =>
+      keepEmulation(input, error.end),
+    );
+    opened.io.note(`${current.shown}: ${said}`);
+    return planOpened({ ...opened, loaded, cluster: loaded.cluster }, options);
+  }
+}
+
+/** `plan` for a loaded cluster. */
+export async function planOpened(opened: OpenedCluster, options: PlanOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
@@ -59,33 +79,18 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, ke
     io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
   }
   const needed = neededNodes(cluster, chosen, options.node);
-  const { dropEndpoint, out, force, frozen, tasks = APPLY } = options;
-  const mayKeep = keepsEmulation && canKeepEmulation(cluster);
-  const found = await withRun(io, { command: 'bootstrap plan' }, (run) =>
-    planNow(
-      run,
-      { space, loaded, chosen, needed, dropEndpoint, force, frozen, keepsEmulation: mayKeep },
-      rendered,
-      tasks,
-    ),
-  );
-  const { leaves } = found.plan;
-  if (leaves && mayKeep) {
-    // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
-    if (out !== undefined) throw noDowngrade(leaves, 'this plan cannot be saved');
-    const change = await checkChange(space, options, (input) => keepEmulation(input, leaves));
-    io.note(`${change.current.shown}: ${change.said}`);
-    return planOpened({ ...opened, loaded: change.loaded, cluster: change.loaded.cluster }, options);
-  }
+  const { dropEndpoint, out, force, frozen } = options;
+  const request = { space, loaded, chosen, needed, dropEndpoint, force, frozen, tasks: tasksFor(options) };
+  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request, rendered));
   if (out !== undefined) {
-    if (found.rendered !== rendered) throw cannotKeep();
+    if (found.input.rendered !== rendered) throw cannotKeep();
     const clusterDigest = planDigest(loaded, rendered.bundles);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
     io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);
   }
-  showPlan(found.plan, [...found.unreached.keys()], opened);
-  return exitStatusWithSkipped(io, found.unreached, planChanges(found.plan) ? EXIT_STATUS.difference : 0);
+  showPlan(found.plan, [...found.input.unreached.keys()], opened);
+  return exitStatusWithSkipped(io, found.input.unreached, planChanges(found.plan) ? EXIT_STATUS.difference : 0);
 }
 
 /** Old endpoints found in the cluster are only written to the cluster directory by `apply`. */

@@ -33,7 +33,7 @@ export async function rollback(options: RolloutOptions & { readonly to?: string 
     dryRun,
     show: (plan, unreached, targets) => {
       warnAboutSkipped(io, unreached);
-      if (dryRun || options.quiet || !planChanges(plan)) return;
+      if (options.quiet) return;
       io.note(planText(plan, io));
       for (const [node, revision] of targets) io.note(`${node} rolls back to revision ${revision}`);
     },

@@ -3,16 +3,18 @@ import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
-import { WITHOUT_PACKAGES } from '../../workflows/apply/apply.ts';
+import { applyCluster } from '../../workflows/apply/apply.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import {
   applyFinish,
   applyWithEmulation,
   finishUpgrade,
+  guardEmulation,
   undoUpgrade,
   upgradeTo,
   versionsAhead,
+  WITHOUT_PACKAGES,
   wayTo,
 } from '../../workflows/upgrade.ts';
 import { table } from '../output/format.ts';
@@ -63,7 +65,11 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
       (input) => upgradeTo(input, stop, isLast),
       // the version may already be in the cluster file
       (run, request, checked) =>
-        isLast && !checked.isEdit ? applyWithEmulation(run, request, options) : applyChange(run, request, checked),
+        isLast && !checked.isEdit
+          ? applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
+              applyWithEmulation(run, request, options, error),
+            )
+          : applyChange(run, request, checked),
     );
     // unreachable workers are reported, but do not stop the upgrade
     if (status !== 0 && status !== EXIT_STATUS.unreachable) return status;

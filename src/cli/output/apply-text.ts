@@ -3,7 +3,7 @@ import { podNetworkHint } from '../../health/network/probe.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, grouped, listed } from '../../util/text.ts';
-import type { Applied } from '../../workflows/apply/apply.ts';
+import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
 import { machinesIn } from './format.ts';

@@ -8,8 +8,8 @@ import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { withoutNodeName } from '../../util/wait.ts';
-import type { ApplyRequest } from '../../workflows/apply/apply.ts';
-import type { Task } from '../../workflows/apply/plan.ts';
+import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
+import type { TasksFor } from '../../workflows/apply/task.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { Io } from '../io.ts';
 import { Interrupted, parseTime, printable, reportError } from '../output/format.ts';
@@ -81,7 +81,7 @@ export interface ApplyOptions extends RolloutOptions {
   /** With `frozen`: also apply an older git commit than the last applied one. */
   readonly allowOlder?: boolean;
   /** Default: all tasks. */
-  readonly tasks?: readonly Task[] | undefined;
+  readonly tasks?: TasksFor | undefined;
   /** Another step follows, which prints the result of the command. */
   readonly isStep?: boolean;
 }

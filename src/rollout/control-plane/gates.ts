@@ -16,15 +16,12 @@ const RECENTLY_MS = 120_000;
  */
 const ELECTION_MS = 10_000;
 
-export interface ControlPlane {
+/** What the checks before a control-plane node must know about the cluster. */
+export interface Gates {
   /** All reachable control-plane nodes, including those that are not updated. */
   readonly controlPlane: readonly ManagedNode[];
   /** All control-plane nodes in the cluster file. */
   readonly nodes: readonly string[];
-}
-
-/** What the checks before a control-plane node must know about the cluster. */
-export interface Gates extends ControlPlane {
   /** The change cannot wait for new etcd members, because none can join before it is done. */
   readonly keepsMembers?: boolean | undefined;
   /** Nodes that an earlier run has started together with this one: one of them has to be first. */

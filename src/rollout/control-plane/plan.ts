@@ -6,13 +6,13 @@ import { refusalsOf, rejectAll } from '../changes/reject-changes.ts';
 import type { ClusterChange } from '../changes/rejection.ts';
 import { clusterChange } from '../changes/running.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
-import { findEmulationEnd, unknownVersions } from '../changes/versions.ts';
+import { type EmulationEnd, findEmulationEnd, unknownVersions } from '../changes/versions.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import { makePlan } from '../plan/make-plan.ts';
 import { hasOnlyBegun } from '../plan/order.ts';
-import type { ObjectChange, Plan } from '../plan/types.ts';
+import type { Plan } from '../plan/types.ts';
 import { findBlockers, planNodeChanges, type Survey, type Surveyed, type SurveyedNode, survey } from '../survey.ts';
-import { memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
+import { type MemberChanges, memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
 import type { Observer } from './observer.ts';
 
 /** The input of a plan, except for what is read from the nodes. */
@@ -25,8 +25,6 @@ export interface RolloutRequest
   readonly diff: UnifiedDiff;
   /** The API, through one of the control-plane nodes; undefined if no kube-apiserver is ready. */
   readonly api: (view: Survey['view']) => ReturnType<ClusterChange['api']>;
-  /** Changes of the API objects; undefined if no kube-apiserver responds. */
-  readonly objectChanges: (view: Survey['view']) => Promise<readonly ObjectChange[] | undefined>;
   readonly now: () => number;
   /** Ensures that the node has the desired files as a revision. @returns its number */
   readonly deliver: (node: ManagedNode) => Promise<number>;
@@ -38,14 +36,25 @@ export interface RolloutRequest
   readonly keepsMembers?: boolean;
   /** If etcd has lost its data on all nodes, a new etcd cluster is created. */
   readonly createsNewEtcd?: boolean | undefined;
-  /** If the plan ends the emulation of the previous minor, nothing is done: the caller plans again and keeps it. */
-  readonly keepsEmulation?: boolean | undefined;
+  /** Called before any other check if the plan ends the emulation of the previous minor. @throws to prevent that */
+  readonly onEmulationEnd?: (end: EmulationEnd) => void;
 }
 
-export type Planned = Awaited<ReturnType<typeof planAll>>;
+/** The plan of the control-plane nodes, and what its rollout needs. */
+export interface Planned {
+  readonly plan: Plan;
+  readonly survey: Survey;
+  /** The request's control-plane nodes, with the startup flags of their etcd members. */
+  readonly controlPlane: readonly ManagedNode[];
+  readonly members: MemberChanges;
+  /** The change may damage the etcd data: a snapshot must be taken first. */
+  readonly endangersData: boolean;
+  /** Problems that prevent changes on a machine. Each starts with the node's name. */
+  readonly obstacles: readonly string[];
+}
 
 /** Plans what `apply` would do now. @throws BootstrapError if nodes cannot be read, or `refused` in a state that `apply` cannot fix */
-export async function planAll(request: RolloutRequest, observer: Observer) {
+export async function planAll(request: RolloutRequest, observer: Observer): Promise<Planned> {
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer);
   const { situation } = found;
@@ -54,9 +63,8 @@ export async function planAll(request: RolloutRequest, observer: Observer) {
   const controlPlane = keepsMembers ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
   const leaves = findEmulationEnd(change);
-  // the caller plans again with the emulation
-  if (!isOutdated && !(leaves && request.keepsEmulation)) rejectAll(await refusalsOf(change));
-  const objects = await request.objectChanges(found.view);
+  if (leaves) request.onEmulationEnd?.(leaves);
+  if (!isOutdated) rejectAll(await refusalsOf(change));
   const nodes = controlPlane
     .filter(({ name }) => chosen.has(name))
     .map((node) => planNodeChanges(node, surveyed(found, node), now(), diff));
@@ -67,7 +75,7 @@ export async function planAll(request: RolloutRequest, observer: Observer) {
     cluster,
     situation,
     nodes,
-    objects,
+    objects: [],
     unknown,
     warnings,
     isOutdated,
@@ -88,12 +96,9 @@ export async function planAll(request: RolloutRequest, observer: Observer) {
   return {
     plan,
     survey: found,
-    /** The request's control-plane nodes, with the startup flags of their etcd members. */
     controlPlane,
     members,
-    /** The change may damage the etcd data: a snapshot must be taken first. */
     endangersData: plan.mode === 'rolling' && (plan.members.length > 0 || rewritesData(change, plan.nodes)),
-    /** Problems that prevent changes on a machine. Each starts with the node's name. */
     obstacles: plan.nodes.filter(nodeChanges).flatMap(({ node: name }) => {
       const node = named({ controlPlane }, name);
       return findBlockers(surveyed(found, node).facts, node, now()).map((what) => `${name}: ${what}`);

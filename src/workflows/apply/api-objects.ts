@@ -9,52 +9,83 @@ import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
 import type { Addon } from '../../render/cluster/addons.ts';
+import { addonWarnings } from '../../render/cluster/addons.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { type ClusterObject, type ClusterObjects, objectPath } from '../../render/cluster/object.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
-import { applyAddons } from '../../rollout/objects/addons.ts';
+import { applyAddons, planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import {
   type ApplyObjectsOptions,
   applyObjects,
   keptWarning,
   REGISTER_SECONDS,
 } from '../../rollout/objects/apply-objects.ts';
+import { diffObjects } from '../../rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
-import type { ObjectChange } from '../../rollout/plan/types.ts';
+import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
+import { describeFault } from '../../util/errors.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { Task, TaskContext, TaskInput } from './plan.ts';
 import { requirePodNetworkCheck } from './pod-network.ts';
+import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
+
+/** Undefined if no control-plane node is chosen: then no API objects change. */
+const desiredObjects = shared(({ controlPlane, loaded, rendered }) => controlPlane && objectsOf(loaded, rendered));
+
+/** Not if nothing differs, or if no API server responds and no control-plane node changes. */
+const areObjectsDue = ({ objects, nodes }: Plan): boolean => (objects ? objects.length > 0 : nodes.some(nodeChanges));
 
 /** kube-vip needs these objects before it can take the address of the API. */
-export const kubeVipObjects: Task = (found) => {
-  const desired = desiredObjects(found);
-  if (!desired || !hasKubeVip(found.loaded.cluster)) return undefined;
+export const kubeVipObjects: Task = (input) => {
+  const desired = hasKubeVip(input.loaded.cluster) ? desiredObjects(input) : undefined;
+  if (!desired) return undefined;
   const objects = kubeVipRights(desired.objects);
-  return { step: 'API objects for kube-vip', run: (site) => deliver(site, found, { objects, nodes: [] }) };
+  const run = (context: TaskContext) => deliver(context, input, { objects, nodes: [] });
+  return { step: 'API objects for kube-vip', when: areObjectsDue, run };
 };
 
 /** Everything that the cluster needs in the API. */
-export const apiObjects: Task = (found) => {
-  const desired = desiredObjects(found);
-  if (!desired) return undefined;
-  const objects = desired.objects.filter((each) => !waitsForWorkers(found, each));
-  const run = async (site: TaskContext) => {
-    const isNew = await isNewCluster(found);
+export const apiObjects: Task = (input) => {
+  const desired = desiredObjects(input);
+  return desired && planObjects(input, desired);
+};
+
+/** The API objects that publish the trusted CAs and keys. */
+export const trustObjects: Task = (input) => {
+  const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
+  const objects = desiredObjects(input)?.objects.filter(isClusterInfo);
+  return objects && planObjects(input, { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] });
+};
+
+async function planObjects(input: TaskInput, desired: ClusterObjects): Promise<PlannedTask> {
+  const { api, connections } = input;
+  const objects = desired.objects.filter((each) => !waitsForWorkers(input, each));
+  const run = async (context: TaskContext) => {
+    const isNew = await isNewCluster(input);
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {
-      await deliver(site, found, { objects: first, nodes: [] });
-      await requirePodNetworkCheck(await readyApi(found.connections), retryFor(scaled(60), site.run.signal));
+      await deliver(context, input, { objects: first, nodes: [] });
+      await requirePodNetworkCheck(await readyApi(connections), retryFor(scaled(60), context.signal));
     }
-    await deliver(site, found, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
-    const changes = found.controlPlane?.planned.plan.objects;
-    if (!changes) return;
-    const api = await readyApi(found.connections);
-    site.objects.push(...(await removeFormerRights(api, changes, retryFor(scaled(60), site.run.signal))));
+    await deliver(context, input, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
   };
-  return { step: 'API objects', run };
+  const changes = api ? (await diffObjects(api, desired)).changes : 'unknown';
+  return { step: 'API objects', objects: changes, when: areObjectsDue, run };
+}
+
+/** Removes the permissions of kube-vip when the cluster no longer uses it. */
+export const formerKubeVip: Task = async ({ api, loaded: { cluster }, chosen, connections }) => {
+  // nodes that are not updated may still need them
+  if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
+  const objects = await formerRights(api);
+  if (!objects.length) return undefined;
+  const run = async ({ results, signal }: TaskContext) =>
+    results.objects.push(
+      ...(await removeFormerRights(await readyApi(connections), objects, retryFor(scaled(60), signal))),
+    );
+  return { objects, run };
 };
 
 /** Every cluster has it, including those of kubeadm. */
@@ -62,14 +93,15 @@ const CLUSTER_INFO_PATH = '/api/v1/namespaces/kube-public/configmaps/cluster-inf
 
 /** Whether this is the first `apply`, or the first one has ended before it created the API objects. */
 async function isNewCluster({ controlPlane, connections }: TaskInput): Promise<boolean> {
-  if (controlPlane?.planned.plan.mode === 'first-boot') return true;
+  if (controlPlane?.plan.mode === 'first-boot') return true;
   const retry = retryFor(scaled(60), connections.signal);
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
 }
 
-export const coreDns: Task = (found) => {
-  const objects = desiredObjects(found)?.objects.filter((each) => waitsForWorkers(found, each)) ?? [];
-  return objects.length ? { step: 'CoreDNS', run: (site) => deliver(site, found, { objects, nodes: [] }) } : undefined;
+export const coreDns: Task = (input) => {
+  const objects = desiredObjects(input)?.objects.filter((each) => waitsForWorkers(input, each)) ?? [];
+  if (!objects.length) return undefined;
+  return { step: 'CoreDNS', when: areObjectsDue, run: (context) => deliver(context, input, { objects, nodes: [] }) };
 };
 
 /** With a load balancer on each machine, kube-proxy needs it there before its configuration changes. */
@@ -79,16 +111,8 @@ export const areWorkersFirst = ({ loadBalancer }: Pick<Cluster, 'loadBalancer'>)
 /** New CoreDNS pods get the name servers of the kubelet that starts them. */
 function waitsForWorkers({ controlPlane, workers, loaded: { cluster } }: TaskInput, { kind, name }: ClusterObject) {
   const isCoreDns = kind === 'Deployment' && name === 'coredns';
-  const isRolling = controlPlane?.planned.plan.mode === 'rolling';
+  const isRolling = controlPlane?.plan.mode === 'rolling';
   return isCoreDns && isRolling && workers.length > 0 && !areWorkersFirst(cluster);
-}
-
-/** Undefined if nothing differs, or if no API server responds and no control-plane node changes. */
-function desiredObjects({ controlPlane }: Pick<TaskInput, 'controlPlane'>): ClusterObjects | undefined {
-  if (!controlPlane) return undefined;
-  const { objects, nodes } = controlPlane.planned.plan;
-  const isDue = objects ? objects.length > 0 : nodes.some(nodeChanges);
-  return isDue ? controlPlane.request.objects : undefined;
 }
 
 /** What the cluster needs in the API, and the record of its generation. */
@@ -101,13 +125,13 @@ export function objectsOf(
 }
 
 async function deliver(
-  { run, objects }: TaskContext,
+  { run, results }: TaskContext,
   { connections }: TaskInput,
   desired: ClusterObjects,
 ): Promise<void> {
   const { changed, unregistered } = await deliverObjects(run, await readyApi(connections), desired);
   if (unregistered.length) throw notRegistered(unregistered, REGISTER_SECONDS);
-  objects.push(...changed);
+  results.objects.push(...changed);
 }
 
 export async function deliverObjects(
@@ -128,15 +152,24 @@ export async function deliverObjects(
   return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
 }
 
-export const addons: Task = (found) =>
-  desiredObjects(found) && {
+export const addons: Task = async (input) => {
+  const { api, loaded, connections, warn } = input;
+  const builtin = desiredObjects(input)?.objects;
+  if (!builtin) return undefined;
+  const files = loaded.addons();
+  rejectBuiltinObjects(files, builtin);
+  for (const fault of addonWarnings(files)) warn(describeFault(fault));
+  const objects = api ? await planAddons(api, loaded, builtin, { warn }) : [];
+  return {
     step: 'addons',
-    run: async ({ run, objects, times }) => {
-      const planned = found.controlPlane?.planned.plan.objects ?? [];
-      const api = await readyApi(found.connections);
-      objects.push(...(await deliverAddons(run, api, found.loaded.addons(), planned, times.proofSeconds)));
-    },
+    objects,
+    when: areObjectsDue,
+    run: async ({ run, results, times }) =>
+      results.objects.push(
+        ...(await deliverAddons(run, await readyApi(connections), files, objects, times.proofSeconds)),
+      ),
   };
+};
 
 /** @param planned the changes that the user has confirmed */
 export async function deliverAddons(

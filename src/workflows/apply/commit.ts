@@ -5,17 +5,25 @@ import { runProgram } from '../../machines/run-program.ts';
 import { anyApi } from '../../operation/connections.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isoSeconds } from '../../util/text.ts';
-import type { Task } from './plan.ts';
+import { always, type PlannedTask, shared, type Task, type TaskInput } from './task.ts';
 
 /** Hash and committer date in seconds, as in the output of `git log --format='%H %ct'`. */
 const COMMIT = /^([0-9a-f]{40,64}) (\d{1,12})$/;
 
 /**
- * For `--frozen`: rejects a commit that is older than the last applied one, for example because an old CI job was run again. Records
- * this one in the API before the first node changes, and for a new cluster at the end.
+ * For `--frozen`: rejects a commit that is older than the last applied one, for example because an old CI job was run again.
+ * @param allowsOlder only records it
+ * @returns tasks that record this commit in the API: before the first node changes, and at the end for a new cluster
  */
-export const commit: Task = async ({ frozen, allowsOlder, space, connections }) => {
-  if (!frozen) return undefined;
+export function gitCommitTasks(allowsOlder: boolean): readonly [before: Task, after: Task] {
+  const plan = shared((input) => planCommit(input, allowsOlder));
+  return [
+    async (input) => ({ ...(await plan(input)), onlyPrepares: true }),
+    async (input) => ({ ...(await plan(input)), warnings: [] }),
+  ];
+}
+
+async function planCommit({ space, connections }: TaskInput, allowsOlder: boolean): Promise<PlannedTask> {
   const git = (...words: readonly string[]) => runProgram(['git', '-C', space.dir, ...words]);
   const { stdout, stderr } = await git('log', '-1', '--format=%H %ct');
   const own = COMMIT.exec(stdout.toString().trim());
@@ -39,8 +47,8 @@ export const commit: Task = async ({ frozen, allowsOlder, space, connections }) 
     if (isRecorded) return;
     isRecorded = (await inApi((api) => annotateRecord(api, 'commit', own[0]))) !== undefined;
   };
-  return { always: true, prepare: record, run: record };
-};
+  return { when: always, run: record };
+}
 
 function olderCommit(own: RegExpExecArray, last: RegExpExecArray): BootstrapError {
   const [mine, theirs] = [own, last].map(

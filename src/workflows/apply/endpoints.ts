@@ -14,7 +14,6 @@ import {
   isFor,
   type Reachable,
 } from '../../health/endpoints/report.ts';
-import { findStaleDirectory, type GenerationRecords, readGenerationRecords } from '../../health/generations.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
 import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
@@ -27,7 +26,8 @@ import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import type { Task } from './plan.ts';
+import type { MissingServingCertificates } from './kubelet-certificates.ts';
+import type { Task } from './task.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
 const ADDRESS_SECONDS = scaled(60);
@@ -50,8 +50,8 @@ export const sharedAddress: Task = ({ loaded: { cluster }, rendered, connections
   holdsAddress(cluster)
     ? {
         step: 'waiting for the address of the API',
-        run: async ({ run, objects }) => {
-          if (!objects.length) return;
+        run: async ({ run, results }) => {
+          if (!results.objects.length) return;
           const { nodeClients } = connections;
           const place = apiPlace(cluster);
           const [why] = await endpointFailure(place, nodeClients, rendered.identities, signal, ADDRESS_SECONDS);
@@ -73,13 +73,14 @@ interface ResolveEndpointsInput {
   readonly drop?: string | undefined;
 }
 
-export interface ResolvedEndpoints {
+/** The rendered files, completed with what only the nodes know. */
+export interface DesiredState {
   readonly rendered: RenderedDirectory;
   readonly connections: Connections;
   /** Undefined if no control-plane node is updated, or none has ever run. */
   readonly endpoints: EndpointReport | undefined;
-  /** The generation records on the control-plane nodes, if they were read. */
-  readonly records?: GenerationRecords;
+  /** Set if API servers must not verify the certificates of kubelets yet: why not, and the state in which they do. */
+  readonly unverified?: { readonly uncertified: MissingServingCertificates; readonly later: DesiredState };
 }
 
 /** Maximum number of workers to check if no endpoint is removed: the oldest ones, which are most likely to use previous endpoints. */
@@ -101,7 +102,7 @@ export async function resolveFromNodes(
     ...input
   }: ResolveEndpointsInput & { readonly space: Workspace; readonly frozen?: boolean | undefined },
   again: (known: FromNodes) => Promise<RenderedDirectory>,
-): Promise<ResolvedEndpoints> {
+): Promise<DesiredState> {
   const { cluster, connections } = input;
   const nodes = frozen ? [...connections.controlPlane, ...connections.workers] : [];
   const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
@@ -120,7 +121,7 @@ export function resolveEndpoints(
   { signal, step }: Run,
   { cluster, connections, rendered, chosen, drop }: ResolveEndpointsInput,
   again: (endpoints: Endpoints) => Promise<RenderedDirectory>,
-): Promise<ResolvedEndpoints> {
+): Promise<DesiredState> {
   return step('finding the clients of the API', async () => {
     if (!connections.controlPlane.length) {
       if (drop === undefined) return { rendered, connections, endpoints: undefined };
@@ -128,16 +129,12 @@ export function resolveEndpoints(
       throw new BootstrapError('usage', message);
     }
     // in parallel, so that both share the same request to each node
-    const [{ records }, controlPlane] = await Promise.all([
-      readGenerationRecords(connections.controlPlane),
+    const [controlPlane] = await Promise.all([
       reachableAt(connections),
       ...connections.controlPlane.map((node) => connections.observer.refresh(node)),
     ]);
-    // for a stale cluster directory, the plan explains why nothing may change
-    const unresolved = { rendered, connections, endpoints: undefined, records };
-    if (findStaleDirectory(rendered.trust, [...records.values()])) return unresolved;
     const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
-    if (!hasRun && drop === undefined) return unresolved;
+    if (!hasRun && drop === undefined) return { rendered, connections, endpoints: undefined };
     const known = knownTo(rendered, cluster);
     rejectPartialChange(controlPlane, chosen, known.current);
     const api = await readyApi(connections).catch(() => undefined);
@@ -149,7 +146,7 @@ export function resolveEndpoints(
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await again(settled);
     const changed = withDesiredFiles(connections, fresh.bundles);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
-    return { rendered: fresh, connections: changed, endpoints, records };
+    return { rendered: fresh, connections: changed, endpoints };
   });
 }
 

@@ -6,20 +6,33 @@ import type { NodeImages } from '../../machines/agent.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Run } from '../../operation/run.ts';
 import { imagesByNode } from '../../render/images.ts';
-import type { NodePlan } from '../../rollout/plan/types.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../util/text.ts';
-import type { Task } from './plan.ts';
+import type { ChangingNode, PlannedTask, Task, TaskInput } from './task.ts';
 
 /** Copies the images of a bundle to the nodes, and pulls those of all pods that will start, before any old pod stops. */
-export const images: Task = async (found, earlier) => {
-  const { changing, machines, loaded, unprovisioned, isStale, onlyFiles } = found;
-  const { cluster, context, addons } = loaded;
-  const isNew = new Set([...unprovisioned, ...earlier.flatMap(({ newMachines = [] }) => newMachines)]);
+export const images: Task = (input, earlier) => {
+  const { cluster, context, addons } = input.loaded;
+  const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
+  const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
+  return planImages(input, imagesByNode(cluster, context, addons()), isNew, bundle);
+};
+
+/** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
+export const podImages: Task = (input) => {
+  const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
+  return planImages(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
+};
+
+/** @param isNew machines that run no pods yet */
+async function planImages(
+  { changing, machines }: TaskInput,
+  needed: (node: string) => readonly string[],
+  isNew: ReadonlySet<string>,
+  bundle: OfflineBundle | undefined,
+): Promise<PlannedTask> {
   const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
-  const bundle = isStale || onlyFiles || !cluster.bundle ? undefined : openOfflineBundle(cluster.bundle.file);
-  const needed = onlyFiles ? imagesOfPods(starting) : imagesByNode(cluster, context, addons());
   const checkNode = async (node: ManagedNode) => {
     const look = await node.agent.images(needed(node.name), node.node.kubelet.criSocket);
     return { node, look, copied: look.missing.filter((image) => bundle?.has(image, look.architecture)) };
@@ -43,7 +56,8 @@ export const images: Task = async (found, earlier) => {
         data: { images: copies.map(({ node, copied }) => ({ node: node.name, images: copied })) },
       },
     }),
-    prepare: async ({ run }) => {
+    onlyPrepares: true,
+    run: async ({ run }) => {
       // again, because a container runtime may have been installed
       const copyTo = async ({ node }: (typeof copies)[number]) =>
         copyImages(run, bundle, await checkNode(node), needed);
@@ -55,7 +69,7 @@ export const images: Task = async (found, earlier) => {
       );
     },
   };
-};
+}
 
 /** Copies images to a node and imports them. */
 async function copyImages(
@@ -73,11 +87,6 @@ async function copyImages(
   run.waiting(`${node.name}: importing images`);
   await node.packages.importImages(bundle.index(copied), needed(node.name), node.node.kubelet.criSocket);
   run.note(`${count(copied.length, 'image')} imported (${total})`, node.name);
-}
-
-export interface ChangingNode {
-  readonly node: ManagedNode;
-  readonly plan: NodePlan;
 }
 
 /** The kubelet may have its own credentials for a registry; crictl has none. */
@@ -115,12 +124,6 @@ export async function pullImages(machines: readonly ChangingNode[], warn: (text:
 
 const silentRuntime = ({ name, node }: ManagedNode, problem: string): string =>
   `${name}: the container runtime does not respond at ${node.kubelet.criSocket}: ${problem}`;
-
-/** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
-function imagesOfPods(starting: readonly ChangingNode[]): (node: string) => readonly string[] {
-  const byNode = new Map(starting.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
-  return (node) => byNode.get(node) ?? [];
-}
 
 /** The images of pods that will start. */
 function startingImages({ node: { bundle }, plan }: ChangingNode): readonly string[] {

@@ -17,12 +17,17 @@ import { PORTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
 import { type Running, runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { approve, type KubeletRequest, kubeletRequests, requestName } from '../../rollout/objects/kubelet-requests.ts';
+import { planChanges } from '../../rollout/plan/has-changes.ts';
+import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type JsonMap, numberAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
-import type { ResolvedEndpoints } from './endpoints.ts';
+import type { DesiredState } from './endpoints.ts';
+import { podImages } from './images.ts';
+import { controlPlaneNodes } from './node-tasks.ts';
+import { always, type PlannedTask, type Task, type TaskInput } from './task.ts';
 
 /** By node: why a kube-apiserver that verifies kubelet certificates could not connect to its kubelet. */
 export type MissingServingCertificates = ReadonlyMap<string, string>;
@@ -34,9 +39,9 @@ export type MissingServingCertificates = ReadonlyMap<string, string>;
  */
 export async function withoutEarlyChecks(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
-  resolved: ResolvedEndpoints,
+  resolved: DesiredState,
   signal: AbortSignal,
-): Promise<ResolvedEndpoints & { readonly uncertified: MissingServingCertificates }> {
+): Promise<DesiredState> {
   const { connections, rendered } = resolved;
   const begins =
     cluster.checksKubelets && connections.controlPlane.some(({ bundle }) => checksKubelets(runningWith(bundle)));
@@ -45,13 +50,13 @@ export async function withoutEarlyChecks(
   const uncertified = isNew
     ? await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal)
     : new Map();
-  if (!uncertified.size) return { ...resolved, uncertified };
+  if (!uncertified.size) return resolved;
   const { bundles } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
   return {
     ...resolved,
     rendered: { ...rendered, bundles },
     connections: withDesiredFiles(connections, bundles),
-    uncertified,
+    unverified: { uncertified, later: resolved },
   };
 }
 
@@ -110,13 +115,26 @@ async function refusalOf(way: () => Promise<Reach>, ca: string, { host }: HostPo
   }
 }
 
-/** The warning that kube-apiservers will restart again later. */
-export function laterChecks(uncertified: MissingServingCertificates): readonly string[] {
-  const nodes = [...uncertified.keys()].join(', ');
+/** Lets the API servers verify the certificates of kubelets, once all nodes have one. */
+export const verifyKubelets: Task = ({ unverified, connections, rendered }) => {
+  if (!unverified) return undefined;
   const what =
     'kube-apiserver will restart again to verify kubelet certificates, once all nodes have one from the cluster CA';
-  return nodes ? [`${what}; nodes without one: ${nodes}`] : [];
-}
+  return {
+    warnings: [`${what}; nodes without one: ${[...unverified.uncertified.keys()].join(', ')}`],
+    when: always,
+    run: async ({ run, plan, results, runMore }) => {
+      const due = new Set([...results.revisions.keys(), ...results.approved]);
+      const wait = () => awaitCertified(run, connections, rendered.identities, due);
+      // without a confirmed change, the next plan shows that kube-apiservers can start to verify them
+      results.uncertified = planChanges(plan)
+        ? await run.step('checking the certificates of kubelets', wait)
+        : unverified.uncertified;
+      warnOfUncertified(run, results.uncertified);
+      if (!results.uncertified.size) await runMore(unverified.later, [podImages, controlPlaneNodes]);
+    },
+  };
+};
 
 /** What to do about a node without a valid serving certificate. */
 export const SERVING_CERTIFICATE_HINT =
@@ -134,8 +152,39 @@ export function warnOfUncertified({ warn }: Pick<Run, 'warn'>, uncertified: Miss
 export const awaitedCertificates = (api: ApiClient, cluster: Cluster, pki: Pki): Promise<readonly KubeletRequest[]> =>
   kubeletRequests(api, pkiInventory(cluster, pki.endpoints));
 
+/** Approves the serving certificates that kubelets request, without showing them in the plan. */
+export function approveRenewals({ loaded: { cluster }, connections, rendered }: TaskInput): PlannedTask | undefined {
+  if (!connections.controlPlane.length) return undefined;
+  return {
+    step: 'approving certificates of kubelets',
+    when: ({ objects = [] }) => cluster.common.kubelet.serverCertificates || objects.some((each) => each.isApproval),
+    run: async ({ run, results }) => {
+      const approved = await approveCertificates(run, cluster, connections, rendered.identities);
+      results.objects.push(...approved.map(requestName));
+      results.approved.push(...approved.map(({ node }) => node));
+    },
+  };
+}
+
+/** Like `approveRenewals`, and the plan shows the requests that exist already. */
+export const approveKubelets: Task = async (input) => {
+  const { api, loaded, rendered } = input;
+  const requests = api ? await awaitedCertificates(api, loaded.cluster, rendered.identities) : [];
+  const objects = requests
+    .filter(({ problem }) => problem === undefined)
+    .map(
+      (each): ObjectChange => ({
+        kind: 'change',
+        object: requestName(each),
+        fields: ['status.conditions'],
+        isApproval: true,
+      }),
+    );
+  return { ...approveRenewals(input), objects };
+};
+
 /** Approves valid certificate requests of kubelets and warns about the others. @returns the approved requests */
-export async function approveCertificates(
+async function approveCertificates(
   { onEvent, signal, warn }: Run,
   cluster: Cluster,
   connections: Connections,
@@ -161,7 +210,7 @@ export async function approveCertificates(
 const SHOWN_SECONDS = scaled(30);
 
 /** @param due nodes that have just received a certificate, or are about to. @returns nodes without one */
-export async function awaitCertified(
+async function awaitCertified(
   { signal, waiting }: Run,
   connections: Connections,
   pki: Pki,

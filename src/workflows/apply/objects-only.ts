@@ -18,7 +18,7 @@ import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { deliverAddons, deliverObjects, objectsOf } from './api-objects.ts';
-import type { ApplyRequest } from './apply.ts';
+import type { ApplyRequest } from './run-tasks.ts';
 
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
   readonly dryRun: boolean;

@@ -2,10 +2,10 @@ import { revisionsWithRemovedTrust } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { count, grouped } from '../../util/text.ts';
-import type { Task } from './plan.ts';
+import type { Task } from './task.ts';
 
 /** Deletes revisions that contain a CA or key that is no longer trusted. */
-export const oldRevisions: Task = ({ rendered, surveyed, changing, connections, isStale }) => {
+export const oldRevisions: Task = ({ rendered, surveyed, changing, connections }) => {
   const replaced = new Set(changing.map(({ node }) => node.name));
   const due = new Map(
     [...surveyed].flatMap(([name, { facts, contents }]) => {
@@ -14,7 +14,7 @@ export const oldRevisions: Task = ({ rendered, surveyed, changing, connections, 
       return found.length ? [[name, found] as const] : [];
     }),
   );
-  if (isStale || !due.size) return undefined;
+  if (!due.size) return undefined;
   const text = (numbers: readonly number[]) => `revision${numbers.length === 1 ? '' : 's'} ${numbers.join(', ')}`;
   return {
     step: 'deleting old revisions',

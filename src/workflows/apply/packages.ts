@@ -25,20 +25,35 @@ import { BootstrapError } from '../../util/errors.ts';
 import { jsonText, textAt } from '../../util/json.ts';
 import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
 import { checkResult, withoutNodeName } from '../../util/wait.ts';
-import type { PlannedTask, Task, TaskContext, TaskInput } from './plan.ts';
 import { drain } from './removed-nodes.ts';
+import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 
-/** Installs and upgrades kubelets and container runtimes (spec.packages). */
-export const packages: Task = (found) => plan(found, () => true);
+/** Downloads kubelets and container runtimes (spec.packages), and installs them on machines that lack one of the two. */
+export const newPackages: Task = (input) => planDownloads(input, () => true);
 
-/** Installs them only on machines that lack one of the two. */
-export const missingPackages: Task = (found) => plan(found, lacksKubeletOrRuntime);
+/** Like `newPackages`, but only for machines that lack one of the two. */
+export const missingPackages: Task = (input) => planDownloads(input, lacksKubeletOrRuntime);
 
-async function plan(found: TaskInput, isDue: (change: PackageChange) => boolean): Promise<PlannedTask | undefined> {
-  const { connections, machines, force, signal, isStale } = found;
-  const { cluster } = found.loaded;
+/** Upgrades the packages that `newPackages` has downloaded. */
+export const upgradedPackages: Task = async (input) => {
+  const changes = (await packageChanges(input))?.changes.filter((change) => !lacksKubeletOrRuntime(change));
+  if (!changes?.length) return undefined;
+  return {
+    step: 'kubelets and container runtimes',
+    run: async (context) => {
+      await upgradePackages(context, input, changes);
+      await deleteCopies(machinesOf(input.connections, changes));
+    },
+  };
+};
+
+const deleteCopies = (machines: readonly Machine[]) =>
+  mapConcurrent(machines, async ({ node, change }) => change.files.length && node.packages?.clear());
+
+/** Compares the installed packages with the cluster file. `runtimes`: the desired containerd version by node, '' if unknown */
+const packageChanges = shared(async ({ connections, machines, signal, loaded: { cluster } }) => {
   const { packages: settings } = cluster;
-  if (!settings || isStale) return undefined;
+  if (!settings) return undefined;
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const obstacles: string[] = [];
   const runtimes = new Map<string, string>();
@@ -62,7 +77,19 @@ async function plan(found: TaskInput, isDue: (change: PackageChange) => boolean)
     if (usesContainerd(machine)) runtimes.set(node, runtime);
     return [{ node, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
-  const changes = all.flat().filter(isDue);
+  return { changes: all.flat(), settings, obstacles, runtimes, api };
+});
+
+async function planDownloads(
+  input: TaskInput,
+  isDue: (change: PackageChange) => boolean,
+): Promise<PlannedTask | undefined> {
+  const found = await packageChanges(input);
+  if (!found) return undefined;
+  const { settings, obstacles, runtimes, api } = found;
+  const { connections, force, signal } = input;
+  const { cluster } = input.loaded;
+  const changes = found.changes.filter(isDue);
   if (!changes.length) return obstacles.length ? { obstacles } : undefined;
   const drained = await mapConcurrent(changes, async ({ node, drains }) => ({
     node,
@@ -97,7 +124,8 @@ async function plan(found: TaskInput, isDue: (change: PackageChange) => boolean)
       },
     },
     newMachines: changes.filter(lacksKubeletOrRuntime).map(({ node }) => node),
-    prepare: async ({ run }) => {
+    onlyPrepares: true,
+    run: async ({ run }) => {
       await preparePackages(run, cluster, settings, changes, connections);
       // the plan could not know which version the repositories of these machines have
       const unknown = machinesOf(connections, changes).filter(({ node }) => runtimes.get(node.name) === '');
@@ -106,11 +134,6 @@ async function plan(found: TaskInput, isDue: (change: PackageChange) => boolean)
         return [node.name, installed?.versions.containerd ?? ''] as const;
       });
       for (const warning of containerdWarnings(cluster, versions)) run.warn(warning);
-    },
-    run: async (site) => {
-      await upgradePackages(site, found, changes);
-      const copied = machinesOf(connections, changes).filter(({ change }) => change.files.length);
-      await mapConcurrent(copied, async ({ node }) => node.packages?.clear());
     },
   };
 }
@@ -185,6 +208,7 @@ async function preparePackages(
       run.note(`has ${change.programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),
   );
+  await deleteCopies(bare);
 }
 
 /**
@@ -192,15 +216,15 @@ async function preparePackages(
  * node does not become ready, its previous version is reinstalled and the upgrade stops.
  */
 async function upgradePackages(
-  { run, context, times }: TaskContext,
+  context: TaskContext,
   { connections: all, controlPlane, loaded, force = false }: TaskInput,
   changes: readonly PackageChange[],
 ): Promise<void> {
+  const { run, times } = context;
   const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
   // with the flags that their etcd members were started with
-  const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.request.controlPlane }) };
-  const due = machinesOf(connections, changes).filter(({ change }) => !lacksKubeletOrRuntime(change));
-  if (!due.length) return;
+  const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
+  const due = machinesOf(connections, changes);
   const held = await heldBack(await readyApi(connections), due);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
   const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);

@@ -7,13 +7,12 @@ import { withoutPodNetwork } from '../../health/network/probe.ts';
 import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/network/problems.ts';
 import { hasSchedulableNode, isSchedulable } from '../../health/schedulable.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
-import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, listAt } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../../util/wait.ts';
-import type { Applied, ApplyRequest } from './apply.ts';
+import { always, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
 const GIVE_UP_SECONDS = scaled(120);
@@ -31,8 +30,17 @@ async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boo
   return withoutPodNetwork(listAt(nodes, 'items').filter(isMap)).length > 0;
 }
 
+/** Waits until the pods of a new cluster can run, and finds out whether there is a node for them. */
+export const podNetwork: Task = (input) => ({
+  when: always,
+  run: async (context) => {
+    context.results.lacksPodNetwork = await awaitPodNetwork(context, input);
+    context.results.lacksSchedulableNode = await lacksSchedulableNode(input.loaded.cluster, input.connections);
+  },
+});
+
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
-export async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
+async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
   if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
   const list = async () => (await readyApi(connections, 0)).list('/api/v1/nodes', { signal: connections.signal });
   return list().then(
@@ -46,11 +54,9 @@ export async function lacksSchedulableNode(cluster: Cluster, connections: Connec
  * @returns whether there is no pod network and the cluster file does not install one
  * @throws BootstrapError `failed` with each problem
  */
-export async function awaitPodNetwork(
-  run: Run,
-  { loaded, chosen, times }: Pick<ApplyRequest, 'loaded' | 'chosen' | 'times'>,
-  connections: Connections,
-  { plan }: Pick<Applied, 'plan'>,
+async function awaitPodNetwork(
+  { run, times, plan }: TaskContext,
+  { loaded, chosen, connections }: TaskInput,
 ): Promise<boolean> {
   const { cluster } = loaded;
   const isFirstBoot = plan.mode === 'first-boot';

@@ -7,7 +7,7 @@ import { readRecipients } from '../../pki/store.ts';
 import { planServed, publishServed, type WantedServed } from '../../publish/serve/published.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count, textsByName } from '../../util/text.ts';
-import type { PlannedTask, Task, TaskInput } from './plan.ts';
+import { always, type PlannedTask, type Task, type TaskInput } from './task.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
 export const publishedPods: Task = (found) => publish(found, found.chosen);
@@ -15,16 +15,21 @@ export const publishedPods: Task = (found) => publish(found, found.chosen);
 /** Only renews the certificate of `bootstrap serve`. */
 export const serverCertificate: Task = (found) => publish(found, new Set());
 
+/** Like `publishedPods`, but does not create the folder. */
+export const publishedIntoVolume: Task = (input) => {
+  const { space, loaded, rendered } = input;
+  const root = join(space.dir, 'serve');
+  if (!wantedServed(loaded.cluster, rendered) || existsSync(root)) return publish(input, input.chosen);
+  const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
+  throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
+};
+
 const DO = { start: 'starts', restart: 'is replaced', stop: 'stops' } as const;
 
 /** @param chosen nodes whose pods may change */
-function publish({ space, loaded, rendered, frozen }: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
+function publish({ space, loaded, rendered }: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
   const root = join(space.dir, 'serve');
   const served = wantedServed(loaded.cluster, rendered);
-  if (frozen && served && !existsSync(root)) {
-    const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
-    throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
-  }
   const wanted = served && { ...served, recipients: readRecipients(join(space.dir, 'pki')) };
   const changes = planServed(root, wanted, chosen);
   const write = async (nodes: ReadonlySet<string>) => {
@@ -37,7 +42,7 @@ function publish({ space, loaded, rendered, frozen }: TaskInput, chosen: Readonl
   });
   return {
     // the certificate of the server may have changed
-    always: true,
+    when: always,
     ...(changes.length && {
       part: {
         label: 'by URL',
@@ -51,7 +56,7 @@ function publish({ space, loaded, rendered, frozen }: TaskInput, chosen: Readonl
     }),
     run: () => write(chosen),
     // updated nodes poll the URL already
-    afterFailure: ({ revisions }) => write(new Set(revisions.keys())),
+    afterFailure: ({ results }) => write(new Set(results.revisions.keys())),
   };
 }
 

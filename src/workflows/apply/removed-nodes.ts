@@ -18,26 +18,31 @@ import type { PlanPart } from '../../rollout/plan/types.ts';
 import { type JsonMap, textsAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
-import type { Task, TaskContext, TaskInput } from './plan.ts';
+import type { Task, TaskContext, TaskInput } from './task.ts';
+
+interface Removal {
+  /** Nodes that were just removed from the cluster file, with their SSH settings. */
+  readonly removed: readonly ClusterNode[];
+  /** Their machines are reset afterwards. */
+  readonly willReset: boolean;
+}
 
 /** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */
-export const removedNodes: Task = (found) => planRemoval(found, true);
-
-/** Like `removedNodes`, for machines that are reset afterwards. */
-export const nodesToReset: Task = (found) => planRemoval(found, false);
-
-async function planRemoval(found: TaskInput, willStay: boolean) {
-  const { controlPlane, loaded, chosen, rendered, isStale } = found;
-  const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
-  const api = isStale || !isWhole ? undefined : await controlPlane?.request.api(controlPlane.planned.survey.view);
-  const names = api ? await listRemovedNodes(api, rendered.former) : [];
-  if (!names.length && !controlPlane?.planned.members.leaving.length) return undefined;
-  return {
-    step: 'removing nodes from the cluster',
-    ...(names.length && { part: removalPart(names) }),
-    run: (site: TaskContext) => removeNodes(site, found, names, willStay),
+export const removalTask =
+  (removal: Removal): Task =>
+  async (input) => {
+    const { api, controlPlane, loaded, chosen, rendered } = input;
+    const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
+    const names = api && isWhole ? await listRemovedNodes(api, rendered.former) : [];
+    if (!names.length && !controlPlane?.members.leaving.length) return undefined;
+    return {
+      step: 'removing nodes from the cluster',
+      ...(names.length && { part: removalPart(names) }),
+      run: (context) => removeNodes(context, { ...input, ...removal }, names),
+    };
   };
-}
+
+export const removedNodes = removalTask({ removed: [], willReset: false });
 
 const REMOVAL = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
 
@@ -59,41 +64,38 @@ export async function listRemovedNodes(
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
-async function removeNodes(
-  site: TaskContext,
-  found: TaskInput,
-  nodes: readonly string[],
-  willStay: boolean,
-): Promise<void> {
-  const { run, times } = site;
-  const { connections, controlPlane, force = false, loaded } = found;
+async function removeNodes(context: TaskContext, input: TaskInput & Removal, nodes: readonly string[]): Promise<void> {
+  const { run, times } = context;
+  const { connections, controlPlane, force = false, loaded, willReset } = input;
   const { signal } = run;
   const api = await readyApi(connections);
   for (const node of nodes) {
     const unended = await drain(run, api, node, { seconds: times.proofSeconds, force });
     if (unended.length) run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
   }
-  for (const member of controlPlane?.planned.members.leaving ?? []) await removeMember(site, found, member);
+  for (const member of controlPlane?.members.leaving ?? []) await removeMember(context, input, member);
   for (const node of nodes) {
     const object = await api.get(nodePath(node.toLowerCase())).catch(() => undefined);
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
-    if (willStay) run.warn(...cleanupWarning(node, object, loaded.cluster.loadBalancer.type === 'haproxy-keepalived'));
+    if (!willReset)
+      run.warn(...cleanupWarning(node, object, loaded.cluster.loadBalancer.type === 'haproxy-keepalived'));
   }
 }
 
 /** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
-async function removeMember({ run, context }: TaskContext, found: TaskInput, member: EtcdMemberView): Promise<void> {
-  const node = member.healthy ? machineOf(found, member) : undefined;
+async function removeMember(context: TaskContext, input: TaskInput & Removal, member: EtcdMemberView): Promise<void> {
+  const { run } = context;
+  const node = member.healthy ? machineOf(input, member) : undefined;
   if (!node) return removeEtcdMember(context, member);
   const { name } = node;
-  const cluster = { ...found.loaded.cluster, nodes: [], workers: [node] };
+  const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
   await withTransports(
     run,
     { cluster, machines: new Set([name]), needed: new Set() },
     async (transports, unreachable) => {
       const transport = unreachable.has(name) ? undefined : transports.get(name);
-      const agent = transport && openAgent(transport, { packageDir: found.space.packageDir, signal: run.signal });
+      const agent = transport && openAgent(transport, { packageDir: input.space.packageDir, signal: run.signal });
       if (!agent || !(await runsMember(agent, member))) {
         const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
         run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
@@ -112,7 +114,7 @@ async function removeMember({ run, context }: TaskContext, found: TaskInput, mem
 }
 
 /** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */
-function machineOf({ removed = [], loaded }: TaskInput, { name, peerUrls: [url = ''] }: EtcdMemberView) {
+function machineOf({ removed, loaded }: TaskInput & Removal, { name, peerUrls: [url = ''] }: EtcdMemberView) {
   const [first] = loaded.cluster.controlPlaneNodes;
   const host = parseEtcdUrl(url)?.host;
   const isIts = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);

@@ -15,7 +15,7 @@ import { isList, isMap, type Json, textAt } from '../../util/json.ts';
 import { log } from '../../util/log.ts';
 import { holdsKey } from '../../util/secret.ts';
 import { packFiles, type TarFile, unpackFiles } from '../../util/tar.ts';
-import type { Task } from './plan.ts';
+import { always, type Task } from './task.ts';
 
 /** A Secret, because the cluster file can contain passwords. */
 const OBJECT = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
@@ -41,7 +41,7 @@ export const storedDirectory: Task = ({ space, loaded: { cluster }, connections 
       log('info', 'the cluster file was not stored in the API'),
     );
   };
-  return { always: true, run };
+  return { when: always, run };
 };
 
 /** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */

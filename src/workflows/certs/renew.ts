@@ -1,10 +1,11 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { withChange } from '../../operation/change.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { type Connections, withConnections, withDesiredFiles } from '../../operation/connections.ts';
+import { type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import { machinesFor } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -15,8 +16,14 @@ import type { FileChange, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type Applied, type ApplyRequest, applyConnected, RENEW } from '../apply/apply.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
+import { podImages } from '../apply/images.ts';
+import { approveRenewals } from '../apply/kubelet-certificates.ts';
+import { controlPlaneFiles, generation, snapshot, wholeFirstBoot, workers } from '../apply/node-tasks.ts';
+import { oldRevisions } from '../apply/old-revisions.ts';
+import { serverCertificate } from '../apply/published-pods.ts';
+import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
+import type { TaskList } from '../apply/task.ts';
 
 interface RenewalRequest extends Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
   readonly space: Workspace;
@@ -34,7 +41,7 @@ export const renewCertificates = ({ space, loaded, ...options }: RenewalRequest)
 /** Does not renew other certificates that expire soon. Every rendering command renews those that no longer match the configuration. */
 const ONLY_CHOSEN = { renewBefore: 0 };
 
-interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed' | 'onlyFiles' | 'tasks'> {
+interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed'> {
   readonly showRenewed: (renewed: RenderedDirectory) => void;
 }
 
@@ -43,6 +50,20 @@ export interface AppliedRenewal extends Applied {
   /** Nodes on which `bootstrap apply` would change more than certificates. */
   readonly pending: readonly string[];
 }
+
+/** What `certs renew --apply` does, in this order. */
+const RENEW: TaskList = [
+  () => ({ check: rejectOtherChanges }),
+  wholeFirstBoot,
+  podImages,
+  generation,
+  snapshot,
+  controlPlaneFiles,
+  workers,
+  oldRevisions,
+  serverCertificate,
+  approveRenewals,
+];
 
 /**
  * Renews certificates and installs only them on the nodes. A timer must be able to do this after an upgrade of bootstrap that
@@ -57,7 +78,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
   showRenewed(renewed);
   const again = (endpoints: Endpoints) => renderClusterDirectory(space, loaded, { onKey, endpoints, ...ONLY_CHOSEN });
   const machines = machinesFor(cluster, chosen);
-  return withConnections(run, { space, cluster, rendered: renewed, needed, machines }, async (connections) => {
+  return withChange(run, { space, cluster, rendered: renewed, needed, machines }, async (connections, change) => {
     const pending = new Set<string>();
     await run.step('reading the nodes', () =>
       mapConcurrent(managed(connections, chosen), async (node) => {
@@ -67,17 +88,14 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
     );
     const deployed = new Set([...chosen].filter((name) => !pending.has(name)));
     if (!deployed.size) throw notDeployed();
-    const resolve = async () => {
-      const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
-      const bundles = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
-        const bundle = (await renewedFiles(node)) ?? node.bundle;
-        if (!hasSameFiles(bundle, node.bundle)) pending.add(node.name);
-        return bundle;
-      });
-      return { ...resolved, connections: withDesiredFiles(resolved.connections, bundles) };
-    };
-    const only = { chosen: deployed, check: rejectOtherChanges, onlyFiles: true, tasks: RENEW };
-    const applied = await applyConnected(run, { ...request, ...only }, connections, renewed, resolve);
+    const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
+    const bundles = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
+      const bundle = (await renewedFiles(node)) ?? node.bundle;
+      if (!hasSameFiles(bundle, node.bundle)) pending.add(node.name);
+      return bundle;
+    });
+    const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, bundles) };
+    const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
     return { ...applied, renewed, pending: [...pending].sort() };
   });
 }

@@ -178,7 +178,7 @@ export function withEtcd<T>(
   };
   const target = { space, cluster, rendered, needed: new Set<string>() };
   if (!isChange) return withConnections(run, target, async (connections) => work(await open(connections)));
-  return withChange(run, { ...target, locks: NO_LOCKS }, async (connections, record) => {
+  return withChange(run, { ...target, locks: NO_LOCKS }, async (connections, { record }) => {
     const etcd = await open(connections);
     return record(() => work(etcd));
   });

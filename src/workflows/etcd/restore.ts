@@ -58,7 +58,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
-  return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, record) => {
+  return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, { record }) => {
     const nodes = connections.controlPlane;
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));

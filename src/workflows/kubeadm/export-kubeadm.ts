@@ -4,8 +4,9 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at } from '../../config/tree.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
+import { withChange } from '../../operation/change.ts';
 import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { readyApi, withConnections, withDesiredFiles } from '../../operation/connections.ts';
+import { readyApi, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -20,10 +21,14 @@ import { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, mapOf, textAt, withEntries } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import { deliverObjects, objectsOf } from '../apply/api-objects.ts';
-import { type Applied, type ApplyRequest, applyConnected, ROLL_BACK } from '../apply/apply.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
+import { podImages } from '../apply/images.ts';
+import { approveRenewals, withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
+import { controlPlaneFiles, wholeFirstBoot, workers } from '../apply/node-tasks.ts';
+import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
+import { always, type PlannedTask, type TaskContext, type TaskInput, type TaskList } from '../apply/task.ts';
 
-interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'onlyFiles' | 'tasks'> {
+interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
   readonly onKey: RenderDirectoryOptions['onKey'];
 }
 
@@ -39,31 +44,34 @@ export async function exportToKubeadm(run: Run, request: ExportRequest): Promise
     renderClusterDirectory(space, loaded, { onKey }),
   );
   rejectUnsupported(cluster, rendered.identities);
-  return withConnections(run, { space, cluster, rendered, needed: chosen, machines: chosen }, async (connections) => {
-    const resolve = async () => {
-      const again = async () => rendered;
-      const resolved = await resolveEndpoints(run, { cluster, connections, rendered, chosen }, again);
-      const bundles = kubeadmFiles(loaded, rendered);
-      return { ...resolved, connections: withDesiredFiles(resolved.connections, bundles) };
-    };
-    const applied = await applyConnected(
-      run,
-      { ...request, onlyFiles: true, tasks: ROLL_BACK },
-      connections,
-      rendered,
-      resolve,
-    );
+  return withChange(
+    run,
+    { space, cluster, rendered, needed: chosen, machines: chosen },
+    async (connections, change) => {
+      const resolved = await resolveEndpoints(run, { cluster, connections, rendered, chosen }, async () => rendered);
+      const desired = await withoutEarlyChecks(loaded, resolved, run.signal);
+      const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(loaded, desired.rendered));
+      return runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
+    },
+  );
+}
+
+/** What `export kubeadm` does, in this order. */
+const EXPORT: TaskList = [wholeFirstBoot, podImages, controlPlaneFiles, workers, approveRenewals, kubeadmObjects];
+
+/** What kubeadm reads in the API. */
+function kubeadmObjects({ loaded, rendered, connections }: TaskInput): PlannedTask {
+  const run = async ({ run, results }: TaskContext) => {
     const api = await readyApi(connections);
-    const objects = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
-    const changed = await run.step('kubeadm-config', async () => {
-      for (const { name, kubelet } of allNodes(cluster)) {
-        const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
-        await patchObject(api, nodePath(name), { metadata: { annotations } }, retryFor(30, run.signal));
-      }
-      return deliverObjects(run, api, { objects: objects.map((each) => completeConfig(each, loaded)), nodes: [] });
-    });
-    return { ...applied, objects: [...applied.objects, ...changed.changed] };
-  });
+    for (const { name, kubelet } of allNodes(loaded.cluster)) {
+      const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
+      await patchObject(api, nodePath(name), { metadata: { annotations } }, retryFor(30, run.signal));
+    }
+    const configs = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
+    const objects = configs.map((each) => completeConfig(each, loaded));
+    results.objects.push(...(await deliverObjects(run, api, { objects, nodes: [] })).changed);
+  };
+  return { step: 'kubeadm-config', when: always, run };
 }
 
 function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {

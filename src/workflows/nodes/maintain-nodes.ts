@@ -105,7 +105,7 @@ function withTurns<T>(
   const input = { space, cluster, rendered, needed: new Set(machines), machines: new Set([...names, ...machines]) };
   const hasControlPlane = nodes.some((node) => names.includes(node));
   const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
-  return withChange(run, { ...input, locks }, async (connections, record) => {
+  return withChange(run, { ...input, locks }, async (connections, { record }) => {
     const { controlPlane, observer } = connections;
     const { signal, onEvent } = run;
     const times = { gateSeconds: GATE_SECONDS, proofSeconds: seconds, confirmSeconds: 0 };

@@ -1,11 +1,19 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import { NO_LOCKS, withChange } from '../../operation/change.ts';
+import { beginChange, NO_LOCKS, readGenerations, withChange } from '../../operation/change.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { allPlans, nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { applyRendered, ROTATE } from '../apply/apply.ts';
-import { planApply } from '../apply/plan.ts';
+import { trustObjects } from '../apply/api-objects.ts';
+import { podImages } from '../apply/images.ts';
+import { withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
+import { controlPlaneFiles, controlPlaneNodes, generation, snapshot, workers } from '../apply/node-tasks.ts';
+import { oldRevisions } from '../apply/old-revisions.ts';
+import { planTasks } from '../apply/plan.ts';
+import { serverCertificate } from '../apply/published-pods.ts';
+import { runTasks } from '../apply/run-tasks.ts';
+import { storedDirectory } from '../apply/stored-directory.ts';
+import type { Task, TaskList } from '../apply/task.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 
@@ -13,14 +21,37 @@ import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from 
 export function withControlPlane<T>(
   run: RotationRun,
   rendered: RenderedDirectory,
-  workers: readonly string[],
+  others: readonly string[],
   work: (connections: Connections) => Promise<T>,
 ): Promise<T> {
   const { cluster } = run.loaded;
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const machines = new Set([...needed, ...workers]);
+  const machines = new Set([...needed, ...others]);
   return withChange(run, { space: run.space, cluster, rendered, needed, machines, locks: NO_LOCKS }, work);
 }
+
+const runningControlPlane: Task = () => ({
+  check: ({ mode }) => {
+    if (mode === 'rolling') return;
+    throw new BootstrapError('refused', 'the control plane is down: a rotation needs a healthy one', {
+      hint: '`bootstrap status` shows the problem; `bootstrap apply` starts it with the files of this phase',
+    });
+  },
+});
+
+/** What each phase does, in this order. */
+const PHASE: TaskList = [
+  runningControlPlane,
+  podImages,
+  generation,
+  snapshot,
+  controlPlaneFiles,
+  trustObjects,
+  workers,
+  oldRevisions,
+  serverCertificate,
+  storedDirectory,
+];
 
 /**
  * Installs the files of the current phase on these nodes.
@@ -32,35 +63,25 @@ export async function applyPhase(
 ): Promise<ReadonlyMap<string, BootstrapError>> {
   const chosen = new Set(nodes.map(({ name }) => name));
   const { space, loaded, settings, show } = run;
-  const { unreached } = await applyRendered(
-    run,
-    {
-      space,
+  // the user has confirmed all phases at the beginning
+  const request = { space, loaded, chosen, times: settings.times, show, confirm: async () => undefined };
+  const { unreached } = await beginChange(run, { space, rendered }, onlyChosen(connections, chosen), async (change) => {
+    const phase = await withPhaseFiles(connections, chosen, settings.subjects);
+    const desired = await withoutEarlyChecks(
       loaded,
-      chosen,
-      times: settings.times,
-      show,
-      tasks: ROTATE,
-      onlyFiles: true,
-      publishesTrust: true,
-      // the user has confirmed all phases at the beginning
-      confirm: async () => undefined,
-      check: ({ mode }) => {
-        if (mode === 'rolling') return;
-        throw new BootstrapError('refused', 'the control plane is down: a rotation needs a healthy one', {
-          hint: '`bootstrap status` shows the problem; `bootstrap apply` starts it with the files of this phase',
-        });
-      },
-    },
-    connections,
-    async () => ({
-      rendered,
-      connections: await withPhaseFiles(connections, chosen, settings.subjects),
-      endpoints: undefined,
-    }),
-  );
+      { rendered, connections: phase, endpoints: undefined },
+      run.signal,
+    );
+    return runTasks(run, request, change, desired, PHASE);
+  });
   return unreached;
 }
+
+/** Without the other workers, which may be unreachable. */
+const onlyChosen = (connections: Connections, chosen: ReadonlySet<string>): Connections => ({
+  ...connections,
+  workers: connections.workers.filter(({ name }) => chosen.has(name)),
+});
 
 /** What `apply` would change on these nodes with the files of the current phase. @param onlyFiles what a phase would change instead */
 async function planPhase(
@@ -68,10 +89,13 @@ async function planPhase(
   nodes: readonly ClusterNode[],
   onlyFiles = false,
 ) {
+  const { space, loaded, signal } = run;
   const chosen = new Set(nodes.map(({ name }) => name));
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
-  const request = { space: run.space, loaded: { ...run.loaded, addons: () => undefined }, chosen, onlyFiles };
-  return planApply({ ...run, warn: () => {} }, request, { rendered, connections, endpoints: undefined }, []);
+  const desired = await withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal);
+  const generations = await readGenerations(onlyChosen(connections, chosen), rendered);
+  const tasks = [onlyFiles ? controlPlaneFiles : controlPlaneNodes, workers];
+  return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
 }
 
 /**
@@ -83,12 +107,12 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   const { cluster } = context.run.loaded;
   // the nodes have the files of the version that prepared the rotation
   const onlyFiles = !hasSettingsDigest(context.journal);
-  const { plan, controlPlane, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
+  const { plan, input, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
   const changing = allPlans(plan)
     .filter((each) => !onlyFiles && nodeChanges(each))
     .map(({ node }) => node);
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
-  const { readyApis, etcd } = controlPlane?.planned.survey.situation ?? {};
+  const { readyApis, etcd } = input.controlPlane?.survey.situation ?? {};
   const notReady = nodes.filter((node) => !readyApis?.has(node));
   const on = (found: readonly string[], what: string) => (found.length ? [`${found.join(', ')}: ${what}`] : []);
   const wrong = [

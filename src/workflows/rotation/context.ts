@@ -6,7 +6,7 @@ import { currentRecord, isNotDeployed, type Journal } from '../../pki/rotation/j
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { GivenAuthority } from '../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../pki/store.ts';
-import type { ApplyRequest } from '../apply/apply.ts';
+import type { ApplyRequest } from '../apply/run-tasks.ts';
 
 export interface RotationSettings {
   readonly subjects: readonly Subject[];

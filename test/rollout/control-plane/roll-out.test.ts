@@ -31,7 +31,6 @@ function site() {
     isStored: async () => true,
     api: async () => undefined,
     endpointAnswers: async () => false,
-    objectChanges: async () => [],
     now: () => 0,
     deliver: async () => 2,
     livingApi: async () => undefined,

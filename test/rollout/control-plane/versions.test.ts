@@ -51,7 +51,6 @@ function site(now: string, wanted: string) {
     isStored: async () => true,
     api: async () => undefined,
     endpointAnswers: async () => false,
-    objectChanges: async () => [],
     livingApi: async () => undefined,
     now: () => 0,
     deliver: async () => 2,

@@ -1,12 +1,15 @@
 import { expect, test } from 'vitest';
+import { openRendered } from '../../../src/cli/run.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { GENERATIONS_PATH, generationsObject } from '../../../src/health/generations.ts';
+import { GENERATIONS_PATH } from '../../../src/health/generations.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
 import { type Connections, readyApi } from '../../../src/operation/connections.ts';
 import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
-import { apiObjects } from '../../../src/workflows/apply/api-objects.ts';
-import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
+import { trustObjects } from '../../../src/workflows/apply/api-objects.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
+import { bootstrapHere, clusterDir } from '../../support/cli.ts';
+import { file, THREE } from '../../support/spec.ts';
 
 const { signal } = new AbortController();
 
@@ -35,7 +38,7 @@ test('a run does not wait for a cluster that has been down from the start', asyn
   await expect(failed).rejects.toThrow('no apiserver is ready (cp1: not ready: etcd)');
 });
 
-/** Runs the step "API objects" of a later `apply`. @returns whether it requests the check of the pod network */
+/** Runs the step "API objects" after the first `apply`, with the two objects that matter. @returns whether it requests the check of the pod network */
 async function requestsCheck(existing: readonly string[]): Promise<boolean> {
   let mark = '';
   const request: ApiClient['request'] = async (method, path, { body } = {}) => {
@@ -43,20 +46,16 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
     const isThere = method !== 'GET' || existing.includes(path);
     return { status: isThere ? 200 : 404, text: '', body: isThere ? {} : { kind: 'Status', reason: 'NotFound' } };
   };
-  const found = {
+  const dir = clusterDir(file(THREE));
+  await bootstrapHere(dir, 'init');
+  const input = {
+    ...(await openRendered({ dir })),
     connections: connectionsTo({ what: 'the apiserver', request }, [true]),
     workers: [],
-    controlPlane: {
-      planned: { plan: { mode: 'rolling', objects: [{ kind: 'create' }], nodes: [] } },
-      request: { objects: { objects: [generationsObject({ generations: [], trust: new Set() })], nodes: [] } },
-    },
-    loaded: { cluster: {} },
+    controlPlane: { plan: { mode: 'rolling' } },
   } as unknown as TaskInput;
-  const site = {
-    run: startRun('bootstrap apply', { signal, onEvent: () => {} }),
-    objects: [],
-  } as unknown as TaskContext;
-  await (await apiObjects(found, []))?.run?.(site);
+  const run = startRun('bootstrap apply', { signal, onEvent: () => {} });
+  await (await trustObjects(input, []))?.run?.({ run, signal, results: { objects: [] } } as unknown as TaskContext);
   return mark !== '';
 }
 

@@ -3,8 +3,8 @@ import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import type { Connections } from '../../../src/operation/connections.ts';
 import type { Run } from '../../../src/operation/run.ts';
-import { packages } from '../../../src/workflows/apply/packages.ts';
-import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
+import { newPackages, upgradedPackages } from '../../../src/workflows/apply/packages.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
 import { bundleOf, fakeHost } from '../../support/worker-fixtures.ts';
 
 test('a kubelet is upgraded to another minor version only after its node was drained, even if an earlier run was interrupted', async () => {
@@ -58,10 +58,11 @@ test('a kubelet is upgraded to another minor version only after its node was dra
 
   const upgrade = async (signal: AbortSignal) => {
     const found = { loaded: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
-    const task = await packages(found as unknown as TaskInput, []);
+    const input = found as unknown as TaskInput;
+    const task = await newPackages(input, []);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
-    const site = { run, context: { signal }, times: { proofSeconds: 0.1 } } as TaskContext;
-    return { task, said: await task?.run?.(site).then(() => 'done', String) };
+    const context = { run, signal, times: { proofSeconds: 0.1 } } as TaskContext;
+    return { task, said: await (await upgradedPackages(input, []))?.run?.(context).then(() => 'done', String) };
   };
   expect((await upgrade(interrupted.signal)).said).toContain('interrupted');
   expect(node.spec).toEqual({ unschedulable: true });

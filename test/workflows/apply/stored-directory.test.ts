@@ -6,8 +6,8 @@ import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { readYaml } from '../../../src/config/read-yaml.ts';
 import { at } from '../../../src/config/tree.ts';
 import { packFiles } from '../../../src/util/tar.ts';
-import type { TaskContext, TaskInput } from '../../../src/workflows/apply/plan.ts';
 import { restoreFiles, storedDirectory } from '../../../src/workflows/apply/stored-directory.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
 

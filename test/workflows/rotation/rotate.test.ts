@@ -24,6 +24,7 @@ vi.mock(import('../../../src/operation/cluster-directory.ts'), () => ({
 vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
   settingsDigest: () => '',
   hasSettingsDigest: () => false,
+  withPhaseFiles: async (connections) => connections,
   requirePhaseFiles: async () => void seen.done.push('compared with the phase'),
 }));
 vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
@@ -44,9 +45,11 @@ vi.mock(import('../../../src/operation/connections.ts'), () => ({
     return work({ controlPlane: [], workers: there, nodeClients: new Map(), observer: {}, unreachable } as never);
   },
 }));
-vi.mock(import('../../../src/workflows/apply/apply.ts'), () => ({
-  ROTATE: [],
-  applyRendered: async (_run, { chosen }) => {
+vi.mock(import('../../../src/workflows/apply/kubelet-certificates.ts'), () => ({
+  withoutEarlyChecks: async (_loaded, desired) => desired,
+}));
+vi.mock(import('../../../src/workflows/apply/run-tasks.ts'), () => ({
+  runTasks: async (_run, { chosen }) => {
     const who = [...chosen].join(' ');
     if (seen.rejects) throw new BootstrapError('refused', 'the control plane is down');
     if (seen.dies === `${seen.done.length}`) throw new Error('killed');

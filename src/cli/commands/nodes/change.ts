@@ -2,7 +2,8 @@ import type { ClusterNode } from '../../../config/cluster.ts';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
-import { REMOVE_AND_RESET } from '../../../workflows/apply/apply.ts';
+import { removalTask, removedNodes } from '../../../workflows/apply/removed-nodes.ts';
+import { replaceTasks } from '../../../workflows/apply/task.ts';
 import { applyChange, type ChangeInput } from '../../../workflows/change-cluster-file.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
 import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
@@ -54,11 +55,8 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
     const { cluster } = loaded;
-    const applied = await showing(options)(
-      run,
-      { ...request, force, removed: targets, ...(willReset && { tasks: REMOVE_AND_RESET }) },
-      change,
-    );
+    const tasks = replaceTasks(request.tasks, [removedNodes, removalTask({ removed: targets, willReset })]);
+    const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
     const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), options.yes);
     const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });

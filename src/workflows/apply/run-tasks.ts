@@ -1,0 +1,115 @@
+import type { Change } from '../../operation/change.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
+import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
+import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import type { DesiredState } from './endpoints.ts';
+import { type PlannedTasks, planTasks } from './plan.ts';
+import type { NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
+
+/** What is changed, and who decides on it. */
+export interface ApplyRequest extends PlanRequest {
+  /** Nodes that must be reachable; by default all chosen ones (see `neededNodes`). */
+  readonly needed?: ReadonlySet<string>;
+  readonly times: RolloutTimes;
+  /** Shows the plan, and the workers that are skipped because they are unreachable. */
+  readonly show: (plan: Plan, unreached: NodePlans['unreached']) => void;
+  /** Asks the user. @throws if the answer is no */
+  readonly confirm: () => Promise<void>;
+  /** @throws if the plan does something the user did not request */
+  readonly check?: (plan: Plan, rendered: RenderedDirectory) => void;
+  /** Called after the tasks that only prepare, before the first one that changes the cluster. */
+  readonly onConfirmed?: () => Promise<void>;
+}
+
+export interface Applied extends Readonly<TaskResults>, Pick<NodePlans, 'unreached'> {
+  readonly plan: Plan;
+}
+
+/** Plans the tasks of a command, asks the user, and runs them in their order. */
+export async function runTasks(
+  run: Run,
+  request: ApplyRequest,
+  change: Change,
+  desired: DesiredState,
+  list: TaskList,
+): Promise<Applied> {
+  const { signal } = run;
+  const planned = await planTasks(run, { ...request, ...desired, generations: change.generations }, list);
+  const { plan, input } = planned;
+  await confirmPlan(request, planned);
+  const results: TaskResults = { revisions: new Map(), objects: [], approved: [] };
+  // `runMore` has its own history entry
+  const revisions = new Map<string, number>();
+  const { times } = request;
+  const context: TaskContext = {
+    ...{ run, signal, times, plan, results },
+    observer: desired.connections.observer,
+    onEvent: (event) => {
+      if (event.kind === 'committed')
+        for (const map of [revisions, results.revisions]) map.set(event.node, event.revision);
+      run.onEvent(event);
+    },
+    gate: times.gate,
+    gateSeconds: GATE_SECONDS,
+    proofSeconds: plan.mode === 'rolling' ? times.proofSeconds : times.bootSeconds,
+    confirmSeconds: times.confirmSeconds,
+    runMore: async (next, more) => {
+      const { space, loaded, chosen, show } = request;
+      const later = await runTasks(
+        run,
+        { space, loaded, chosen, times, show, confirm: async () => {} },
+        change,
+        next,
+        more,
+      );
+      for (const [node, revision] of later.revisions) results.revisions.set(node, revision);
+    },
+  };
+  const due = planned.tasks.filter(({ when = planChanges }) => when(plan));
+  const runTask = async ({ step, run: work }: PlannedTask) =>
+    work && (step === undefined ? work(context) : run.step(step, () => work(context)));
+  for (const task of due) if (task.onlyPrepares) await runTask(task);
+  await request.onConfirmed?.();
+  const runChanges = async () => {
+    try {
+      for (const task of due) if (!task.onlyPrepares) await runTask(task);
+    } catch (error) {
+      for (const { afterFailure } of due) await afterFailure?.(context);
+      throw error;
+    }
+  };
+  const changes = () => ({
+    revisions: Object.fromEntries(revisions),
+    restarted: restartedBy(plan),
+    objects: results.objects.length,
+  });
+  const { onFailure } = desired.connections;
+  await (planChanges(plan) ? change.record(runChanges, { changes, onFailure }) : runChanges());
+  return { ...results, plan, unreached: input.unreached };
+}
+
+function restartedBy(plan: Plan): readonly string[] {
+  const all = allPlans(plan).flatMap(({ kubelet, pods }) => [
+    ...(kubelet === 'none' || kubelet === 'start' ? [] : ['kubelet']),
+    ...pods.flatMap(({ pod, kind }) => (kind === 'restart' ? [pod] : [])),
+  ]);
+  return [...new Set(all)];
+}
+
+/** @throws BootstrapError `refused` with everything that prevents the change, and the errors of `request` */
+async function confirmPlan(request: ApplyRequest, planned: PlannedTasks): Promise<void> {
+  const { plan, input, obstacles, failedChecks } = planned;
+  request.check?.(plan, input.rendered);
+  for (const { check } of planned.tasks) check?.(plan);
+  if (!planChanges(plan)) return;
+  request.show(plan, input.unreached);
+  if (obstacles.length || failedChecks.length) {
+    const lines = ['these problems prevent the change, so nothing was changed:', ...obstacles, ...failedChecks];
+    const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
+    throw new BootstrapError('refused', lines.join('\n  '), hint);
+  }
+  await request.confirm();
+}

@@ -1,0 +1,137 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import type { Generations } from '../../operation/change.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
+import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
+import type { Planned } from '../../rollout/control-plane/plan.ts';
+import type { NodePlan, ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
+import type { SurveyedNode } from '../../rollout/survey.ts';
+import type { WorkerPlan } from '../../rollout/workers/plan.ts';
+import type { BootstrapError } from '../../util/errors.ts';
+import type { DesiredState } from './endpoints.ts';
+import type { MissingServingCertificates } from './kubelet-certificates.ts';
+
+/**
+ * One step of a command: finds out what has to be done, describes it in the plan, and does it.
+ * @param earlier the planned tasks that come before it in the list
+ * @returns undefined if there is nothing to do
+ */
+export type Task = (input: TaskInput, earlier: readonly PlannedTask[]) => MaybePlanned | Promise<MaybePlanned>;
+
+type MaybePlanned = PlannedTask | undefined;
+
+/** A task that installs revisions. It runs at its place in the list, but is planned first: the other tasks depend on its plan. */
+export interface NodesTask {
+  readonly planNodes: (input: ClusterInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
+}
+
+export type TaskList = readonly (Task | NodesTask)[];
+
+/** The list of a command, whose order may depend on the cluster. */
+export type TasksFor = (cluster: Cluster) => TaskList;
+
+export interface PlannedTask {
+  /** Shown while it runs. Undefined if it takes no time, or shows its own progress. */
+  readonly step?: string;
+  readonly part?: PlanPart;
+  /** The API objects that it changes; `unknown` if no API server responds. */
+  readonly objects?: readonly ObjectChange[] | 'unknown';
+  /** What prevents the rollout; each begins with the node's name. */
+  readonly obstacles?: readonly string[];
+  /** Like `obstacles`, but `--force` ignores them. */
+  readonly failedChecks?: readonly string[];
+  readonly warnings?: readonly string[];
+  /** Machines that run no pods yet. */
+  readonly newMachines?: readonly string[];
+  /** Called before the plan is shown, unless the command only plans. @throws if it must not be carried out */
+  readonly check?: (plan: Plan) => void;
+  /** Whether it runs. Default: if the plan changes anything. */
+  readonly when?: (plan: Plan) => boolean;
+  /** It changes nothing that runs. Such tasks come first, and the history entry begins after them. */
+  readonly onlyPrepares?: boolean;
+  readonly run?: (context: TaskContext) => Promise<unknown>;
+  /** Runs if this task or another one fails. */
+  readonly afterFailure?: (context: TaskContext) => Promise<unknown>;
+}
+
+/** For `PlannedTask.when`. */
+export const always = (): boolean => true;
+
+export interface PlanRequest {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly chosen: ReadonlySet<string>;
+  /** Also evicts pods that lose data or have no controller, and adds machines that fail the preflight checks. */
+  readonly force?: boolean | undefined;
+}
+
+/** The input for planning a `NodesTask`. */
+export interface ClusterInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
+  readonly generations: Generations;
+}
+
+export interface NodePlans {
+  /** Undefined if no control-plane node was chosen or exists: then no API objects change either. */
+  readonly controlPlane: Planned | undefined;
+  /** Through a control-plane node whose API server is ready. */
+  readonly api: ApiClient | undefined;
+  readonly workers: readonly WorkerPlan[];
+  /** Chosen workers that are unreachable, with the reason. They are not in the plan. */
+  readonly unreached: ReadonlyMap<string, BootstrapError>;
+}
+
+export interface ChangingNode {
+  readonly node: ManagedNode;
+  readonly plan: NodePlan;
+}
+
+/** The input for planning a `Task`. */
+export interface TaskInput extends ClusterInput, NodePlans {
+  /** Chosen machines that are connected. */
+  readonly machines: readonly ManagedNode[];
+  readonly changing: readonly ChangingNode[];
+  readonly surveyed: ReadonlyMap<string, SurveyedNode>;
+}
+
+/** What the tasks have done and found out. */
+export interface TaskResults {
+  /** Revisions that have become current. */
+  readonly revisions: Map<string, number>;
+  /** API objects that were created or changed. */
+  readonly objects: string[];
+  /** Nodes whose kubelets got a serving certificate through the API. */
+  readonly approved: string[];
+  /** While there are any, no API server verifies the certificates of kubelets. */
+  uncertified?: MissingServingCertificates;
+  /** There is no pod network, and the cluster file does not install one. */
+  lacksPodNetwork?: boolean;
+  lacksSchedulableNode?: boolean;
+}
+
+/** The context for running a task. */
+export interface TaskContext extends ApplyContext {
+  readonly run: Run;
+  readonly times: RolloutTimes;
+  readonly plan: Plan;
+  readonly results: TaskResults;
+  /** Plans, shows and runs more tasks, which could not be planned before. The user is not asked again. */
+  readonly runMore: (desired: DesiredState, tasks: TaskList) => Promise<void>;
+}
+
+/** For tasks that need the same answer: `find` is called once for each plan. */
+export function shared<T>(find: (input: TaskInput) => T): (input: TaskInput) => T {
+  const answers = new WeakMap<TaskInput, { readonly answer: T }>();
+  return (input) => {
+    const known = answers.get(input) ?? { answer: find(input) };
+    answers.set(input, known);
+    return known.answer;
+  };
+}
+
+/** A list with other tasks in the place of some. @param replacements a task, followed by those that replace it */
+export function replaceTasks(list: TasksFor, ...replacements: readonly TaskList[]): TasksFor {
+  return (cluster) =>
+    list(cluster).flatMap((task) => replacements.find(([replaced]) => replaced === task)?.slice(1) ?? [task]);
+}
