@@ -63,3 +63,12 @@ test('a folder is reached through the modules that other folders use; only its o
   );
   expect(inner).toEqual([]);
 });
+
+test('only src/operation connects to machines, rejects an outdated directory and writes the history', () => {
+  const callers = (name: string) =>
+    sources
+      .filter(({ file }) => new RegExp(`(?<!function )\\b${name}\\(`).test(readFileSync(join(ROOT, file), 'utf8')))
+      .map(({ file }) => folderOf(file));
+  for (const name of ['openTransport', 'rejectStaleDirectory', 'recordInHistory'])
+    expect([name, ...new Set(callers(name))]).toEqual([name, 'operation']);
+});

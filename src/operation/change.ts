@@ -18,7 +18,7 @@ import type { Run } from './run.ts';
 /** Runs the part of a command that changes the cluster, and adds it to the history. */
 export type RecordChange = <T>(
   work: () => Promise<T>,
-  details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure'>,
+  details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure'> & Partial<Pick<RecordOptions, 'apis'>>,
 ) => Promise<T>;
 
 /** What the connected nodes have recorded about the generations of the cluster. */
@@ -40,6 +40,10 @@ interface ChangeInput extends ConnectionsInput {
   readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
   /** The nodes to lock. Default: the connected control-plane nodes. */
   readonly locks?: (connections: Connections) => readonly ManagedNode[];
+  /** Nodes whose records are not compared with the directory, because the command does that itself. */
+  readonly ignored?: ReadonlySet<string>;
+  /** Whether the command continues although the directory is outdated. Default: never. */
+  readonly tolerates?: (outdated: StaleDirectory) => boolean;
 }
 
 /** For changes that take the locks later, or that change no node. */
@@ -62,13 +66,16 @@ export function withChange<T>(
 /** Like `withChange`, for a cluster that is already connected. */
 export function beginChange<T>(
   run: Run,
-  { space, rendered, locks = ({ controlPlane }) => controlPlane }: Pick<ChangeInput, 'space' | 'rendered' | 'locks'>,
+  input: Omit<ChangeInput, keyof ConnectionsInput> & Pick<ChangeInput, 'space' | 'rendered'>,
   connections: Connections,
   work: (change: Change) => Promise<T>,
 ): Promise<T> {
+  const { space, rendered, locks = ({ controlPlane }) => controlPlane, ignored, tolerates } = input;
   return withNodeLocks(locks(connections), run.who, async () => {
-    const generations = await readGenerations(connections, rendered);
-    rejectStaleDirectory(generations.outdated);
+    const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !ignored?.has(name));
+    const generations = await readGenerations(nodes, rendered);
+    const { outdated } = generations;
+    if (outdated && !tolerates?.(outdated)) rejectStaleDirectory(outdated);
     const apis = apisOf(connections);
     return work({ generations, record: (change, details) => recordInHistory({ space, apis, ...details }, change) });
   });
@@ -76,10 +83,10 @@ export function beginChange<T>(
 
 /** Compares the cluster directory with the records on these nodes. */
 export async function readGenerations(
-  { controlPlane, workers }: Pick<Connections, 'controlPlane' | 'workers'>,
+  nodes: readonly Pick<ManagedNode, 'agent'>[],
   { trust }: Pick<RenderedDirectory, 'trust'>,
 ): Promise<Generations> {
-  const { records, unreachable } = await readGenerationRecords([...controlPlane, ...workers]);
+  const { records, unreachable } = await readGenerationRecords(nodes);
   return { records, unreachable, outdated: findStaleDirectory(trust, [...records.values()]) };
 }
 

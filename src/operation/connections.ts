@@ -52,8 +52,8 @@ export interface ConnectionsInput {
   readonly cluster: Cluster;
   /** The desired files, and the certificates that bootstrap authenticates with. */
   readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities'>;
-  /** Nodes that must be reachable. Others are skipped if they are not. */
-  readonly needed: ReadonlySet<string>;
+  /** Nodes that must be reachable; default none. Others are skipped if they are not. */
+  readonly needed?: ReadonlySet<string>;
   /** Machines to connect to; default: the control-plane nodes. */
   readonly machines?: ReadonlySet<string>;
 }
@@ -68,7 +68,7 @@ export async function withConnections<T>(
   work: (connections: Connections) => Promise<T>,
 ): Promise<T> {
   const { signal } = run;
-  const { space, cluster, needed } = input;
+  const { space, cluster, needed = new Set() } = input;
   const { bundles, identities } = input.rendered;
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const { machines = new Set(names) } = input;
@@ -273,12 +273,8 @@ export async function anyApi(connections: Connections): Promise<ApiClient | unde
 }
 
 /** Provides the API of the cluster, through SSH. */
-export function withApi<T>(
-  run: Pick<Run, 'signal' | 'step'>,
-  input: Omit<ConnectionsInput, 'needed'>,
-  work: (api: ApiClient) => Promise<T>,
-): Promise<T> {
-  return withConnections(run, { ...input, needed: new Set() }, async (connections) => {
+export function withApi<T>(run: Run, input: ConnectionsInput, work: (api: ApiClient) => Promise<T>): Promise<T> {
+  return withConnections(run, input, async (connections) => {
     await refreshAll(connections);
     return work(await readyApi(connections));
   });

@@ -171,7 +171,7 @@ export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<rea
  * @returns also why the API is unavailable, and which nodes are unreachable
  */
 export function readHistory(run: Run, { space, loaded: { cluster }, rendered }: RenderedCluster) {
-  return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
+  return withConnections(run, { space, cluster, rendered }, async (connections) => {
     await refreshAll(connections);
     const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));
     const [object, { found, unreachable }] = await Promise.all([

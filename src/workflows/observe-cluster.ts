@@ -2,17 +2,13 @@ import { ProbeError } from '../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import { readyz } from '../health/component-health.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
-import {
-  type DirectoryTrust,
-  findStaleDirectory,
-  readGenerationRecords,
-  revisionsWithRemovedTrust,
-} from '../health/generations.ts';
+import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
 import { observePodNetwork, type PodNetwork } from '../health/network/problems.ts';
 import { isReached, type NodeState, readNodes } from '../health/node-state.ts';
 import { type ClusterObservation, type EtcdObservation, observeEtcd, observeNode } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
+import { readGenerations } from '../operation/change.ts';
 import type { RenderedCluster, RenderedDirectory } from '../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withConnections } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
@@ -40,11 +36,11 @@ export function observeCluster(
 ): Promise<ClusterObservation & Pick<RenderedDirectory, 'bundles'>> {
   const { cluster } = loaded;
   const machines = machinesFor(cluster, chosen);
-  return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
+  return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
     const { controlPlane, workers, nodeClients, unreachable } = connections;
     // in parallel, so that both share the same request to each machine
-    const [{ records }, reachable] = await Promise.all([
-      readGenerationRecords([...controlPlane, ...workers]),
+    const [{ outdated }, reachable] = await Promise.all([
+      readGenerations([...controlPlane, ...workers], rendered),
       // unreadable nodes are reported separately
       reachableAt(connections).catch(() => undefined),
       refreshAll(connections),
@@ -67,7 +63,6 @@ export function observeCluster(
       ),
     ]);
     const nodes = seen.map((state, i) => ({ ...state, isWorker: wanted[i]?.role === 'worker' }));
-    const outdated = findStaleDirectory(rendered.trust, [...records.values()]);
     return {
       // a stale directory does not know what was removed later
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(nodes, rendered.trust) }),

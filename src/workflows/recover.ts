@@ -78,7 +78,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const { cluster } = loaded;
   if (cluster.etcd.kind === 'external') return applyCluster(run, request);
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-  const input = { space, cluster, rendered, needed: new Set<string>() };
+  const input = { space, cluster, rendered };
   const { damage, file } = await withChange(run, input, async (connections) => {
     await refreshAll(connections);
     await startLateMembers(run, connections);

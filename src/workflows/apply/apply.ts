@@ -114,7 +114,7 @@ export function planCluster(run: Run, request: PlanClusterRequest, rendered: Ren
   const render = (known: FromNodes) => renderClusterDirectory(space, loaded, { dryRun: true, ...known });
   const machines = machinesFor(cluster, chosen);
   return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
-    const generations = await readGenerations(connections, rendered);
+    const generations = await readGenerations([...connections.controlPlane, ...connections.workers], rendered);
     const { outdated } = generations;
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }

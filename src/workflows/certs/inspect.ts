@@ -33,7 +33,7 @@ export async function lookAtCertificates(run: Run, look: LiveLook): Promise<Pick
     ]),
   );
   const rendered = { bundles, identities };
-  const input = { space, cluster, rendered, needed: new Set<string>(), machines: new Set(names) };
+  const input = { space, cluster, rendered, machines: new Set(names) };
   const nodes = await withConnections(run, input, ({ controlPlane, workers, nodeClients, unreachable }) =>
     readNodes(names, { reached: [...controlPlane, ...workers], unreachable, signal: run.signal }, (node) =>
       readCertificatesOn(node, nodeClients.get(node.name), pathsOn(node.name, look)),

@@ -176,7 +176,7 @@ export function withEtcd<T>(
     };
     return { ...input, connections, look };
   };
-  const target = { space, cluster, rendered, needed: new Set<string>() };
+  const target = { space, cluster, rendered };
   if (!isChange) return withConnections(run, target, async (connections) => work(await open(connections)));
   return withChange(run, { ...target, locks: NO_LOCKS }, async (connections, { record }) => {
     const etcd = await open(connections);

@@ -27,7 +27,7 @@ export function listNodes(
     const nodes = cluster.workers.map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
     return Promise.resolve({ nodes, silent: 'the cluster has no control-plane nodes' });
   }
-  return withConnections(run, { space, cluster, rendered, needed: new Set() }, async (connections) => {
+  return withConnections(run, { space, cluster, rendered }, async (connections) => {
     await refreshAll(connections);
     const [{ etcd }, found] = await Promise.all([
       connections.observer.cluster(),

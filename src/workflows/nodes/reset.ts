@@ -1,12 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { withEntry } from '../../config/edit-lists.ts';
-import {
-  type DirectoryTrust,
-  findStaleDirectory,
-  readGenerationRecords,
-  rejectStaleDirectory,
-  staleDirectoryLines,
-} from '../../health/generations.ts';
+import type { StaleDirectory } from '../../health/generations.ts';
+import { type DirectoryTrust, staleDirectoryLines } from '../../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
@@ -15,9 +10,9 @@ import { nameOf } from '../../kubernetes/manifest.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
+import { NO_LOCKS, readGenerations, withChange } from '../../operation/change.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { anyApi, apisOf, type Connections, refreshAll, withConnections } from '../../operation/connections.ts';
-import { recordInHistory } from '../../operation/history.ts';
+import { anyApi, type Connections, refreshAll } from '../../operation/connections.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -83,8 +78,12 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeNodeFiles(name, [], []))] },
     needed: request.skipUnreachable ? new Set<string>() : names,
     machines: new Set([...cluster.controlPlaneNodes.map((node) => node.name), ...names]),
+    // a lock would leave a file on a machine that has nothing to remove
+    locks: NO_LOCKS,
+    ignored: names,
+    tolerates: ({ kind }: StaleDirectory) => kind !== 'behind' || request.force || dryRun,
   };
-  return withConnections(run, input, async (connections) => {
+  return withChange(run, input, async (connections, { record }) => {
     const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
     let view: Promise<ClusterView> | undefined;
     const observe = () => {
@@ -94,10 +93,6 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
       mapConcurrent(machines, (machine) => inspect(machine, request, observe), MACHINES_AT_ONCE),
     );
-    // workers do not record every generation
-    const { records } = await readGenerationRecords(connections.controlPlane.filter(({ name }) => !names.has(name)));
-    const outdated = findStaleDirectory(rendered.trust, [...records.values()]);
-    if (outdated?.kind === 'behind' && !request.force && !dryRun) rejectStaleDirectory(outdated);
     const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
     const result = {
       found: new Map(toReset.map(({ name, found }) => [name, found])),
@@ -117,8 +112,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     };
     await refreshAll(connections);
     // the history is deleted with the cluster
-    const apis = isAll ? [] : apisOf(connections);
-    await withNodeLocks(toReset, run.who, () => recordInHistory({ space, apis }, remove));
+    await withNodeLocks(toReset, run.who, () => record(remove, isAll ? { apis: [] } : {}));
     return result;
   });
 }
@@ -186,9 +180,8 @@ export async function resetTarget(
 
 /** Why a machine does not belong to this cluster, according to its records; undefined if it does. */
 async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
-  const { records, unreachable } = await readGenerationRecords([{ agent }]);
+  const { outdated, unreachable } = await readGenerations([{ agent }], { trust });
   for (const error of unreachable.values()) throw error;
-  const outdated = findStaleDirectory(trust, [...records.values()]);
   return outdated && staleDirectoryLines(outdated).join('; ');
 }
 

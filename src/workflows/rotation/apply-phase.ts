@@ -65,7 +65,9 @@ export async function applyPhase(
   const { space, loaded, settings, show } = run;
   // the user has confirmed all phases at the beginning
   const request = { space, loaded, chosen, times: settings.times, show, confirm: async () => undefined };
-  const { unreached } = await beginChange(run, { space, rendered }, onlyChosen(connections, chosen), async (change) => {
+  // they may be unreachable
+  const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
+  const { unreached } = await beginChange(run, { space, rendered, ignored }, connections, async (change) => {
     const phase = await withPhaseFiles(connections, chosen, settings.subjects);
     const desired = await withoutEarlyChecks(
       loaded,
@@ -77,12 +79,6 @@ export async function applyPhase(
   return unreached;
 }
 
-/** Without the other workers, which may be unreachable. */
-const onlyChosen = (connections: Connections, chosen: ReadonlySet<string>): Connections => ({
-  ...connections,
-  workers: connections.workers.filter(({ name }) => chosen.has(name)),
-});
-
 /** What `apply` would change on these nodes with the files of the current phase. @param onlyFiles what a phase would change instead */
 async function planPhase(
   { run, rendered, connections: all, journal }: RotationContext,
@@ -93,7 +89,7 @@ async function planPhase(
   const chosen = new Set(nodes.map(({ name }) => name));
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
   const desired = await withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal);
-  const generations = await readGenerations(onlyChosen(connections, chosen), rendered);
+  const generations = await readGenerations(connections.controlPlane, rendered);
   const tasks = [onlyFiles ? controlPlaneFiles : controlPlaneNodes, workers];
   return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
 }

@@ -1,14 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import {
-  findStaleDirectory,
-  readGenerationRecords,
-  rejectStaleDirectory,
-  trustBundlesOn,
-} from '../../health/generations.ts';
+import { type StaleDirectory, trustBundlesOn } from '../../health/generations.ts';
+import { NO_LOCKS, withChange } from '../../operation/change.ts';
 import { renderClusterDirectory, rosterOf } from '../../operation/cluster-directory.ts';
-import { withConnections } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { settingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
@@ -138,13 +133,11 @@ export async function restoreRotation(
   const { cluster } = loaded;
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  return withConnections(run, { space, cluster, rendered, needed }, async ({ controlPlane }) => {
-    const { records } = await readGenerationRecords(controlPlane);
-    const outdated = findStaleDirectory(rendered.trust, [...records.values()]);
-    if (outdated?.kind !== 'behind') {
-      rejectStaleDirectory(outdated);
+  const tolerates = ({ kind }: StaleDirectory) => kind === 'behind';
+  return withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS, tolerates }, async (_, change) => {
+    const { outdated, records } = change.generations;
+    if (!outdated)
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
-    }
     const [newest] = [...records].sort(([, a], [, b]) => b.generations.length - a.generations.length);
     const generations = newest?.[1].generations ?? [];
     const bundles = newest ? await trustBundlesOn(newest[0]) : new Map();

@@ -47,7 +47,7 @@ export function lookAround(run: Run, { space, cluster, rendered, wanted, nodes }
   const published = readPublished(space.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
-  return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
+  return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
     const { controlPlane, workers, unreachable } = connections;
     const reached = [...controlPlane, ...workers];
     const api = await apiOf(connections, cluster);
@@ -129,7 +129,7 @@ export function readPodLogs(run: Run, site: PodsContext, request: PodLogsRequest
   const { name, follow, show, isNodeChosen, ...read } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
   const machines = new Set(isNodeChosen ? nodes : nodesOf(site, name));
-  return withConnections(run, { space, cluster, rendered, needed: new Set(), machines }, async (connections) => {
+  return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
     const { controlPlane, workers, unreachable } = connections;
     for (const [node, error] of unreachable) run.warn(`${node} cannot be reached: ${withoutNodeName(node, error)}`);
     const reached = [...controlPlane, ...workers];
