@@ -8,15 +8,23 @@ import { CLOCK_LIMIT_MS, isUnprovisioned, MIN_FREE_BYTES } from '../health/prefl
 import { fileTexts } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
+import type { Running } from './changes/running.ts';
 import { RUNNING_PATHS, runningBy } from './changes/running.ts';
-import type { Observer } from './control-plane/observer.ts';
+import type { ClusterView, Observer } from './control-plane/observer.ts';
+import type { Expired } from './plan/expired.ts';
 import { expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { pathsToRead, planNode } from './plan/make-plan.ts';
 import type { NodeSituation, Situation } from './plan/order.ts';
 import type { NodePlan } from './plan/types.ts';
 
 /** The observed state of the reachable control-plane nodes and of the cluster. */
-export type Survey = Awaited<ReturnType<typeof survey>>;
+export interface Survey {
+  readonly nodes: ReadonlyMap<string, SurveyedNode>;
+  /** What each node runs according to its files, from any source. */
+  readonly running: ReadonlyMap<string, Running>;
+  readonly view: ClusterView;
+  readonly situation: Situation;
+}
 
 export interface Surveyed {
   /** The reachable nodes. */
@@ -30,7 +38,7 @@ export interface Surveyed {
  * Reads the state of every control-plane node and of the cluster without changing anything.
  * @throws BootstrapError if a node cannot be read
  */
-export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, observer: Observer) {
+export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, observer: Observer): Promise<Survey> {
   const found = new Map(
     await Promise.all(
       controlPlane.map(async (node) => {
@@ -51,20 +59,20 @@ export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, obse
   });
   const { readyApis, etcd } = view;
   const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? etcd : undefined, readyApis };
-  return {
-    nodes: found,
-    /** What each node runs according to its files, from any source. */
-    running: new Map([...found].map(([name, { running }]) => [name, running])),
-    view,
-    situation,
-  };
+  return { nodes: found, running: new Map([...found].map(([name, { running }]) => [name, running])), view, situation };
 }
 
 /** The observed state of a control-plane node or worker. */
-export type SurveyedNode = Awaited<ReturnType<typeof surveyNode>>;
+export interface SurveyedNode {
+  readonly facts: NodeFacts;
+  readonly expired: Expired;
+  readonly running: Running;
+  /** Files that are needed for the diffs, and the CAs and keys that the stored revisions trust. */
+  readonly contents: ReadonlyMap<string, Buffer>;
+}
 
 /** Reads everything that the plan of a node needs. @throws BootstrapError if it cannot be read */
-export async function surveyNode(node: ManagedNode) {
+export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
   const { bundle } = node;
   const { contact, contents, kubeletIdentity } = await readNode(node, {
     contents: (facts) => [
@@ -76,7 +84,6 @@ export async function surveyNode(node: ManagedNode) {
   });
   const { facts } = contact;
   const expired = expiredOn({ bundle, facts, contents, kubeletIdentity });
-  // the contents are files needed for the diffs, and the CAs and keys that the stored revisions trust
   return { facts, expired, running: runningBy(contents), contents };
 }
 

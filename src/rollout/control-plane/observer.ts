@@ -30,6 +30,7 @@ import {
   reasonsNotToStop,
 } from '../../health/quorum.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import type { Release } from '../../kubernetes/version.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/facts.ts';
@@ -37,14 +38,61 @@ import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent 
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
+import type { Watch } from '../../util/wait.ts';
 import { SETTLE_MS, type StepContext, type StepExpectations } from '../step.ts';
 import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
 
 /** The current state of the control plane. */
-export type ClusterView = ReturnType<typeof clusterView>;
+export interface ClusterView {
+  /** Nodes with a ready kube-apiserver. */
+  readonly readyApis: ReadonlySet<string>;
+  readonly etcd: {
+    /** Nodes on which definitely no member runs. Other members that do not respond may be healthy but unreachable. */
+    readonly dead: ReadonlySet<string>;
+    /** Nodes on which a request to the member timed out. */
+    readonly slow?: readonly string[];
+    /** Nodes whose member responds. */
+    readonly answering: ReadonlySet<string>;
+    /** Nodes whose member is a healthy voter in a cluster with a quorum. */
+    readonly healthy: ReadonlySet<string>;
+    readonly leader: string | undefined;
+    /** Versions reported by the members, by node: `3.6.16`. */
+    readonly versions: ReadonlyMap<string, string>;
+    /** The cluster version, see `etcdClusterVersion`. */
+    readonly worksAs: Release | undefined;
+    /** The member list of etcd; empty if no member returns it. */
+    readonly members: EtcdView['members'];
+    /** Why this node's member must not be stopped now; always empty with an external etcd. See `Gates.keepsMembers`. */
+    readonly mayNotLose: (node: string, keepsMembers?: boolean) => readonly string[];
+    /** Why no member may be added now. @param peerUrls those of the new member */
+    readonly mayNotAdd: (peerUrls: readonly string[]) => readonly string[];
+    /** Why this member must not be removed now. */
+    readonly mayNotRemove: (id: string) => readonly string[];
+  };
+}
 
 /** Observes the control-plane nodes through their transports. It never throws: whatever cannot be checked is reported as unhealthy. */
-export type Observer = ReturnType<typeof liveObserver>;
+export interface Observer {
+  /** Records the restart counts of the node's pods, so that `proofs` reports only later restarts. */
+  begin(node: ManagedNode, step: StepExpectations): Promise<void>;
+  /** Records the ports and addresses of the node's processes from manifests that were read there. */
+  learn(node: ManagedNode, manifests: readonly ManifestText[]): void;
+  /** Reads the manifests for `learn`. @param instead those of components that may still run although their manifest was deleted */
+  refresh(node: ManagedNode, instead?: readonly ManifestText[]): Promise<void>;
+  /** The control-plane node with the current contents of its manifests directory instead of the desired ones. */
+  asFound(node: ManagedNode): Promise<ManagedNode>;
+  cluster(): Promise<ClusterView>;
+  /** Versions of all kubelets by Node name, or the reason why they are unknown. */
+  kubelets(): Promise<ReadonlyMap<string, string> | string>;
+  /** The results of all readiness checks of the control-plane node. */
+  proofs(node: ManagedNode): Promise<ReadinessInput>;
+  /** Watches the pods and the Lease of a node, if possible through a kube-apiserver that does not restart. */
+  readonly watch: (node: string) => Watch | undefined;
+  /** If this node's member is the leader, transfers the leadership. @returns the node of the new leader */
+  moveLeader(node: string): Promise<string | undefined>;
+  /** Changes the membership through a member with a quorum. @throws BootstrapError if etcd rejects the change */
+  changeMembers(change: (etcd: HttpClient) => Promise<void>): Promise<void>;
+}
 
 /** What all steps on control-plane nodes share. */
 export interface ApplyContext extends StepContext {
@@ -92,7 +140,7 @@ export function liveObserver(
   nodeClients: ReadonlyMap<string, NodeClient>,
   nodes: readonly string[],
   hasOwnEtcd = true,
-) {
+): Observer {
   const nodeClientOf = (name: string): NodeClient => {
     const nodeClient = nodeClients.get(name);
     if (!nodeClient) throw new Error(`${name} is not connected`);
@@ -112,8 +160,7 @@ export function liveObserver(
     return memory;
   };
   return {
-    /** Records the restart counts of the node's pods, so that `proofs` reports only later restarts. */
-    begin: async ({ name, agent }: ManagedNode, { stops, changed, heartbeat }: StepExpectations) => {
+    begin: async ({ name, agent }, { stops, changed, heartbeat }) => {
       memories.set(name, {
         restarts: restartsIn(await agent.pods()),
         stops,
@@ -121,16 +168,10 @@ export function liveObserver(
         renewals: heartbeat ? new Set() : undefined,
       });
     },
-    /** Records the ports and addresses of the node's processes from manifests that were read there. */
-    learn: (node: ManagedNode, manifests: readonly ManifestText[]) => nodeClientOf(node.name).learn(manifests),
-    /**
-     * Reads the manifests of the node again to find out where its processes listen.
-     * @param instead manifests of components that may still run although their manifest was deleted
-     */
-    refresh: async (node: ManagedNode, instead: readonly ManifestText[] = []) =>
+    learn: (node, manifests) => nodeClientOf(node.name).learn(manifests),
+    refresh: async (node, instead = []) =>
       nodeClientOf(node.name).learn([...(await readFiles(node, COMPONENT_MANIFESTS)), ...instead]),
-    /** The control-plane node with the current contents of its manifests directory instead of the desired ones. */
-    asFound: async (node: ManagedNode) => {
+    asFound: async (node) => {
       const found = await readFiles(node, [...COMPONENT_MANIFESTS, KUBELET_CONFIG]);
       const files = found.map(({ path, text }) => {
         const isConfig = path === KUBELET_CONFIG;
@@ -150,19 +191,14 @@ export function liveObserver(
       ]);
       return clusterView(view, new Set(ready.flat()), hasOwnEtcd ? mayNotLose(view, nodes) : () => []);
     },
-    /** Versions of all kubelets by Node name, or the reason why they are unknown. */
     kubelets: () => firstAnswer([...nodeClients.values()], kubeletsOf).catch(errorText),
-    /** The results of all readiness checks of the control-plane node. */
-    proofs: (node: ManagedNode) =>
-      proofsOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
-    /** Watches the pods and the Lease of a node, if possible through a kube-apiserver that does not restart. */
-    watch: (node: string) =>
+    proofs: (node) => proofsOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
+    watch: (node) =>
       watchObjects(
         [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node)),
         [podsOn(node), leasePath(node)],
       ),
-    /** If this node's member is the leader, transfers the leadership. @returns the node of the new leader */
-    moveLeader: async (node: string) => {
+    moveLeader: async (node) => {
       const view = await etcd('answers');
       const leader = view.members.find((member) => member.leader);
       if (leader?.endpointNode !== node) return undefined;
@@ -176,8 +212,7 @@ export function liveObserver(
         .then(() => next.endpointNode ?? next.name)
         .catch(() => undefined);
     },
-    /** Changes the membership through a member with a quorum. @throws BootstrapError if etcd rejects the change */
-    changeMembers: async (change: (etcd: HttpClient) => Promise<void>) => {
+    changeMembers: async (change) => {
       const { members } = await etcd('answers');
       const voters = members.filter(({ healthy, voter }) => healthy && voter);
       const teller = voters.flatMap(({ endpointNode = '' }) => nodeClients.get(endpointNode) ?? [])[0];
@@ -190,38 +225,31 @@ export function liveObserver(
 const readFiles = async ({ agent }: ManagedNode, paths: readonly string[]): Promise<readonly ManifestText[]> =>
   fileTexts(paths, await agent.read(paths));
 
-function clusterView(view: EtcdView, readyApis: ReadonlySet<string>, notToLose: ReturnType<typeof mayNotLose>) {
+function clusterView(
+  view: EtcdView,
+  readyApis: ReadonlySet<string>,
+  notToLose: ClusterView['etcd']['mayNotLose'],
+): ClusterView {
   const nodesOf = (members: EtcdView['members']): ReadonlySet<string> =>
     new Set(members.flatMap(({ endpointNode }) => (endpointNode === undefined ? [] : [endpointNode])));
   const known = view.members.filter((member) => member.endpointNode !== undefined);
   return {
-    /** Nodes with a ready kube-apiserver. */
     readyApis,
     etcd: {
-      /** Nodes on which definitely no member runs. Other members that do not respond may be healthy but unreachable. */
       dead: new Set(view.deadNodes),
-      /** Nodes on which a request to the member timed out. */
       ...(view.slowNodes.length > 0 && { slow: view.slowNodes }),
-      /** Nodes whose member responds. */
       answering: nodesOf(known.filter(({ version }) => version !== undefined)),
-      /** Nodes whose member is a healthy voter in a cluster with a quorum. */
       healthy: nodesOf(known.filter(({ healthy, voter }) => healthy && voter)),
       leader: known.find(({ leader }) => leader)?.endpointNode,
-      /** Versions reported by the members, by node: `3.6.16`. */
       versions: new Map(
         known.flatMap(({ endpointNode, version }) =>
           endpointNode && version ? [[endpointNode, version] as const] : [],
         ),
       ),
-      /** The cluster version, see `etcdClusterVersion`. */
       worksAs: etcdClusterVersion(view),
-      /** The member list of etcd; empty if no member returns it. */
       members: view.members,
-      /** Why this node's member must not be stopped now; always empty with an external etcd. */
       mayNotLose: notToLose,
-      /** Why no member may be added now. @param peerUrls those of the new member */
       mayNotAdd: (peerUrls: readonly string[]) => reasonsNotToAdd(view, peerUrls),
-      /** Why this member must not be removed now. */
       mayNotRemove: (id: string) => reasonsNotToRemove(view, id),
     },
   };
@@ -231,7 +259,6 @@ function clusterView(view: EtcdView, readyApis: ReadonlySet<string>, notToLose: 
  * With one or two members an outage cannot be avoided, and the plan says so. The exception is a pair to which other members are
  * still to be added: those join first.
  * @param nodes all nodes of the cluster
- * @returns a function of a node, and `Gates.keepsMembers`
  */
 function mayNotLose(view: EtcdView, nodes: readonly string[]) {
   const isMember = (name: string) => view.members.some((member) => (member.endpointNode ?? member.name) === name);

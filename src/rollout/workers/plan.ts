@@ -7,10 +7,16 @@ import { type Running, runningWith } from '../changes/running.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import type { NodePlan } from '../plan/types.ts';
 import { isInProgress } from '../step.ts';
+import type { SurveyedNode } from '../survey.ts';
 import { findBlockers, planNodeChanges, surveyNode } from '../survey.ts';
 
 /** What `apply` would do on one worker. */
-export type WorkerPlan = Awaited<ReturnType<typeof planWorker>>;
+export interface WorkerPlan extends SurveyedNode {
+  readonly node: WorkerNode;
+  readonly plan: NodePlan;
+  /** Changes that its running kubelet does not support. */
+  readonly kubeletObstacles: readonly string[];
+}
 
 export interface WorkerPlanOptions {
   readonly diff: UnifiedDiff;
@@ -35,12 +41,14 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
 }
 
 /** Plans the changes of a single worker. @throws BootstrapError if it cannot be read */
-export async function planWorker(node: WorkerNode, { diff, now, alone = false }: WorkerPlanOptions) {
+export async function planWorker(
+  node: WorkerNode,
+  { diff, now, alone = false }: WorkerPlanOptions,
+): Promise<WorkerPlan> {
   const seen = await surveyNode(node);
   const { facts, running } = seen;
   const plan = planNodeChanges(node, seen, now(), diff);
   const isAtWork = facts.kubelet.active === 'active';
-  /** Changes that a running kubelet does not support. */
   const obstacles = isAtWork ? kubeletObstacles(running, runningWith(node.bundle), plan, alone) : [];
   return { ...seen, node, plan, kubeletObstacles: obstacles };
 }
