@@ -1,8 +1,8 @@
-import { execFileSync, spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
+import { buildCommit } from './support/build-commit.ts';
 import { BOOTSTRAP } from './support/cli.ts';
 import { needTool } from './support/tools.ts';
 import { startWorld } from './world/world.ts';
@@ -11,26 +11,10 @@ import { startWorld } from './world/world.ts';
 
 /** The earlier version, set by `npm run compat -- COMMIT`. */
 const COMMIT = process.env['COMPAT'] ?? '';
-const ROOT = fileURLToPath(new URL('..', import.meta.url));
-
-/** Builds the program of the commit, unless an earlier run has done so. */
-function buildEarlier(): string {
-  const hash = execFileSync('git', ['rev-parse', `${COMMIT}^{commit}`], { cwd: ROOT, encoding: 'utf8' }).trim();
-  const dir = join(ROOT, 'node_modules/.cache/compat', hash);
-  const [program, mark] = [join(dir, 'dist/bootstrap.cjs'), join(dir, 'built')];
-  if (existsSync(mark)) return program;
-  mkdirSync(dir, { recursive: true });
-  const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 30 });
-  execFileSync('tar', ['-x'], { cwd: dir, input: archive });
-  execFileSync('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: dir, stdio: 'pipe' });
-  execFileSync('npm', ['run', 'build'], { cwd: dir, stdio: 'pipe' });
-  writeFileSync(mark, '');
-  return program;
-}
 
 /** Starts machines, and creates the cluster directory with the earlier version. */
 async function started(nodes: number) {
-  const earlier = buildEarlier();
+  const earlier = buildCommit(COMMIT);
   const world = await startWorld({ nodes });
   const attempt = (program: string, ...args: readonly string[]) =>
     spawnSync(process.execPath, [program, ...args], { cwd: world.dir, encoding: 'utf8' });

@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isHere } from '../support/tools.ts';
 import { startWorld } from '../world/world.ts';
+import { cpuBench } from './cpu.ts';
 import { fleetBench } from './fleet.ts';
 import { kubeadmScript } from './kubeadm.ts';
 import { printTimings, runOnce, type Subject, timeInTurns } from './measure.ts';
@@ -14,6 +15,7 @@ import { userDataSizes } from './user-data.ts';
 /**
  * `npm run bench`: compares durations that are measured alternately in the same run, and prints their ratios. ROUNDS (default 9) is the
  * number of measurements. KUBEADM is the path of a kubeadm binary to compare with (needs root for chroot).
+ * `npm run bench -- cpu` compares CPU times with earlier releases instead.
  */
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -63,6 +65,11 @@ function initSubject(name: string, nodes: number, algorithm: string): Subject {
     writeFileSync(join(cwd, 'cluster.yaml'), clusterFile(nodes, algorithm));
   };
   return { name, command: [node, bootstrap, '--quiet', 'init'], cwd, prepare };
+}
+
+function threeNodeDirectory(name: string): string {
+  writeFileSync(join(dir(name), 'cluster.yaml'), clusterFile(3, 'ECDSA-P256'));
+  return dir(name);
 }
 
 function startup(): void {
@@ -162,14 +169,19 @@ async function runningCluster(): Promise<void> {
   }
 }
 
+async function durations(): Promise<void> {
+  startup();
+  compareInitWithKeys();
+  const { KUBEADM } = process.env;
+  if (KUBEADM) compareWithKubeadm(KUBEADM);
+  else console.log('\nkubeadm: not measured; set KUBEADM to a kubeadm binary to compare with it');
+  growth();
+  await userDataSizes();
+  await serveBench();
+  if (isHere('etcd') && isHere('sshd')) await runningCluster();
+  else console.log('\nRunning clusters: not measured; install etcd-server and openssh-server');
+}
+
 console.log(`Node ${process.version}, ${rounds} rounds`);
-startup();
-compareInitWithKeys();
-const { KUBEADM } = process.env;
-if (KUBEADM) compareWithKubeadm(KUBEADM);
-else console.log('\nkubeadm: not measured; set KUBEADM to a kubeadm binary to compare with it');
-growth();
-await userDataSizes();
-await serveBench();
-if (isHere('etcd') && isHere('sshd')) await runningCluster();
-else console.log('\nRunning clusters: not measured; install etcd-server and openssh-server');
+if (process.argv[2] === 'cpu') await cpuBench(bootstrap, threeNodeDirectory, rounds);
+else await durations();

@@ -37,6 +37,22 @@ export function runOnce({ name, command: [program = '', ...args], cwd, prepare }
   return { ms, mib };
 }
 
+/** Runs a command once. @returns the user and system time of it and of the child processes that it waited for, in milliseconds */
+export function cpuMs({ name, command, cwd }: Subject): number {
+  const timed = 'TIMEFORMAT="%3U %3S"; time "$@"';
+  const result = spawnSync('bash', ['-c', timed, 'bash', ...command], {
+    cwd,
+    env: { ...env, LC_ALL: 'C' },
+    encoding: 'utf8',
+  });
+  if (result.status !== 0) throw new Error(`${name}: exit ${result.status}\n${result.stdout}${result.stderr}`);
+  const [, user, system] = /([\d.]+) ([\d.]+)\n$/.exec(result.stderr) ?? [];
+  return (Number(user) + Number(system)) * 1000;
+}
+
+export const median = (values: readonly number[]): number =>
+  values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? Number.NaN;
+
 export interface Timing {
   readonly name: string;
   readonly median: number;
@@ -53,10 +69,7 @@ export function timeInTurns(subjects: readonly Subject[], rounds: number): reado
       if (round > 0) all[i]?.push(ms);
     }
   }
-  return subjects.map(({ name }, i) => {
-    const sorted = [...(all[i] ?? [])].sort((a, b) => a - b);
-    return { name, median: sorted[Math.floor(sorted.length / 2)] ?? Number.NaN, min: sorted[0] ?? Number.NaN };
-  });
+  return subjects.map(({ name }, i) => ({ name, median: median(all[i] ?? []), min: Math.min(...(all[i] ?? [])) }));
 }
 
 /** Prints `name  median  min  × the first`, and the goal if there is one. */
