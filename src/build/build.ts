@@ -41,14 +41,17 @@ const apart: Plugin = {
   },
 };
 
-/** Commander loads child_process at startup for external subcommands, which this program does not have. This saves 5 ms. */
-const noChildProcess: Plugin = {
-  name: 'no-child-process',
+/** Loads these modules of Node.js when one of their exports is first used. Many commands need none of them, and each takes up to 5 ms. */
+const lazyBuiltins: Plugin = {
+  name: 'lazy-builtins',
   setup({ onResolve, onLoad }) {
-    onResolve({ filter: /^node:child_process$/ }, ({ importer }) =>
-      importer.includes('node_modules/commander/') ? { path: 'none', namespace: 'none' } : undefined,
-    );
-    onLoad({ filter: /.*/, namespace: 'none' }, () => ({ contents: 'module.exports = {};' }));
+    const filter = /^node:(child_process|fs\/promises|http|stream\/web|tls|worker_threads|zlib)$/;
+    onResolve({ filter }, ({ path, namespace }) => (namespace === 'lazy' ? undefined : { path, namespace: 'lazy' }));
+    onLoad({ filter, namespace: 'lazy' }, async ({ path }) => ({
+      contents: `let loaded;
+        for (const name of ${JSON.stringify(Object.keys(await import(path)))})
+          Object.defineProperty(exports, name, { enumerable: true, get: () => (loaded ??= require('${path}'))[name] });`,
+    }));
   },
 };
 
@@ -68,7 +71,7 @@ export const options: BuildOptions = {
     'yaml/util': join(root, 'node_modules/yaml/browser/dist/util.js'),
   },
   define: { 'import.meta.url': 'importMetaUrl' },
-  plugins: [apart, noChildProcess],
+  plugins: [apart, lazyBuiltins],
   logLevel: 'warning',
 };
 

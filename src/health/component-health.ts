@@ -22,11 +22,16 @@ const OBJECT_IN_ETCD = PATHS.namespaces.named('kube-system');
 /**
  * Whether the API server reports that it is ready and can read from etcd. Without etcd, it still reports ready for a while,
  * but all other requests hang (observed with 1.36.2). Only throws if interrupted.
+ * @param isNew the client has no connection yet, so both requests can use the same one
  */
-export async function readyz(api: Pick<ApiClient, 'request'>, options: CallOptions = {}): Promise<Health> {
+export async function readyz(
+  api: Pick<ApiClient, 'request'>,
+  options: CallOptions = {},
+  isNew = false,
+): Promise<Health> {
   try {
     // an existing connection may lead to a process that is terminating
-    const request = { seconds: 5, ...options, query: { verbose: 'true' }, fresh: true };
+    const request = { seconds: 5, ...options, query: { verbose: 'true' }, fresh: !isNew };
     const { status, text } = await api.request('GET', '/readyz', request);
     const health = healthOf(status, text, 'not ready');
     if (!health.ok) return health;

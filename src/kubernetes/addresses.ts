@@ -1,11 +1,11 @@
-import { isIP, isIPv4, isIPv6 } from 'node:net';
+import { isIPv4, isIPv6 } from 'node:net';
 import ipaddr from 'ipaddr.js';
 import { quote } from '../util/text.ts';
 import { isDnsName } from './names.ts';
 
 /** An IP address that Go's net.ParseIP accepts: no zone, no leading zeros (`010.0.0.1`). */
 export function isAddress(text: string): boolean {
-  return isIP(text) !== 0 && !text.includes('%');
+  return isIPv4(text) || (/:.*:/.test(text) && isIPv6(text) && !text.includes('%'));
 }
 
 /**
@@ -145,7 +145,7 @@ export interface HostPort {
 export function parseEndpoint(text: string, defaultPort: number): HostPort | { readonly error: string } {
   const shown = quote(text);
   if (/^[a-z]+:\/\//i.test(text)) return { error: `${shown} is a URL; write only host:port` };
-  if (isIPv6(text) && isAddress(text)) return { host: text, port: defaultPort };
+  if (text.includes(':') && isAddress(text)) return { host: text, port: defaultPort };
   const match = /^(?:\[([^\]]*)\]|([^:[\]]*))(?::(.*))?$/.exec(text);
   if (!match) return { error: `${shown} does not have the form host:port (with an IPv6 address in brackets)` };
   const [, v6, plain, portText] = match;

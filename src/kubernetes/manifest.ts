@@ -1,3 +1,4 @@
+import { readOwnYaml } from '../util/block-yaml.ts';
 import { newCache } from '../util/cache.ts';
 import { isList, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../util/json.ts';
 import { firstDocument } from './yaml/data.ts';
@@ -13,6 +14,8 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
   if (content.length > MAX_LENGTH) return `is longer than ${MAX_LENGTH} bytes`;
   const text = content.toString();
   return parsed(text, () => {
+    const own = readOwnYaml(text);
+    if (isMap(own)) return own;
     const read = firstDocument(text, true);
     if ('problem' in read) return read.problem;
     return isMap(read.data) ? read.data : 'is not a map';

@@ -1,5 +1,8 @@
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import type { Readable } from 'node:stream';
 import { posixQuoted } from '../util/posix-quote.ts';
 
 interface ProgramOptions {
@@ -10,6 +13,13 @@ interface ProgramOptions {
   readonly signal?: AbortSignal;
   /** The program is terminated if an output is longer; 1 MiB. */
   readonly maxBytes?: number;
+}
+
+interface ProgramResult {
+  /** Null if a signal has terminated it. */
+  readonly status: number | null;
+  readonly stdout: Buffer;
+  readonly stderr: Buffer;
 }
 
 export const MEBIBYTE = 1024 * 1024;
@@ -27,17 +37,15 @@ function environment(): NodeJS.ProcessEnv {
 const groups = new Set<number>();
 
 /** Runs a local program through zx. @throws Error if it could not be started */
-export async function runProgram(words: readonly string[], options: ProgramOptions = {}) {
+export async function runProgram(words: readonly string[], options: ProgramOptions = {}): Promise<ProgramResult> {
   const { input, maxBytes = MEBIBYTE } = options;
   const full = new AbortController();
   const signal = AbortSignal.any([full.signal, ...(options.signal ? [options.signal] : [])]);
   const { $ } = await import('zx/core');
-  // zx returns text, which would corrupt binary output
-  const store = { stdout: [] as Buffer[], stderr: [] as Buffer[], stdall: [] as Buffer[] };
-  // all options are set, so that ZX_… variables of the user have no effect
-  const running = $({
-    store,
-    ...(input && { input }),
+  // All options are set, so that ZX_… variables of the user have no effect. Not by `$({…})`, whose AsyncLocalStorage would make all
+  // later promises of this process slower.
+  Object.assign($, {
+    input,
     signal,
     stdio: [input ? 'pipe' : 'ignore', 'pipe', 'pipe'],
     env: { ...(options.opensKeys ? process.env : environment()), SHELL },
@@ -54,53 +62,74 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
     verbose: false,
     // Ctrl-C on a terminal must not reach the program: the caller terminates it gracefully
     detached: true,
-  })`${words}`;
+  });
+  const running = $`${words}`;
   const { pid } = running;
   if (pid !== undefined) groups.add(pid);
   // a program that exits before it has read its input reports this by its status
   running.child?.stdin?.on('error', () => {});
-  for (const output of [running.child?.stdout, running.child?.stderr]) {
-    let bytes = 0;
-    output?.on('data', (chunk: Buffer) => {
-      bytes += chunk.length;
-      if (bytes <= maxBytes || output.destroyed) return;
-      output.destroy();
-      full.abort();
-    });
-  }
+  // zx returns text, which would corrupt binary output
+  const output = collectOutput(running.child, maxBytes, () => full.abort());
   const ended = await running;
   if (pid !== undefined) groups.delete(pid);
   if (ended.exitCode === null && ended.signal === null && !signal.aborted)
     throw ended.cause ?? new Error(ended.message);
-  // the status is null if a signal has terminated it
-  return { status: ended.exitCode, stdout: Buffer.concat(store.stdout), stderr: Buffer.concat(store.stderr) };
+  return { status: ended.exitCode, ...output() };
+}
+
+/** Like `runProgram`, for the logins that nearly every command starts with: loading zx would take 20 ms of CPU time. */
+export async function runLogin(words: readonly string[], signal: AbortSignal): Promise<ProgramResult> {
+  // the shell reports a missing program
+  const child = startProgram([SHELL, '-c', 'exec "$@"', SHELL, ...words]);
+  const terminate = () => terminateGroup(child.pid);
+  const output = collectOutput(child, MEBIBYTE, terminate);
+  child.stdin.end();
+  if (signal.aborted) terminate();
+  signal.addEventListener('abort', terminate);
+  await once(child, 'close').finally(() => signal.removeEventListener('abort', terminate));
+  return { status: child.exitCode, ...output() };
+}
+
+/** @returns a function that returns the output so far */
+function collectOutput(child: ChildProcess | undefined, maxBytes: number, onTooMuch: () => void) {
+  const collect = (stream: Readable | null | undefined) => {
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    stream?.on('data', (chunk: Buffer) => {
+      chunks.push(chunk);
+      bytes += chunk.length;
+      if (bytes <= maxBytes || stream.destroyed) return;
+      stream.destroy();
+      onTooMuch();
+    });
+    return chunks;
+  };
+  const [stdout, stderr] = [collect(child?.stdout), collect(child?.stderr)];
+  return () => ({ stdout: Buffer.concat(stdout), stderr: Buffer.concat(stderr) });
 }
 
 /** Starts a local program that keeps running, with pipes for its input and output. */
 export function startProgram([program = '', ...words]: readonly string[]) {
-  const child = childProcess().spawn(program, words, { env: { ...environment(), SHELL }, detached: true });
+  const child = spawn(program, words, { env: { ...environment(), SHELL }, detached: true });
   const { pid } = child;
   if (pid !== undefined) groups.add(pid);
   return child.on('exit', () => groups.delete(pid ?? 0));
 }
 
-/** Loaded on first use, because most runs do not need it. */
-const childProcess = () => process.getBuiltinModule('node:child_process');
+export const endProgramsNow = (): void => groups.forEach(terminateGroup);
 
-export function endProgramsNow(): void {
-  for (const group of groups) {
-    try {
-      process.kill(-group, 'SIGTERM');
-    } catch {
-      // it has ended by itself
-    }
+function terminateGroup(pid: number | undefined): void {
+  try {
+    if (pid !== undefined) process.kill(-pid, 'SIGTERM');
+  } catch {
+    // it has already exited
   }
 }
 
 /** Runs a program synchronously, for the end of this process. */
 export function spawnNow([program = '', ...words]: readonly string[], milliseconds: number): void {
   const options = { env: environment(), stdio: 'ignore', timeout: milliseconds, killSignal: 'SIGKILL' } as const;
-  childProcess().spawnSync(program, words, options);
+  spawnSync(program, words, options);
 }
 
 /**

@@ -7,7 +7,7 @@ import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import { withoutNodeName } from '../util/wait.ts';
 import { type MarkedRun, openLink, type RemoteMachine, readRootAnswer, rootQuestion, runOn } from './run-on-node.ts';
-import { runProgram, spawnNow } from './run-program.ts';
+import { runLogin, spawnNow } from './run-program.ts';
 import { newMark } from './shell.ts';
 import {
   directSsh,
@@ -198,6 +198,7 @@ class SshConnection {
   readonly #dir: string;
   readonly #forwards = new Map<string, Promise<string>>();
   #forwarding = false;
+  #knocking: Promise<boolean> | undefined;
   /** Run commands through this connection, or through separate ones. */
   links = this.#links(false);
 
@@ -227,7 +228,7 @@ class SshConnection {
     const seconds = scaled(LOGIN_SECONDS);
     const late = AbortSignal.timeout(seconds * 1000);
     const signal = AbortSignal.any([late, closing]);
-    const ran = await runProgram(sharingSsh(ssh, this.#paths, rootQuestion(mark)), { signal });
+    const ran = await runLogin(sharingSsh(ssh, this.#paths, rootQuestion(mark)), signal);
     closing.throwIfAborted();
     const answer = readRootAnswer(ran.stdout.toString('utf8'), mark, party);
     if (answer) {
@@ -248,9 +249,12 @@ class SshConnection {
     };
   }
 
-  /** Whether its process still listens. */
+  /** Whether its process still listens. Concurrent callers share one check. */
   isAlive(): Promise<boolean> {
-    return knock(this.#paths.control, 'connect');
+    this.#knocking ??= knock(this.#paths.control, 'connect').finally(() => {
+      this.#knocking = undefined;
+    });
+    return this.#knocking;
   }
 
   /** Whether it was closed because the node did not respond to keepalive messages. */

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import type { Cluster, PackageSettings } from '../config/cluster.ts';
+import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
 import { commonDir, type GivenSources, OUTSIDE, pathBelow, TRUST_HINT } from '../config/contents.ts';
 import {
   clusterFileError,
@@ -24,6 +24,7 @@ import { withUserTemplates } from '../render/template/user.ts';
 import type { OwnAddons } from '../rollout/objects/addons.ts';
 import { BootstrapError, type Diagnostic, errorAt, errorText, uniqueFaults, warningAt } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
+import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
 
@@ -111,6 +112,9 @@ export function faultsOf(error: unknown): readonly Diagnostic[] {
   return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
 }
 
+/** Rendering this many nodes takes a fraction of a second; thousands can block the event loop for longer than a lock is valid. */
+const MANY_NODES = 20;
+
 /** Loads a cluster despite its errors. @throws BootstrapError if it has no nodes */
 export async function loadUnchecked(
   space: Workspace,
@@ -120,6 +124,7 @@ export async function loadUnchecked(
   const from = loadOptions(space, options, instead);
   const { cluster, faults, omitted } = withHint(space, () => inspectCluster(from));
   if (!cluster) throw clusterFileError(from.shown, faults);
+  renewLocksInThread(allNodes(cluster).length > MANY_NODES);
   const { templates, broken } = await loadTemplates(space);
   let { packages } = cluster;
   try {

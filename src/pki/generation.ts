@@ -1,4 +1,5 @@
 import type { KeyObject } from 'node:crypto';
+import { newCache } from '../util/cache.ts';
 import { sha256 } from '../util/sha256.ts';
 import { readCertificates } from './certificate.ts';
 import { IDENTITY, type ProviderLists } from './encryption.ts';
@@ -113,7 +114,8 @@ export function authoritiesIn(bundle: string, name: string): readonly string[] {
 
 /** The lines for `sa.pub`. @throws PemError if it contains anything else */
 export function tokenKeysIn(text: string): readonly string[] {
-  return publicKeys(text).map((key) => `service-account trusts ${keyDigest(key)}`);
+  const digests = knownKeys(`keys ${text}`, () => publicKeys(text).map(keyDigest));
+  return digests.map((digest) => `service-account trusts ${digest}`);
 }
 
 /** The lines for the encryption providers that API servers can read. */
@@ -127,8 +129,11 @@ const writersIn = (lists: ProviderLists): readonly string[] =>
   [...lists].map(([resource, [writer]]) => `encryption writes ${resource} ${writer}`);
 
 function keysIn(pem: string): readonly string[] {
-  return readCertificates(pem).map((certificate) => keyDigest(certificate.publicKey));
+  return knownKeys(`certificates ${pem}`, () => readCertificates(pem).map(({ publicKey }) => keyDigest(publicKey)));
 }
+
+/** Every revision on every node has the same keys, and OpenSSL is slow to export them. */
+const knownKeys = newCache<readonly string[]>();
 
 function keyDigest(key: KeyObject): string {
   return sha256(publicKeyInfoOf(key)).slice(0, 32);

@@ -1,5 +1,5 @@
 import { type Json, mapOf } from './json.ts';
-import { flowValue } from './yaml-emit.ts';
+import { emitYaml, flowValue } from './yaml-emit.ts';
 
 /**
  * Parses the subset of YAML that the templates use: block maps and lists, scalars that all versions of YAML read in the same way, and JSON
@@ -13,6 +13,15 @@ export function readBlockYaml(text: string): Json | undefined {
     if (error instanceof GiveUp) return undefined;
     throw error;
   }
+}
+
+/**
+ * Parses a text that `emitYaml` has written, which Go and all other parsers read in the same way. Undefined for any other text, and for
+ * deep nesting, which parsers limit.
+ */
+export function readOwnYaml(text: string): Json | undefined {
+  const data = /^[ -]{100}|[[{][^\n]{200}/m.test(text) ? undefined : readBlockYaml(text);
+  return data !== undefined && emitYaml(data) === text ? data : undefined;
 }
 
 class GiveUp extends Error {}

@@ -132,7 +132,8 @@ export function uniqueFaults(faults: readonly Diagnostic[]): readonly Diagnostic
   return [...seen.values()].sort((a, b) => {
     const [p, q] = [place(a), place(b)];
     if (!p || !q) return Number(!p) - Number(!q);
-    return p.file.localeCompare(q.file) || p.line - q.line || p.column - q.column;
+    // the first call of localeCompare takes 5 ms
+    return (p.file === q.file ? 0 : p.file.localeCompare(q.file)) || p.line - q.line || p.column - q.column;
   });
 }
 

@@ -8,6 +8,7 @@ import {
   rmSync,
   statSync,
   writeFileSync,
+  writeSync,
 } from 'node:fs';
 import { hostname, userInfo } from 'node:os';
 import { basename, join } from 'node:path';
@@ -112,11 +113,12 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
       try {
         // a link is created with its content, unlike a file that is created and then written
         linkSync(own, path);
-        const stop = renewed(own);
+        let stop: (() => void) | undefined = (mayBlock ? renewByThread : renewByTimer)(openSync(own, 'a'));
         removeStaleTemps(dir, LEFT_SECONDS);
         return {
           release: () => {
-            stop();
+            stop?.();
+            stop = undefined;
             discard(path);
           },
         };
@@ -140,22 +142,38 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
 /** Milliseconds; 0 if the file does not exist. */
 const modified = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
-/** Appends a line break, which does not change the content of the lock. */
+let mayBlock = false;
+
+/**
+ * Whether a separate thread renews the locks that are acquired from now on. It is needed for work that can block this thread for minutes,
+ * but starting it takes 30 ms of CPU time.
+ */
+export function renewLocksInThread(isNeeded: boolean): void {
+  mayBlock = isNeeded;
+}
+
+/** Both ways to renew a lock append a line break, which does not change its content. @returns a function that stops it */
+function renewByTimer(fd: number): () => void {
+  const timer = setInterval(() => {
+    try {
+      writeSync(fd, '\n');
+    } catch {
+      // the next renewal may succeed
+    }
+  }, RENEWAL_MS).unref();
+  return () => {
+    clearInterval(timer);
+    closeSync(fd);
+  };
+}
+
 const RENEW = `const { workerData: { fd, every } } = require('node:worker_threads');
 setInterval(() => require('node:fs').write(fd, '\\n', () => {}), every);`;
 
-/** Renews a lock in a separate thread until stopped, because rendering many nodes can block this one for minutes. */
-function renewed(file: string): () => void {
-  const fd = openSync(file, 'a');
+function renewByThread(fd: number): () => void {
   const worker = new Worker(RENEW, { eval: true, workerData: { fd, every: RENEWAL_MS }, stdout: true, stderr: true });
-  worker.unref();
-  worker.on('error', () => undefined);
-  let isStopped = false;
-  return () => {
-    if (isStopped) return;
-    isStopped = true;
-    void worker.terminate().then(() => closeSync(fd));
-  };
+  worker.on('error', () => undefined).unref();
+  return () => void worker.terminate().then(() => closeSync(fd));
 }
 
 /** If the lock cannot be removed, the next command takes it over, because its process has exited. */

@@ -1,4 +1,4 @@
-import { appendFileSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { appendFileSync, closeSync, existsSync, mkdirSync, openSync, readdirSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { errorText } from './errors.ts';
 import { oneLine } from './text.ts';
@@ -25,12 +25,18 @@ const KEPT_FILES = 20;
 /** Maximum length of a line: errors of many nodes are long. */
 const MAX_LINE_LENGTH = 4000;
 
+interface LogFile {
+  readonly path: string;
+  readonly descriptor: number;
+}
+
 let settings: LogSettings | undefined;
-let file: string | undefined;
+let file: LogFile | undefined;
 let began = 0;
 
 /** Enables logging. The file is created with the first line, so a command without any has none. */
 export function startLog(wanted: LogSettings): void {
+  if (file) closeSync(file.descriptor);
   [settings, file, began] = [wanted, undefined, performance.now()];
   spans.length = 0;
 }
@@ -40,7 +46,7 @@ export const loggedCommand = (): string => [settings?.command ?? [], ...(setting
 
 /** The current log file, to be mentioned in error messages. */
 export function logFile(): string | undefined {
-  return file;
+  return file?.path;
 }
 
 /**
@@ -52,10 +58,10 @@ export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
   const line = `${`+${((performance.now() - began) / 1000).toFixed(3)}`.padStart(9)}  ${oneLine(text, MAX_LINE_LENGTH)}`;
   settings.live?.(line);
   try {
-    file ??= settings.dir && newFile(settings.dir, settings.command);
-    if (file) appendFileSync(file, `${line}\n`, { mode: 0o600 });
+    file ??= settings.dir ? createFile(settings.dir, settings.command) : undefined;
+    if (file) writeSync(file.descriptor, `${line}\n`);
   } catch {
-    // who may only read the cluster directory does without
+    // users who may only read the cluster directory get no log file
   }
 }
 
@@ -100,7 +106,7 @@ export async function logged<T>(what: string, act: () => Promise<T>, ended: (res
   }
 }
 
-function newFile(dir: string, command: string): string {
+function createFile(dir: string, command: string): LogFile {
   // not `recursive`: below /proc, Node would loop forever
   if (!existsSync(dir)) {
     mkdirSync(dir, { mode: 0o700 });
@@ -116,5 +122,5 @@ function newFile(dir: string, command: string): string {
   const now = new Date().toISOString();
   const path = join(dir, `${now.replaceAll(/[-:]|\.\d+/g, '')}-${process.pid}-${name}.log`);
   appendFileSync(path, `${now}  bootstrap ${command}\n`, { mode: 0o600 });
-  return path;
+  return { path, descriptor: openSync(path, 'a') };
 }

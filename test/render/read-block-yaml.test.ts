@@ -1,7 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { readBlockYaml } from '../../src/util/block-yaml.ts';
+import { firstDocument } from '../../src/kubernetes/yaml/data.ts';
+import { readBlockYaml, readOwnYaml } from '../../src/util/block-yaml.ts';
 import { emitYaml, flowValue, type YamlValue } from '../../src/util/yaml-emit.ts';
 
 const plain = (value: unknown) => JSON.parse(JSON.stringify(value)) as unknown;
@@ -181,5 +182,28 @@ describe('readBlockYaml', () => {
     expect(JSON.stringify(readBlockYaml('a: {"__proto__": 1}\n"__proto__": 2\n'))).toBe(
       '{"a":{"__proto__":1},"__proto__":2}',
     );
+  });
+});
+
+describe('readOwnYaml', () => {
+  it('returns the same data as the parser that reads like Kubernetes, or nothing', () => {
+    const emitted = fc.dictionary(fc.oneof(key, fc.constant('<<')), fc.oneof(scalar, fc.jsonValue()));
+    const texts = fc.oneof(
+      document,
+      emitted.map((data) => emitYaml(data as YamlValue)),
+    );
+    fc.assert(
+      fc.property(texts, (text) => {
+        const data = readOwnYaml(text);
+        if (data !== undefined) expect({ data }).toEqual(firstDocument(text, false));
+      }),
+      { numRuns: 1000 },
+    );
+  });
+
+  it('reads a text from the emitter, but not one that was edited or is nested deeply', () => {
+    expect(readOwnYaml('a:\n- b: 1\n')).toEqual({ a: [{ b: 1 }] });
+    for (const text of ['a: 1 # b\n', 'b: 1\na: 1\n', `${'- '.repeat(20_000)}a\n`, `a: ${'['.repeat(20_000)}\n`])
+      expect(readOwnYaml(text)).toBeUndefined();
   });
 });

@@ -10,9 +10,9 @@ import {
 } from 'node:fs';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { BootstrapError } from '../../src/util/errors.ts';
-import { acquireLock } from '../../src/util/lock.ts';
+import { acquireLock, renewLocksInThread } from '../../src/util/lock.ts';
 import { emptyDir } from '../support/cli.ts';
 
 const NOW = new Date('2026-01-01T00:00:00Z');
@@ -131,6 +131,18 @@ describe('the lock of a directory', () => {
     expect(refused.code).toBe('failed');
     expect(refused.hint).toContain('remove this directory');
     expect(readdirSync(dir)).toEqual(['.bootstrap.lock']);
+  });
+
+  test('is renewed until it is released', () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] });
+    onTestFinished(() => void vi.useRealTimers());
+    renewLocksInThread(false);
+    const dir = emptyDir();
+    const lock = acquireLock(dir, 'bootstrap init', NOW);
+    vi.advanceTimersByTime(30_000);
+    expect(readFileSync(join(dir, '.bootstrap.lock'), 'utf8')).toMatch(/\}\n{3}$/);
+    lock.release();
+    expect(vi.getTimerCount()).toBe(0);
   });
 
   test('contains its holder', () => {

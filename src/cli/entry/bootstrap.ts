@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { HELP } from '../../generated/help.ts';
 import { endOnClosedStreams } from '../io.ts';
-import { cacheName, loadScript } from './load-program.ts';
+import { cacheName, delayOptimizer, loadScript } from './load-program.ts';
 
 const argv = process.argv.slice(2);
 const help = readyHelp();
@@ -11,6 +11,7 @@ if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
   if (existsSync(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
+    delayOptimizer();
     void program.main(argv);
   } else {
     process.stderr.write(

@@ -54,6 +54,16 @@ export function cacheName(): string {
   return `main-${process.version}-${process.arch}-${size}-${Math.round(mtimeMs)}.cache`;
 }
 
+/**
+ * Makes V8 optimize only functions that run for a long time. In Node.js 20, its threads otherwise spend an eighth of the CPU time of a
+ * command on code that is finished before they are; later versions do not have this flag. Call it after `loadScript`, because V8 rejects a
+ * code cache that was created with other flags.
+ */
+export function delayOptimizer(): void {
+  if (process.versions.v8.startsWith('11.3.'))
+    process.getBuiltinModule('node:v8').setFlagsFromString('--interrupt-budget=2000000');
+}
+
 function readIfThere(file: string): Buffer | undefined {
   try {
     return readFileSync(file);

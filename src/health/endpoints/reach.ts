@@ -81,7 +81,7 @@ export function probeEndpoint(
   signal: AbortSignal,
 ): Promise<readonly EndpointProbe[]> {
   const look = async (api: ApiClient) => {
-    const health = await readyz(api, { seconds: 5, signal });
+    const health = await readyz(api, { seconds: 5, signal }, true);
     return health.ok ? undefined : health;
   };
   return Promise.all(

@@ -9,7 +9,7 @@ import { clientBurst } from './shared.ts';
 
 /** In the file of the kubelet, the same value means the default. */
 const notEmpty = (value: string, settings: Settings, flag: string) =>
-  settings.has(flag) && /^(|0[a-zµ]*)$/.test(value) && 'must not be empty or 0; remove it to use the default';
+  settings.has(flag) && /^(|0[a-z\u00b5]*)$/.test(value) && 'must not be empty or 0; remove it to use the default';
 
 const CREDENTIALS = ['image-credential-provider-config', 'image-credential-provider-bin-dir'] as const;
 

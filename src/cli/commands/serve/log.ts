@@ -87,6 +87,6 @@ function jsonLine({ at, from, method, url, answer: { status, node, revision, bod
 
 /** Makes a string from a client a single, short word, and removes queries, which may contain a token. */
 function plain(text: string): string {
-  const shown = text.replace(/\?.*$/s, '?…').replace(/[^\x21-\x7e…]/g, '?');
+  const shown = text.replace(/\?.*$/s, '?…').replace(/[^\x21-\x7e\u2026]/g, '?');
   return shown.length > 200 ? `${shown.slice(0, 199)}…` : shown;
 }
