@@ -1,3 +1,4 @@
+import fastJsonPatch from 'fast-json-patch';
 import type { Patch, PatchTarget } from '../config/cluster.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, sameJson } from '../util/json.ts';
@@ -39,126 +40,111 @@ export class JsonPatchError extends Error {
 }
 
 /**
- * Applies a JSON patch (RFC 6902) to a copy of `document`.
+ * Applies a JSON patch (RFC 6902) to a copy of `document`. The library makes the changes, but each operation is checked here first: the
+ * library accepts invalid indexes and escapes, and its errors do not say which part of a path is wrong.
  * @throws JsonPatchError for the first operation that fails
  */
 export function jsonPatch(document: Json, patch: Json): Json {
   if (!isList(patch)) throw new JsonPatchError('a JSON patch is a list of operations');
-  // so that the document has a parent too
-  const root = { document: structuredClone(document) };
-  for (const [i, operation] of patch.entries()) {
+  const patched = patch.reduce<Json>((current, operation, i) => {
     try {
-      apply(root, operation);
+      return apply(current, operation);
     } catch (error) {
       if (error instanceof JsonPatchError) error.operation = i + 1;
       throw error;
     }
-  }
-  return root.document;
+  }, bareCopy(document));
+  return structuredClone(patched);
 }
 
-/** A value that exists or is to be added, and the map or list that contains it. */
-interface Slot {
-  readonly parent: Record<string, Json> | Json[];
-  readonly key: string;
-  readonly path: readonly string[];
+/** A copy whose maps have no prototype, so that `__proto__` is an ordinary key. The library's copies fail for long integers. */
+function bareCopy(value: Json): Json {
+  if (!isMap(value)) return isList(value) ? value.map(bareCopy) : value;
+  return Object.setPrototypeOf(mapOf(Object.entries(value).map(([key, item]) => [key, bareCopy(item)])), null);
 }
 
-type Locate = (key: 'path' | 'from') => Slot;
+function change(document: Json, op: 'add' | 'remove' | 'replace', { path }: Target, value: Json = null): Json {
+  if (op === 'remove' && !path) throw new JsonPatchError('the entire document cannot be removed');
+  // without its checks, in place, and with `__proto__` allowed
+  return fastJsonPatch.applyOperation(document, { op, path, value: bareCopy(value) }, false, true, false).newDocument;
+}
 
-const OPERATIONS: Readonly<Record<string, (at: Locate, operation: JsonMap) => void>> = {
-  add: (at, operation) => insert(at('path'), operand(operation)),
-  remove: (at) => remove(at('path')),
-  replace(at, operation) {
-    read(at('path'));
-    put(at('path'), operand(operation));
+const OPERATIONS: Readonly<Record<string, (document: Json, operation: JsonMap) => Json>> = {
+  add: (document, operation) => change(document, 'add', locate(document, operation), operand(operation)),
+  remove: (document, operation) => change(document, 'remove', find(document, operation)),
+  replace: (document, operation) => change(document, 'replace', find(document, operation), operand(operation)),
+  move(document, operation) {
+    if (`${operation['path']}`.startsWith(`${operation['from']}/`))
+      throw new JsonPatchError('"from" cannot be moved into itself');
+    const from = find(document, operation, 'from');
+    const rest = change(document, 'remove', from);
+    return change(rest, 'add', locate(rest, operation), from.value);
   },
-  move(at) {
-    const from = at('from');
-    const value = read(from);
-    remove(from);
-    insert(at('path'), value);
-  },
-  copy: (at) => insert(at('path'), structuredClone(read(at('from')))),
-  test(at, operation) {
-    const slot = at('path');
-    if (!sameJson(read(slot), operand(operation)))
-      throw new JsonPatchError(`the value at ${show(slot.path)} is different`);
+  copy: (document, operation) =>
+    change(document, 'add', locate(document, operation), find(document, operation, 'from').value),
+  test(document, operation) {
+    const { path, value } = find(document, operation);
+    if (sameJson(value, operand(operation))) return document;
+    throw new JsonPatchError(`the value at ${path || 'the root'} is different`);
   },
 };
 
-function apply(root: { document: Json }, operation: Json): void {
+function apply(document: Json, operation: Json): Json {
   if (!isMap(operation)) throw new JsonPatchError('an operation is a map with "op" and "path"');
   const { op = null } = operation;
   readPointer(operation, 'path');
   const run = typeof op === 'string' && Object.hasOwn(OPERATIONS, op) ? OPERATIONS[op] : undefined;
-  if (!run) {
-    const known = Object.keys(OPERATIONS).join(', ');
-    throw new JsonPatchError(`${JSON.stringify(op)} is not an operation; the operations are ${known}`);
-  }
-  if (op === 'move' && `${operation['path']}`.startsWith(`${operation['from']}/`))
-    throw new JsonPatchError('"from" cannot be moved into itself');
-  run((key) => slotAt(root, readPointer(operation, key)), operation);
+  if (run) return run(document, operation);
+  const known = Object.keys(OPERATIONS).join(', ');
+  throw new JsonPatchError(`${JSON.stringify(op)} is not an operation; the operations are ${known}`);
 }
 
 function operand({ value }: JsonMap): Json {
   if (value === undefined) throw new JsonPatchError('"value" is missing');
-  return structuredClone(value);
+  return value;
 }
 
-/** RFC 6901: `/a~1b/0` → `a/b`, `0`. */
+/** The steps of a pointer (RFC 6901), with their escapes. */
 function readPointer(operation: JsonMap, key: 'path' | 'from'): readonly string[] {
   const text = operation[key];
   if (typeof text !== 'string') throw new JsonPatchError(`"${key}" is missing`);
   if (text !== '' && !text.startsWith('/')) throw new JsonPatchError(`"${key}" must begin with "/"`);
   if (/~(?![01])/.test(text)) throw new JsonPatchError(`"${key}" contains a "~" that is not part of "~0" or "~1"`);
-  const steps = text.split('/').slice(1);
-  return steps.map((step) => step.replaceAll('~1', '/').replaceAll('~0', '~'));
+  return text.split('/').slice(1);
 }
 
-const show = (path: readonly string[]) =>
-  path.map((step) => `/${step.replaceAll('~', '~0').replaceAll('/', '~1')}`).join('') || 'the root';
-
-function slotAt(root: { document: Json }, path: readonly string[]): Slot {
-  return path.reduce<Slot>(
-    (outer, step, i) => {
-      const parent = read(outer);
-      if (!isList(parent) && !isMap(parent)) throw new JsonPatchError(`${show(outer.path)} is not a map or a list`);
-      const here = path.slice(0, i + 1);
-      const key = isList(parent) && step === '-' ? String(parent.length) : step;
-      if (isList(parent) && !/^(?:0|[1-9]\d*)$/.test(key))
-        throw new JsonPatchError(`${JSON.stringify(step)} in ${show(here)} is not an index into a list`);
-      if (isList(parent) && Number(key) > parent.length)
-        throw new JsonPatchError(`nothing exists at ${show(here)}: the list has ${parent.length} items`);
-      // the copy of the document can be changed
-      return { parent: parent as Slot['parent'], key, path: here };
-    },
-    { parent: root, key: 'document', path: [] },
-  );
+/** A pointer, and the value there if it exists. */
+interface Target {
+  readonly path: string;
+  readonly value: Json | undefined;
 }
 
-function read({ parent, key, path }: Slot): Json {
-  const value = below(parent, Array.isArray(parent) ? Number(key) : key);
-  if (value === undefined) throw new JsonPatchError(`nothing exists at ${show(path)}`);
-  return value;
+/** Follows a pointer whose last step does not need to exist. */
+function locate(document: Json, operation: JsonMap, key: 'path' | 'from' = 'path'): Target {
+  return readPointer(operation, key).reduce<Target>(stepInto, { path: '', value: document });
 }
 
-function remove(slot: Slot): void {
-  read(slot);
-  if (!slot.path.length) throw new JsonPatchError('the entire document cannot be removed');
-  if (Array.isArray(slot.parent)) slot.parent.splice(Number(slot.key), 1);
-  else delete slot.parent[slot.key];
+/** Follows a pointer to an existing value. */
+const find = (...args: Parameters<typeof locate>): Target => requireValue(locate(...args));
+
+function requireValue(target: Target): Target {
+  if (target.value === undefined) throw new JsonPatchError(`nothing exists at ${target.path}`);
+  return target;
 }
 
-function insert(slot: Slot, value: Json): void {
-  if (Array.isArray(slot.parent)) slot.parent.splice(Number(slot.key), 0, value);
-  else put(slot, value);
+function stepInto(outer: Target, escaped: string): Target {
+  const { value: parent } = requireValue(outer);
+  const [path, step] = [`${outer.path}/${escaped}`, fastJsonPatch.unescapePathComponent(escaped)];
+  if (isMap(parent)) return { path, value: below(parent, step) };
+  if (!isList(parent)) throw new JsonPatchError(`${outer.path || 'the root'} is not a map or a list`);
+  if (!/^(?:-|0|[1-9]\d*)$/.test(step))
+    throw new JsonPatchError(`${JSON.stringify(step)} in ${path} is not an index into a list`);
+  if (Number(step) > parent.length)
+    throw new JsonPatchError(`nothing exists at ${path}: the list has ${parent.length} items`);
+  return { path, value: parent[Number(step)] };
 }
 
-/** Unlike an assignment, this also works for the key __proto__. */
-function put({ parent, key }: Pick<Slot, 'parent' | 'key'>, value: Json): void {
-  Object.defineProperty(parent, key, { value, enumerable: true, configurable: true, writable: true });
-}
+const ORDINARY: PropertyDescriptor = { enumerable: true, configurable: true, writable: true };
 
 /**
  * Applies a JSON merge patch to `target` (RFC 7386 section 2): maps are merged, null removes, everything else replaces.
@@ -173,7 +159,8 @@ export function mergePatch(target: Json | undefined, patch: Json, own = new Set<
     if (value === null) delete merged[key];
     else {
       const before = Object.hasOwn(merged, key) ? merged[key] : undefined;
-      put({ parent: merged, key }, mergePatch(before, value, own));
+      // unlike an assignment, this also works for the key __proto__
+      Object.defineProperty(merged, key, { ...ORDINARY, value: mergePatch(before, value, own) });
     }
   }
   return merged;

@@ -1,7 +1,7 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { JsonPatchError, jsonPatch, mergePatch } from '../../src/render/patch.ts';
-import type { Json } from '../../src/util/json.ts';
+import { type Json, jsonText } from '../../src/util/json.ts';
 
 const plain = (value: Json) => JSON.parse(JSON.stringify(value)) as Json;
 
@@ -124,6 +124,16 @@ describe('jsonPatch', () => {
     [{ a: 1 }, [{ op: 'remove', path: '/__proto__' }], 'nothing exists at /__proto__'],
   ])('refuses on %j: %j', (document, patch, message) => {
     expect(() => jsonPatch(document, patch)).toThrow(message);
+  });
+
+  it('treats __proto__ and constructor as any other key, and keeps long integers', () => {
+    const patched = jsonPatch({ long: 2n ** 62n }, [
+      { op: 'add', path: '/__proto__', value: {} },
+      { op: 'add', path: '/__proto__/constructor', value: {} },
+      { op: 'copy', from: '/long', path: '/__proto__/constructor/prototype' },
+    ]);
+    expect(jsonText(patched)).toBe(`{"long":${2n ** 62n},"__proto__":{"constructor":{"prototype":${2n ** 62n}}}}`);
+    expect({}.constructor).toBe(Object);
   });
 
   it('reports the failed operation, counted from 1, and does not change the document', () => {
