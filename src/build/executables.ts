@@ -79,7 +79,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   const main = join(cache, 'main.cjs');
   await build({
     ...options,
-    entryPoints: [join(root, 'src/cli/entry/executable.ts')],
+    entryPoints: [join(root, 'src/cli/entry/bootstrap.ts')],
     outfile: main,
     banner: { js: 'const packageDist=process.execPath+"/dist";' },
     define: { __dirname: 'packageDist' },
@@ -101,7 +101,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   /** The data of an executable, in the format of all Node.js 24. Only the one for this platform gets the compiled code. */
   const blobFor = (platform: string): string => {
     const output = join(cache, `${platform}.blob`);
-    const own = platform === host ? { 'main.cache': compiled } : {};
+    const own = platform === host ? { 'dist/main.cache': compiled } : {};
     const config = { main, output, disableExperimentalSEAWarning: true, assets: { ...assets, ...own } };
     writeFileSync(`${output}.json`, JSON.stringify(config));
     execFileSync(node, ['--experimental-sea-config', `${output}.json`], { stdio: 'pipe' });

@@ -1,8 +1,9 @@
-import { existsSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { commonDir } from '../config/contents.ts';
 import { checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
+import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
@@ -18,7 +19,7 @@ const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
 function findPackageDir(): string {
   const own = fileURLToPath(new URL('.', import.meta.url));
   for (let dir = own; ; dir = resolve(dir, '..')) {
-    if (OWN_FILES.every((file) => existsSync(join(dir, file)))) return dir;
+    if (OWN_FILES.every((file) => hasAsset(join(dir, file)))) return dir;
     if (dir === resolve(dir, '..')) {
       const message = `this copy of bootstrap is incomplete: profiles/ and templates/ not found next to ${own}`;
       const hint = 'copy the whole package folder, not only dist/, or install it: `npm install --global FOLDER`';
@@ -92,7 +93,7 @@ function isOther(path: string): boolean {
 export const VERSION_FILE = '.bootstrap-version';
 
 export function packageVersion(): string {
-  const { version } = JSON.parse(readFileSync(join(findPackageDir(), 'package.json'), 'utf8')) as { version: string };
+  const { version } = JSON.parse(String(readAsset(join(findPackageDir(), 'package.json')))) as { version: string };
   return version;
 }
 

@@ -1,5 +1,5 @@
-import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { hasAsset, isEmbedded, listAssets, readAsset } from '../util/assets.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../util/errors.ts';
 import { count, didYouMean } from '../util/text.ts';
 import { controlPlaneTrees } from './cluster.ts';
@@ -39,7 +39,7 @@ const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]*$/;
 
 /** Names of all available profiles, sorted. */
 export function profileNames(folders: readonly ProfileFolder[]): readonly string[] {
-  const names = folders.flatMap(({ path }) => (existsSync(path) ? readdirSync(path) : []));
+  const names = folders.flatMap(({ path }) => listAssets(path));
   const profiles = names.filter((name) => name.endsWith('.yaml')).map((name) => name.slice(0, -'.yaml'.length));
   return [...new Set(profiles.filter((name) => NAME.test(name)))].sort();
 }
@@ -49,7 +49,7 @@ export function profileNames(folders: readonly ProfileFolder[]): readonly string
  * @throws BootstrapError `cluster-file` with all its faults; for an unknown name, with the most similar one
  */
 export function readProfile(name: string, folders: readonly ProfileFolder[], wantedAt?: Located): Profile {
-  const folder = NAME.test(name) ? folders.find(({ path }) => existsSync(join(path, `${name}.yaml`))) : undefined;
+  const folder = NAME.test(name) ? folders.find(({ path }) => hasAsset(join(path, `${name}.yaml`))) : undefined;
   if (!folder) {
     const names = profileNames(folders);
     const message = `profile ${JSON.stringify(name.slice(0, 80))} does not exist`;
@@ -59,7 +59,7 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
   const path = join(folder.path, `${name}.yaml`);
   if (folder.within !== undefined && pathBelow(folder.within, path) === undefined)
     throw placedError(wantedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
-  const text = readTextFile(path, file);
+  const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
   const [tree] = read.documents;
   const faults = tree ? validateDocument(tree, 'Profile') : read.faults;

@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { readAsset } from '../util/assets.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logged } from '../util/log.ts';
 import { grouped } from '../util/text.ts';
@@ -12,7 +12,7 @@ const INCLUDE = /^\. "\$\{0%\/\*\}\/(.+)"\n/gm;
 
 /** Reads a script and inserts the files that it sources. */
 export const readScript = (path: string): string =>
-  readFileSync(path, 'utf8').replace(INCLUDE, (_, name: string) => readScript(join(dirname(path), name)));
+  String(readAsset(path)).replace(INCLUDE, (_, name: string) => readScript(join(dirname(path), name)));
 
 /**
  * `node.sh` and its parts. A verb needs the part that defines its function, and the parts in the line `# Uses:` of each.
@@ -20,10 +20,8 @@ export const readScript = (path: string): string =>
  */
 export function readNodeScript(packageDir: string) {
   const dir = join(packageDir, 'templates', 'node');
-  const text = readFileSync(join(dir, 'node.sh'), 'utf8');
-  const parts = new Map(
-    [...text.matchAll(INCLUDE)].map(([, name = '']) => [name, readFileSync(join(dir, name), 'utf8')]),
-  );
+  const text = String(readAsset(join(dir, 'node.sh')));
+  const parts = new Map([...text.matchAll(INCLUDE)].map(([, name = '']) => [name, String(readAsset(join(dir, name)))]));
   const withParts = (names: { has(name: string): boolean }) =>
     text.replace(INCLUDE, (_, name: string) => (names.has(name) ? (parts.get(name) ?? '') : ''));
   return {

@@ -67,6 +67,10 @@ test.runIf(needTool('dpkg') && needTool('unshare'))(
     expect(run('/usr/bin/bootstrap', 'init', '--dir', '/tmp', ...HA_OPTIONS)).toContain('bootstrap plan --dir tmp ');
     expect(run('/usr/bin/bootstrap-kubernetes', 'config', 'validate', '--dir', '/tmp')).toContain('is valid: 3 nodes');
     expect(existsSync(join(machine, 'tmp/nodes/cp1/etc/kubernetes/manifests/kube-apiserver.yaml'))).toBe(true);
+    // both read files inside the executable
+    expect(run('/usr/bin/bootstrap', 'profiles', 'list')).toContain('ha-external-etcd');
+    run('/usr/bin/bootstrap', 'user-data', '--dir', '/tmp', '--out', '/tmp/user-data');
+    expect(readdirSync(join(machine, 'tmp/user-data')).join()).toContain('cp1');
     dpkg('--purge', 'bootstrap-kubernetes');
     const left = readdirSync(machine, { recursive: true, encoding: 'utf8' });
     expect(left.filter((path) => /^usr\/.*bootstrap/.test(path))).toEqual([]);

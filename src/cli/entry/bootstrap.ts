@@ -1,7 +1,7 @@
 #!/usr/bin/env node
-import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { HELP } from '../../generated/help.ts';
+import { hasAsset } from '../../util/assets.ts';
 import { endOnClosedStreams } from '../io.ts';
 import { cacheName, delayOptimizer, loadScript } from './load-program.ts';
 
@@ -9,7 +9,7 @@ const argv = process.argv.slice(2);
 const help = readyHelp();
 if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
-  if (existsSync(main)) {
+  if (hasAsset(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
     delayOptimizer();
     void program.main(argv);

@@ -1,8 +1,9 @@
-import { readFileSync, statSync } from 'node:fs';
+import { statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { basename, dirname, join } from 'node:path';
 import { isSea } from 'node:sea';
 import { Script } from 'node:vm';
+import { readAsset } from '../../util/assets.ts';
 
 interface CommonJsModule {
   exports: unknown;
@@ -21,7 +22,7 @@ export interface LoadedScript {
  */
 export function loadScript(file: string, cache: string): LoadedScript {
   const cachedData = readIfThere(cache);
-  const source = `(function(exports,require,module,__filename,__dirname){${readFileSync(file, 'utf8')}\n})`;
+  const source = `(function(exports,require,module,__filename,__dirname){${readAsset(file)}\n})`;
   // without the folder, so that the code cache is reproducible
   const script = new Script(source, { filename: basename(file), ...(cachedData && { cachedData }) });
   return {
@@ -50,6 +51,7 @@ function requireEmbedded(folder: string): (id: string) => unknown {
  * and crashes: 20.19.6 did with the cache of 20.20.2.
  */
 export function cacheName(): string {
+  if (isSea()) return 'main.cache';
   const { size, mtimeMs } = statSync(process.execPath);
   return `main-${process.version}-${process.arch}-${size}-${Math.round(mtimeMs)}.cache`;
 }
@@ -66,7 +68,7 @@ export function delayOptimizer(): void {
 
 function readIfThere(file: string): Buffer | undefined {
   try {
-    return readFileSync(file);
+    return readAsset(file);
   } catch {
     return undefined;
   }

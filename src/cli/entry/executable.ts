@@ -1,2 +1,0 @@
-import './embedded-files.ts';
-import './bootstrap.ts';
