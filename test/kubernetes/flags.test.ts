@@ -330,10 +330,15 @@ describe('the value of a flag', () => {
     );
   });
 
-  it('of any type never causes an exception', () => {
+  it('of any type is accepted or gets a reason, and is never accepted as an integer, boolean or duration if it is malformed', () => {
+    const types = new Set(COMPONENTS.flatMap((component) => [...of(36).flags(component)].map(({ takes }) => takes)));
+    const strict = [...types].filter((type) => /^(?:u?int\d*|bool|duration)$/.test(type));
+    expect(strict).toEqual(expect.arrayContaining(['int', 'bool', 'duration']));
     for (const value of ['', ',', '=', ':', ';', '"', '%', '\n', '\u0000', '1'.repeat(400), '-', '[', 'https://[']) {
-      for (const component of COMPONENTS) {
-        for (const { takes } of of(36).flags(component)) checkType(takes, value);
+      for (const type of types) {
+        const reason = [checkType(type, value)].flat().at(-1);
+        if (reason || strict.includes(type))
+          expect(reason, `${type} ${JSON.stringify(value)}`).toMatch(/^(?!.*undefined)[a-z]+ ./s);
       }
     }
   });
