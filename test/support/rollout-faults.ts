@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, beforeAll, expect } from 'vitest';
-import { startWorld, type World } from '../world/world.ts';
+import { expect } from 'vitest';
+import type { World } from '../world/world.ts';
 import { type Running, running } from './running.ts';
 import { needTool } from './tools.ts';
 
@@ -12,26 +12,6 @@ export const TIMEOUT_MS = 300_000;
 
 /** How often what is tried at random moments is tried; BOOTSTRAP_FAULTS=20 makes a long run of it. */
 export const ROUNDS = Number(process.env['BOOTSTRAP_FAULTS'] ?? 0);
-
-/** A world for all tests of a file, which follow each other in it, in which `init` was run. */
-export function sharedWorld(nodes: number): () => World {
-  let world: World | undefined;
-  let end = async (): Promise<void> => {};
-  beforeAll(async () => {
-    world = await startWorld({
-      nodes,
-      whenOver: (stop) => {
-        end = stop;
-      },
-    });
-    await done(running(world.dir, 'init'));
-  }, TIMEOUT_MS);
-  afterAll(() => end(), TIMEOUT_MS);
-  return () => {
-    if (!world) throw new Error('there is no world yet');
-    return world;
-  };
-}
 
 /** Waits for its end, which must be a good one; gives all it has said. */
 export async function done(run: Running): Promise<string> {

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { lstatSync, readdirSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { connect } from 'node:tls';
-import { afterAll, beforeAll, expect } from 'vitest';
+import { afterAll, beforeAll, expect, type RunnerTask, type RunnerTestCase, type RunnerTestSuite } from 'vitest';
 import { BOOTSTRAP, bootstrapWith, type Ran } from '../support/cli.ts';
 import { type Json, listAt, textAt } from './json.ts';
 import { startWorld, type World } from './world.ts';
@@ -70,11 +70,32 @@ function soundsRight({ status, stdout, stderr }: Ran, args: readonly string[]): 
   expect(said, what).not.toMatch(/[\u001b\r]/);
 }
 
-/** A world for all tests of a file, which follow each other in it; it ends with the last of them. */
+const testsIn = (suite: Readonly<RunnerTestSuite>): readonly RunnerTestCase[] =>
+  suite.tasks.flatMap((task) => (task.type === 'suite' ? testsIn(task) : [task]));
+
+/**
+ * Makes the tests before the last selected one run too, although `-t` has filtered them out. Slow tests are not added to a quick one:
+ * `npm test` skips them, so it cannot depend on them.
+ */
+function includeEarlierTests(suite: Readonly<RunnerTestSuite>): void {
+  const tests = testsIn(suite);
+  const last = tests.findLastIndex(({ mode }) => mode === 'run');
+  const isNeeded = ({ mode, tags = [] }: RunnerTestCase) =>
+    mode === 'skip' && tags.every((tag) => tests[last]?.tags?.includes(tag));
+  for (const test of tests.slice(0, last).filter(isNeeded))
+    for (let task: RunnerTask | undefined = test; task?.mode === 'skip'; task = task.suite) task.mode = 'run';
+}
+
+/**
+ * A world for all tests of a `describe` block or file, in which `init` was run. Each test starts in the state that the previous one has left,
+ * so `-t` also runs the tests before the selected one. To skip one of them, call `skip()` in it instead of using `test.runIf`.
+ */
 export function sharedWorld(nodes: number): () => World {
   let world: World | undefined;
   const ends: (() => Promise<void>)[] = [];
-  beforeAll(async () => {
+  // biome-ignore lint/correctness/noEmptyPattern: Vitest requires a pattern for the fixtures
+  beforeAll(async ({}, suite) => {
+    includeEarlierTests(suite);
     world = await startWorld({ nodes, whenOver: (stop) => ends.push(stop) });
     run(world.dir, ['init'], { status: 0 });
   }, TIMEOUT_MS);

@@ -10,6 +10,7 @@ import { textAt } from '../../world/json.ts';
 
 // @module-tag slow: 30 s
 /** Gives a program a terminal (util-linux). */
+const HAS_SCRIPT = needTool('script');
 const SCRIPT = '/usr/bin/script';
 const MANIFEST = '/etc/kubernetes/manifests/default_static-web.yaml';
 const KEPT = '/etc/kubernetes/stopped-pods/default_static-web.yaml';
@@ -56,7 +57,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       run(given().dir, ['apply', '--yes'], { status: 0 });
     });
 
-    test.runIf(needTool('script'))('must be confirmed, and without that nothing changes', async () => {
+    test('must be confirmed, and without that nothing changes', async ({ skip }) => {
+      skip(!HAS_SCRIPT);
       const files = snapshot(given().dir);
       const command = `stty cols 80; ${process.execPath} ${BOOTSTRAP} pods add ${manifest('nginx:1.29')}`;
       const child = spawn(SCRIPT, ['-qefc', command, '/dev/null'], {

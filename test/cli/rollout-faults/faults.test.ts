@@ -9,13 +9,13 @@ import {
   HAS_TOOLS,
   ROUNDS,
   setFlags,
-  sharedWorld,
   starts,
   startsSince,
   TIMEOUT_MS,
   watchMasters,
 } from '../../support/rollout-faults.ts';
 import { running } from '../../support/running.ts';
+import { sharedWorld } from '../../world/commands.ts';
 import { eventually, type World } from '../../world/world.ts';
 
 // @module-tag slow: 190 s

@@ -5,10 +5,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
 import { seededRandom } from '../../support/random.ts';
-import { apply, done, HAS_TOOLS, sharedWorld, starts, startsSince } from '../../support/rollout-faults.ts';
+import { apply, done, HAS_TOOLS, starts, startsSince } from '../../support/rollout-faults.ts';
 import { now } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
-import { parsed, run } from '../../world/commands.ts';
+import { parsed, run, sharedWorld } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 

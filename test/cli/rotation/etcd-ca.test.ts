@@ -5,9 +5,10 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
 import { seededRandom } from '../../support/random.ts';
-import { apply, done, HAS_TOOLS, sharedWorld, starts, startsSince } from '../../support/rollout-faults.ts';
+import { apply, done, HAS_TOOLS, starts, startsSince } from '../../support/rollout-faults.ts';
 import { filesWith, issuerKeyId, now, rotate, subjectKeyId } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
+import { sharedWorld } from '../../world/commands.ts';
 import { eventually } from '../../world/world.ts';
 
 const random = seededRandom();

@@ -3,10 +3,10 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
-import { apply, done, HAS_TOOLS, sharedWorld } from '../../support/rollout-faults.ts';
+import { apply, done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { filesWith, now, rotate } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
-import { alive, run } from '../../world/commands.ts';
+import { alive, run, sharedWorld } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
