@@ -74,8 +74,15 @@ export function subjectText(certificate: Certificate): string {
   return certificate.x509.subject?.replaceAll('\n', ', ') ?? '';
 }
 
+type Fingerprinted = Pick<Certificate, 'fingerprint'>;
+
+/** Whether a list contains exactly this certificate. */
+export function hasCertificate(all: readonly Fingerprinted[], { fingerprint }: Fingerprinted): boolean {
+  return all.some((each) => each.fingerprint === fingerprint);
+}
+
 /** Removes duplicates and keeps the order. */
-export function uniqueCertificates(all: readonly Certificate[]): readonly Certificate[] {
+export function uniqueCertificates<T extends Fingerprinted>(all: readonly T[]): readonly T[] {
   return all.filter(({ fingerprint }, i) => all.findIndex((other) => other.fingerprint === fingerprint) === i);
 }
 

@@ -3,7 +3,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { grouped } from '../util/text.ts';
-import { currentRecord, isNotDeployed, type Journal } from './rotation/journal.ts';
+import { currentRecord, isNotDeployed, isRollback, type Journal } from './rotation/journal.ts';
 import { hasReached } from './rotation/phases.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 
@@ -221,9 +221,9 @@ function unmanagedProvider(provider: Provider, resources: readonly string[]): Bo
 }
 
 /** The encryptions that a rotation removes and keeps: the old and the new one, or the reverse during a rollback. */
-function sidesOf({ encryption, direction }: Journal) {
-  const { from, to } = encryption ?? {};
-  return direction === 'back' ? { removed: to, kept: from } : { removed: from, kept: to };
+function sidesOf(journal: Journal) {
+  const { from, to } = journal.encryption ?? {};
+  return isRollback(journal) ? { removed: to, kept: from } : { removed: from, kept: to };
 }
 
 /** Records that API servers no longer need an encryption. */

@@ -1,6 +1,6 @@
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { leafMismatches } from './assess.ts';
-import { type Certificate, isIssuedBy, readCertificates, uniqueCertificates } from './certificate.ts';
+import { type Certificate, hasCertificate, isIssuedBy, readCertificates, uniqueCertificates } from './certificate.ts';
 import { type CertificateFacts, factsOf, type Issuer } from './facts.ts';
 import { type AuthorityEntry, type Inventory, leafName, leafNode } from './inventory.ts';
 import { keyAlgorithm, privateKey, publicKeys } from './keys.ts';
@@ -36,13 +36,12 @@ export function listPki(inventory: Inventory, store: PkiStore, { now, within }: 
     const state = isMisfit ? ('misfit' as const) : time;
     return { state, time, problems, facts: factsOf(certificate, issuerOf(certificate)) };
   };
-  const authorities = seen.map(({ entry: { name }, certificate, path, ...more }): ListedCertificate => {
-    const common = { name, kind: 'authority', node: undefined, authority: name, path: `pki/${path}` } as const;
-    return { ...common, ...more, ...describe(certificate, [], within) };
+  const authorities = seen.map(({ certificate, ...ca }): ListedCertificate => {
+    return { ...ca, name: ca.authority, kind: 'authority', node: undefined, ...describe(certificate, [], within) };
   });
   const leaves = inventory.leaves.map((entry): ListedCertificate => {
     const { authority, path } = entry;
-    const issuer = seen.find((each) => each.entry.name === authority && each.roles.includes('issues'));
+    const issuer = seen.find((each) => each.authority === authority && each.roles.includes('issues'));
     const ca = typeof issuer?.certificate === 'object' ? issuer.certificate : undefined;
     const keyFile = store.read(`${path}.key`);
     const isLocked = keyFile?.isLocked ?? false;
@@ -73,7 +72,14 @@ export function listPki(inventory: Inventory, store: PkiStore, { now, within }: 
 const MISSING = 'is missing';
 
 /** The keys for signing and verifying service account tokens. */
-function listKeys(store: PkiStore) {
+interface ListedKeys extends Pick<ListedCertificate, 'path' | 'hasKey' | 'problems'> {
+  /** The algorithm of the signing key; undefined if it is missing or invalid. */
+  readonly algorithm: string | undefined;
+  /** The number of accepted public keys. */
+  readonly accepted: number;
+}
+
+function listKeys(store: PkiStore): ListedKeys {
   const [key, accepted] = [store.read(SERVICE_ACCOUNT.key), store.read(SERVICE_ACCOUNT.publicKeys)];
   const problems: string[] = key ? [] : [MISSING];
   const damagedKey = ({ message }: PemError) => problems.push(message);
@@ -81,15 +87,8 @@ function listKeys(store: PkiStore) {
   const damaged = ({ message }: PemError) => problems.push(`its public key file ${message}`);
   const keys = (accepted && unlessDamaged(() => publicKeys(accepted.text), damaged)) ?? [];
   const known = key?.isLocked ? keys[0] : own;
-  return {
-    path: `pki/${SERVICE_ACCOUNT.key}`,
-    hasKey: key !== undefined,
-    /** The algorithm of the signing key; undefined if it is missing or invalid. */
-    algorithm: known && keyAlgorithm(known),
-    /** The number of accepted public keys. */
-    accepted: keys.length,
-    problems,
-  };
+  const algorithm = known ? keyAlgorithm(known) : undefined;
+  return { path: `pki/${SERVICE_ACCOUNT.key}`, hasKey: key !== undefined, algorithm, accepted: keys.length, problems };
 }
 
 /** The state of a certificate; `misfit`: it does not match the cluster file. */
@@ -103,9 +102,7 @@ type Age = 'old' | 'new';
 
 /** An existing or missing certificate of the cluster. */
 export interface ListedCertificate {
-  /**
-   * The name for `certs renew` and `certs rotate-ca`: `apiserver`, `etcd/server`, `super-admin`; for a CA `kubernetes`.
-   */
+  /** The name for `certs renew` and `certs rotate-ca`: `apiserver`, `etcd/server`, `super-admin`; for a CA `kubernetes`. */
   readonly name: string;
   readonly kind: 'authority' | 'leaf';
   /** Undefined for a certificate that does not belong to a node. */
@@ -131,19 +128,13 @@ export interface ListedCertificate {
 export interface ListedPki {
   /** CAs first, then certificates of the cluster, then those of the nodes. */
   readonly certificates: readonly ListedCertificate[];
-  readonly serviceAccount: ReturnType<typeof listKeys>;
+  readonly serviceAccount: ListedKeys;
   /** Also works for certificates from other places. */
   readonly issuerOf: IssuerOf;
 }
 
 /** A CA certificate and its roles. */
-interface ListedAuthority {
-  readonly entry: AuthorityEntry;
-  readonly age: Age | undefined;
-  readonly roles: readonly AuthorityRole[];
-  /** Relative to `pki/`. */
-  readonly path: string;
-  readonly hasKey: boolean;
+interface ListedAuthority extends Pick<ListedCertificate, 'authority' | 'age' | 'roles' | 'path' | 'hasKey'> {
   /** A string is the reason why there is none, as a continuation of the file name. */
   readonly certificate: Certificate | string;
 }
@@ -156,36 +147,42 @@ interface ListedAuthority {
 function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly ListedAuthority[] {
   const [file, bundleFile, newFile] = [`${entry.path}.crt`, `${entry.path}-bundle.crt`, `${NEW}/${entry.path}.crt`];
   const hasKey = (path: string) => store.read(path.replace(/crt$/, 'key')) !== undefined;
+  const { name: authority } = entry;
   const damaged: ListedAuthority[] = [];
   const read = (path: string, ...roles: readonly AuthorityRole[]): readonly Certificate[] => {
     const text = store.read(path)?.text;
     const report = ({ message }: Pick<PemError, 'message'>) =>
-      damaged.push({ entry, age: undefined, roles, path, certificate: message, hasKey: hasKey(file) });
+      damaged.push({
+        authority,
+        age: undefined,
+        roles,
+        path: `pki/${path}`,
+        certificate: message,
+        hasKey: hasKey(file),
+      });
     if (text !== undefined) return unlessDamaged(() => readCertificates(text), report) ?? [];
     if (path === file) report({ message: MISSING });
     return [];
   };
-  const isRotated = readJournal(store)?.subjects.includes(entry.name) ?? false;
+  const isRotated = readJournal(store)?.subjects.includes(authority) ?? false;
   const own = read(file, 'issues', 'signs', 'trusted');
   const bundle = read(bundleFile, 'trusted');
   const fresh = isRotated ? read(newFile, 'prepared') : [];
 
-  const isIn = (all: readonly Certificate[], { fingerprint }: Certificate) =>
-    all.some((each) => each.fingerprint === fingerprint);
   const found = uniqueCertificates([...bundle, ...own, ...fresh]);
   // Other trusted certificates are neither old nor new. Once the old one is unused, it is the first in the bundle.
-  const others = fresh.length ? found.filter((each) => !isIn(fresh, each)) : [];
-  const old = others.find((each) => isIn(own, each)) ?? others[0];
+  const others = fresh.length ? found.filter((each) => !hasCertificate(fresh, each)) : [];
+  const old = others.find((each) => hasCertificate(own, each)) ?? others[0];
   const listed = found.map((certificate): ListedAuthority => {
-    const [isIssuing, isNew] = [isIn(own, certificate), isIn(fresh, certificate)];
-    const isTrusted = isIn(bundle.length ? bundle : own, certificate);
+    const [isIssuing, isNew] = [hasCertificate(own, certificate), hasCertificate(fresh, certificate)];
+    const isTrusted = hasCertificate(bundle.length ? bundle : own, certificate);
     const roles = [...(isIssuing ? (['issues', 'signs'] as const) : []), ...(isTrusted ? (['trusted'] as const) : [])];
     return {
-      entry,
+      authority,
       age: isNew ? 'new' : certificate === old ? 'old' : undefined,
       roles: roles.length ? roles : ['prepared'],
       // the real path: during a rotation, the store returns other files for these paths
-      path: isNew ? newFile : isIssuing || certificate === old ? file : bundleFile,
+      path: `pki/${isNew ? newFile : isIssuing || certificate === old ? file : bundleFile}`,
       hasKey: isIssuing ? hasKey(file) : isNew && hasKey(newFile),
       certificate,
     };
@@ -193,9 +190,7 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   return [...damaged, ...listed];
 }
 
-/**
- * The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified.
- */
+/** The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified. */
 export function availablePki(inventory: Inventory, store: PkiStore): Pki {
   const open = (path: string) => (store.read(path)?.text ?? '') as Pem;
   const secret = (path: string) => {
@@ -223,16 +218,17 @@ export function availablePki(inventory: Inventory, store: PkiStore): Pki {
 type IssuerOf = (certificate: Certificate) => Issuer;
 
 function issuerNames(seen: readonly ListedAuthority[]): IssuerOf {
-  const authorities = seen.flatMap(({ entry: { name }, age, certificate }) =>
-    typeof certificate === 'string'
-      ? []
-      : [{ certificate, issuer: `${name} CA${age ? ` (${age})` : ''}`, issuedBy: { ca: name, age } }],
-  );
   return (certificate) => {
-    const found = authorities.find((authority) => isIssuedBy(certificate, authority.certificate));
-    if (found) return { issuer: found.issuer, issuedBy: found.issuedBy };
+    const find = (test: (ca: Certificate) => boolean) =>
+      seen.find(({ certificate: ca }) => typeof ca === 'object' && test(ca));
+    const found = find((ca) => isIssuedBy(certificate, ca));
+    if (found) return { issuer: authorityLabel(found), issuedBy: { ca: found.authority, age: found.age } };
     if (isIssuedBy(certificate, certificate)) return { issuer: 'itself', issuedBy: 'itself' };
-    const isNamesake = authorities.some((authority) => certificate.issuer.equals(authority.certificate.subject));
-    return { issuer: `${isNamesake ? 'a different CA named ' : ''}${factsOf(certificate).issuer}` };
+    const namesake = find((ca) => certificate.issuer.equals(ca.subject));
+    return { issuer: `${namesake ? 'a different CA named ' : ''}${factsOf(certificate).issuer}` };
   };
 }
+
+/** `etcd CA`, `kubernetes CA (old)`. */
+export const authorityLabel = ({ authority, age }: Pick<ListedCertificate, 'authority' | 'age'>): string =>
+  `${authority} CA${age ? ` (${age})` : ''}`;

@@ -23,7 +23,15 @@ import type { ClusterChange } from '../rollout/changes/rejection.ts';
 import { runningWith } from '../rollout/changes/running.ts';
 import { BootstrapError } from '../util/errors.ts';
 
-export type Stored = Awaited<ReturnType<typeof storedIn>>[number];
+/** The objects of a resource that etcd stores with one provider. */
+export interface Stored {
+  readonly resource: string;
+  readonly provider: Provider;
+  /** Their keys in etcd. */
+  readonly objects: readonly string[];
+  /** Whether the provider encrypts new objects. */
+  readonly isPresent: boolean;
+}
 
 /** The encryption providers of each control-plane node. */
 export function providersOn(nodes: readonly ManagedNode[]): Promise<readonly ProviderLists[]> {
@@ -33,7 +41,6 @@ export function providersOn(nodes: readonly ManagedNode[]): Promise<readonly Pro
 
 /**
  * How etcd stores Secrets, the resources in `lists`, and others that the control-plane nodes encrypt.
- * @returns for each resource and provider: the keys of its objects in etcd, and whether the provider encrypts new objects
  * @throws BootstrapError `unreachable` if no member serves requests
  */
 export async function storedIn(
@@ -41,7 +48,7 @@ export async function storedIn(
   cluster: Cluster,
   lists: ProviderLists,
   signal: AbortSignal,
-) {
+): Promise<readonly Stored[]> {
   const etcd = await servingEtcd(nodeClients);
   const present = (await providersOn(controlPlane)).flatMap((each) => [...each.keys()]);
   const found = [];

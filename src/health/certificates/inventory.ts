@@ -3,7 +3,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { Inventory } from '../../pki/inventory.ts';
 import type { ListedCertificate, ListedPki } from '../../pki/list.ts';
-import type { Authority, KeyPair, NodeLeaf, Pki } from '../../pki/pki.ts';
+import { type Authority, type KeyPair, makePki, type Pki } from '../../pki/pki.ts';
 import type { RenderContext } from '../../render/context.ts';
 import { type NodeDraft, planCluster } from '../../render/draft-node.ts';
 import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
@@ -136,7 +136,7 @@ export function certificateName(path: string): string {
 export type PlacedFile = Pick<NodeFile, 'path' | 'effect' | 'sensitive'>;
 
 /** The files of each certificate and key, by node, then by `leafPlace`, `authorityPlace` or `SERVICE_ACCOUNT_PLACE`. */
-export type Placement = ReadonlyMap<string, ReadonlyMap<string, readonly PlacedFile[]>>;
+type Placement = ReadonlyMap<string, ReadonlyMap<string, readonly PlacedFile[]>>;
 
 const leafPlace = (name: string): string => `leaf ${name}`;
 /** @param part the files with the signing key, or with the trusted certificates */
@@ -175,12 +175,10 @@ function markedPki(inventory: Inventory, mark: (what: string, part: string) => s
     certificate: mark(what, 'certificate') as Pem,
     key: new SecretPem(mark(what, 'key')),
   });
-  const nodes = new Map<string, Map<NodeLeaf, KeyPair>>();
-  for (const { use } of inventory.leaves) {
-    if (use.kind !== 'node') continue;
-    const leaves = nodes.get(use.node) ?? new Map<NodeLeaf, KeyPair>();
-    nodes.set(use.node, leaves.set(use.leaf, pair(leafPlace(use.leaf))));
-  }
+  const leaves = inventory.leaves.map((entry) => {
+    const { use } = entry;
+    return { entry, pair: pair(use.kind === 'node' ? leafPlace(use.leaf) : `${use.kind} of the directory`) };
+  });
   const authorities = inventory.authorities.map(({ name }): readonly [typeof name, Authority] => {
     const own = pair(authorityPlace(name, 'signer'));
     const key = signs || name !== 'kubernetes' ? own.key : undefined;
@@ -188,17 +186,7 @@ function markedPki(inventory: Inventory, mark: (what: string, part: string) => s
     return [name, { certificate: own.certificate, key, bundle }];
   });
   const { key, certificate } = pair(SERVICE_ACCOUNT_PLACE);
-  return {
-    authorities: new Map(authorities),
-    serviceAccount: { key, publicKeys: certificate },
-    admin: pair('admin of the directory'),
-    superAdmin: pair('super-admin of the directory'),
-    nodes,
-    serve: inventory.tokens.length
-      ? {
-          pair: pair('serve of the directory'),
-          tokens: new Map(inventory.tokens.map(({ node }) => [node, new SecretText('token')])),
-        }
-      : undefined,
-  };
+  const serviceAccount = { key, publicKeys: certificate };
+  const tokens = new Map(inventory.tokens.map(({ node }) => [node, new SecretText('token')]));
+  return makePki({ authorities: new Map(authorities), serviceAccount, leaves, tokens });
 }

@@ -1,3 +1,4 @@
+import { hasCertificate } from '../../pki/certificate.ts';
 import { daysLeft, lifeInWords, lifeState, renewalWindow } from '../../pki/life.ts';
 import { PKI } from '../../render/layout.ts';
 import { isoTime, listed, oneLine } from '../../util/text.ts';
@@ -34,8 +35,7 @@ export function certificateStatuses(
       add(node, seen, undefined, oneLine(certificateName(seen.path)));
     }
     for (const { server, port, path = '', certificate } of served) {
-      if (typeof certificate === 'string') continue;
-      if (certificates.some(({ fingerprint }) => fingerprint === certificate.fingerprint)) continue;
+      if (typeof certificate === 'string' || hasCertificate(certificates, certificate)) continue;
       add(node, { ...certificate, path }, server, `${server} on port ${port}`);
     }
   }
@@ -66,9 +66,12 @@ export function certificateProblems(
   ];
 }
 
+/** A certificate that only a process still uses, although it has a file, is reported by `inMemory`. */
+const isCurrent = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
+
 /** Certificates that expired together with their CA are a different problem. */
 const isExpiredLeaf = (each: CertificateStatus): boolean =>
-  each.state === 'expired' && !isAuthority(each) && (each.servedBy === undefined || each.path === '');
+  each.state === 'expired' && !isAuthority(each) && isCurrent(each);
 
 /** Nodes with expired certificates that only need to be renewed. */
 export function nodesWithExpired(statuses: readonly CertificateStatus[]): ReadonlySet<string> {
@@ -77,7 +80,7 @@ export function nodesWithExpired(statuses: readonly CertificateStatus[]): Readon
 
 /** If certificates have expired on several nodes, this is reported as one problem. */
 function expiredOnSeveral(statuses: readonly CertificateStatus[], now: number): readonly Problem[] {
-  const expired = statuses.filter(({ state: is, servedBy, path }) => is === 'expired' && (!servedBy || path === ''));
+  const expired = statuses.filter((each) => each.state === 'expired' && isCurrent(each));
   const nodes = [...new Set(expired.flatMap(({ nodes: on }) => on))].sort();
   const [first] = expired;
   if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
@@ -93,8 +96,7 @@ const RENEW_ALL =
 /** @param ends expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time */
 function ofGroup(node: string | undefined, all: readonly CertificateStatus[], ends: ReadonlySet<string>, now: number) {
   return (['expired', 'ending', 'not-yet-valid'] as const).flatMap((state) => {
-    // expired certificates that only a process still uses are reported separately
-    const some = all.filter((each) => each.state === state && (each.servedBy === undefined || each.path === ''));
+    const some = all.filter((each) => each.state === state && isCurrent(each));
     const [first] = some;
     if (!first) return [];
     const left = lifeInWords(Date.parse(first.notAfter) - now);
@@ -126,8 +128,8 @@ function inMemory({ node, certificates, served }: NodeState, now: number): reado
   return served.flatMap(({ server, port, path, certificate }) => {
     const onDisk = certificates.filter((each) => each.path === path);
     if (typeof certificate === 'string' || path === undefined || !onDisk.length) return [];
-    const { fingerprint, notAfter } = certificate;
-    if (onDisk.some((each) => each.fingerprint === fingerprint)) return [];
+    if (hasCertificate(onDisk, certificate)) return [];
+    const { notAfter } = certificate;
     const { component } = SERVING[server];
     const over = notAfter <= now;
     const end = over ? `expired ${lifeInWords(now - notAfter)} ago` : `expires in ${lifeInWords(notAfter - now)}`;

@@ -1,6 +1,6 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
-import { type Certificate, readCertificates, uniqueCertificates } from '../certificate.ts';
+import { type Certificate, hasCertificate, readCertificates, uniqueCertificates } from '../certificate.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
 import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
 import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
@@ -69,12 +69,11 @@ function storedCertificates(store: PkiStore, file: string): readonly Certificate
 export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): string {
   const read = (file: string) => storedCertificates(store, file);
   const [old, fresh] = [read(`${path}.crt`), read(`${NEW}/${path}.crt`)];
-  const holds = (some: readonly Certificate[], { fingerprint }: Certificate) =>
-    some.some((one) => one.fingerprint === fingerprint);
-  const isGivenUp = (one: Certificate) => phase === 'distrust' && holds(old, one) && !holds(fresh, one);
+  const isRemoved = (one: Certificate) =>
+    phase === 'distrust' && hasCertificate(old, one) && !hasCertificate(fresh, one);
   const all = uniqueCertificates([...read(`${path}-bundle.crt`), ...old, ...fresh]);
   return all
-    .filter((one) => !isGivenUp(one))
+    .filter((one) => !isRemoved(one))
     .map(({ pem }) => pem)
     .join('');
 }

@@ -1,7 +1,11 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { CertificateInventory } from '../../health/certificates/inventory.ts';
-import { type LiveInput, readCertificatesOn } from '../../health/certificates/live.ts';
-import { readNodes } from '../../health/node-state.ts';
+import type { LiveInput } from '../../health/certificates/live.ts';
+import { allServed } from '../../health/certificates/served.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import type { NodeClient } from '../../health/node-client.ts';
+import { type NodeState, readNode, readNodes } from '../../health/node-state.ts';
+import { fileTexts } from '../../health/process.ts';
 import { nodeThroughApi, servedThroughApi } from '../../health/through-api.ts';
 import { withConnections } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -9,6 +13,7 @@ import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Pki } from '../../pki/pki.ts';
 import type { RenderContext } from '../../render/context.ts';
+import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { kubeletListeners } from '../../render/listeners.ts';
 import { renderCluster } from '../../render/render.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -23,7 +28,7 @@ interface LiveLook extends Pick<CertificateInventory, 'plans' | 'placement'> {
 }
 
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
-export async function lookAtCertificates(run: Run, look: LiveLook): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
+export async function inspectCertificates(run: Run, look: LiveLook): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
   const { space, cluster, context, identities, nodes: names } = look;
   const { bundles } = renderCluster(cluster, identities, context);
   const digests = new Map(
@@ -36,14 +41,14 @@ export async function lookAtCertificates(run: Run, look: LiveLook): Promise<Pick
   const input = { space, cluster, rendered, machines: new Set(names) };
   const nodes = await withConnections(run, input, ({ controlPlane, workers, nodeClients, unreachable }) =>
     readNodes(names, { reached: [...controlPlane, ...workers], unreachable, signal: run.signal }, (node) =>
-      readCertificatesOn(node, nodeClients.get(node.name), pathsOn(node.name, look)),
+      readCertificatesOn(node, nodeClients.get(node.name), look),
     ),
   );
   return { nodes, digests };
 }
 
 /** Checks certificates through the API only: those that kube-apiservers serve at the address in a kubeconfig. */
-export function certificatesThroughApi(
+export function inspectThroughApi(
   run: Run,
   input: ReaderInput,
   names: readonly string[],
@@ -63,14 +68,25 @@ export function certificatesThroughApi(
   });
 }
 
-function pathsOn(name: string, { plans, placement }: LiveLook): Parameters<typeof readCertificatesOn>[2] {
-  const places = [...(placement.get(name)?.values() ?? [])].flat();
-  const plan = plans.find(({ input }) => input.node.name === name);
-  const pathsOf = (some: typeof places) => [...new Set(some.map(({ path }) => path))];
+/**
+ * Reads the certificates of a node from its files and its servers. They are not verified, so this also works if all have expired.
+ * @param nodeClient of a control-plane node; without it, only files are read
+ * @throws BootstrapError if the node cannot be read
+ */
+async function readCertificatesOn(
+  node: ManagedNode,
+  nodeClient: NodeClient | undefined,
+  { plans, placement }: LiveLook,
+): Promise<NodeState> {
+  const places = [...(placement.get(node.name)?.values() ?? [])].flat();
+  const open = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
+  // kubeconfigs also contain keys: only their digest is read
+  const paths = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
+  const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
+  const state = await readNode(node, { paths, contents: () => [...open, ...manifests], identity: true });
+  if (!nodeClient) return state;
+  nodeClient.learn(fileTexts(manifests, state.contents));
+  const plan = plans.find(({ input }) => input.node.name === node.name);
   const listeners = plan?.kubelet ? kubeletListeners(plan.input, plan.kubelet.config, plan.kubelet.flags) : [];
-  return {
-    open: pathsOf(places.filter(({ sensitive }) => !sensitive)),
-    secret: pathsOf(places.filter(({ path }) => path.endsWith('.conf'))),
-    kubeletPort: listeners.find(({ field }) => field === 'port')?.port,
-  };
+  return { ...state, served: await allServed(nodeClient, listeners.find(({ field }) => field === 'port')?.port) };
 }

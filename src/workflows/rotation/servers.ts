@@ -25,7 +25,7 @@ export const ANSWER_SECONDS = 10;
 export class ConnectivityError extends Error {}
 
 /** A port of the control plane that authenticates clients by their certificates. */
-export interface Server {
+interface Server {
   readonly name: string;
   /** The CA that it trusts for this. */
   readonly authority: AuthorityName;
@@ -45,53 +45,39 @@ export const TEST_USER = 'bootstrap:probe';
 /** Every kube-apiserver, for clients and for front proxies, and the client and peer port of every etcd member. */
 export function serversOf({ nodeClients, pki, signal }: ConnectivityInput): readonly Server[] {
   const members = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().etcd?.scheme === 'https');
-  const apiServers = withApiServer(nodeClients).flatMap((nodeClient): readonly Server[] => {
-    const name = `apiserver of ${nodeClient.node}`;
+  const servers: Server[] = [];
+  const add = (
+    name: string,
+    authority: AuthorityName,
+    client: Server['client'] | undefined,
+    connect: Server['connect'],
+  ) => client && servers.push({ name, authority, client, connect });
+  const clientOn = ({ node }: ControlPlaneNodeClient, leaf: NodeLeaf, name: string) => {
+    const pair = pki.nodes.get(node)?.get(leaf);
+    return pair && { name: `${name} of ${node}`, pair, user: TEST_USER };
+  };
+  for (const api of withApiServer(nodeClients)) {
+    const name = `apiserver of ${api.node}`;
     const user = commonNameOf(readCertificate(pki.superAdmin.certificate));
+    const admin = { name: 'super-admin.conf', pair: pki.superAdmin, user };
+    add(name, 'kubernetes', admin, (pair) => whoAmI(api, pki, pair, signal));
+    const proxy = clientOn(api, 'front-proxy-client', 'front-proxy client');
     const headers = { 'x-remote-user': TEST_USER, 'x-remote-group': 'system:authenticated' };
-    return [
-      {
-        name,
-        authority: 'kubernetes',
-        client: { name: 'super-admin.conf', pair: pki.superAdmin, user },
-        connect: (pair) => whoAmI(nodeClient, pki, pair, signal),
-      },
-      ...withPair(pki, nodeClient.node, 'front-proxy-client', (pair) => ({
-        name,
-        authority: 'front-proxy',
-        client: { name: `front-proxy client of ${nodeClient.node}`, pair, user: TEST_USER },
-        connect: (own) => whoAmI(nodeClient, pki, own, signal, headers),
-      })),
-    ];
-  });
-  const etcds = members.flatMap((member, i): readonly Server[] => {
+    add(name, 'front-proxy', proxy, (pair) => whoAmI(api, pki, pair, signal, headers));
+  }
+  for (const [i, member] of members.entries()) {
+    const client = clientOn(member, 'etcd/healthcheck-client', 'etcd healthcheck-client');
+    add(`etcd of ${member.node}`, 'etcd', client, (pair) => connectEtcd(member, pki, pair, signal));
     // from the node of another member, as etcd does; a single member connects to itself
-    const peer = members[(i + 1) % members.length] ?? member;
-    return [
-      ...withPair(pki, member.node, 'etcd/healthcheck-client', (pair) => ({
-        name: `etcd of ${member.node}`,
-        authority: 'etcd',
-        client: { name: `etcd healthcheck-client of ${member.node}`, pair, user: TEST_USER },
-        connect: (own) => connectEtcd(member, pki, own, signal),
-      })),
-      ...withPair(pki, peer.node, 'etcd/peer', (pair) => ({
-        name: `etcd peer of ${member.node}`,
-        authority: 'etcd',
-        client: { name: `etcd peer of ${peer.node}`, pair, user: TEST_USER },
-        connect: (own) => connectPeer(peer, member, pki, own, signal),
-      })),
-    ];
-  });
-  return [...apiServers, ...etcds];
+    const from = members[(i + 1) % members.length] ?? member;
+    const peer = clientOn(from, 'etcd/peer', 'etcd peer');
+    add(`etcd peer of ${member.node}`, 'etcd', peer, (pair) => connectPeer(from, member, pki, pair, signal));
+  }
+  return servers;
 }
 
 export const withApiServer = (nodeClients: ConnectivityInput['nodeClients']): readonly ControlPlaneNodeClient[] =>
   [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().apiServer !== undefined);
-
-function withPair(pki: Pki, node: string, leaf: NodeLeaf, server: (pair: KeyPair) => Server): readonly Server[] {
-  const pair = pki.nodes.get(node)?.get(leaf);
-  return pair ? [server(pair)] : [];
-}
 
 async function whoAmI(
   nodeClient: ControlPlaneNodeClient,

@@ -1,18 +1,18 @@
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { CertificateFacts } from '../../../pki/facts.ts';
 import { day, days, endsWithIssuer, lifeInWords } from '../../../pki/life.ts';
-import type { ListedState } from '../../../pki/list.ts';
+import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { count, grouped } from '../../../util/text.ts';
 import { type Data, type Io, processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
 import { factsData, nodeData } from './list.ts';
-import { type Overview, type OverviewOptions, overview, warnOfUnreachable } from './overview.ts';
+import { collectOverview, type Overview, type OverviewOptions, onNode, warnOfUnreachable } from './overview.ts';
 
 /** `certs check`: lists expired and expiring certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
   const io = processIo(options);
-  const found = await overview(options, io);
+  const found = await collectOverview(options, io);
   const findings = findingsOf(found);
   io.result(checkData(found, findings), () => checkText(found, findings, io));
   if (!warnOfUnreachable(found, io)) return EXIT_STATUS.unreachable;
@@ -21,9 +21,9 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
 
 /** A line for each certificate, and below each group the command that fixes it. */
 function checkText(found: Overview, findings: readonly CertificateFinding[], { columns, color }: Io): string {
-  if (!findings.length) return wrap(allWell(found), columns).join('\n');
+  if (!findings.length) return wrap(allValidText(found), columns).join('\n');
   const now = found.now.getTime();
-  const label = ({ node, name }: CertificateFinding) => [node, name].filter(Boolean).join(' ');
+  const label = ({ node, name }: CertificateFinding) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
   const todoOf = ({ command, advice }: CertificateFinding) =>
     [command && `\`${command}\``, advice].filter(Boolean).join('; ');
@@ -52,12 +52,12 @@ function inWords({ state, facts, row, where }: CertificateFinding, now: number):
   }
 }
 
-function allWell({ rows, now, expiresWithin = '30d' }: Overview): string {
+function allValidText({ rows, now, expiresWithin = '30d' }: Overview): string {
   const [first] = rows
     .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
   if (!first) return 'there are no certificates';
-  const whose = [first.node, first.name].filter(Boolean).join(' ');
+  const whose = onNode(first.node, first.name);
   const end = `the first one expires in ${days(first.facts.notAfter - now.getTime())} (${whose})`;
   return `${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
 }
@@ -101,17 +101,16 @@ interface CertificateFinding {
 
 /** All expired and expiring certificates, the first to expire on top. */
 function findingsOf(found: Overview): readonly CertificateFinding[] {
-  const all = [...found.rows.flatMap((row) => ofRow(row, found)), ...ofControlPlane(found)];
+  const all = [...found.rows.flatMap((row) => findingsInDirectory(row, found)), ...findingsOnNodes(found)];
   return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
 }
 
-function ofRow(row: CertificateRow, found: Overview): readonly CertificateFinding[] {
+function findingsInDirectory(row: CertificateRow, found: Overview): readonly CertificateFinding[] {
   // a certificate that does not match the configuration is not an expiry problem, unless it cannot be read
   if (row.time === 'ok') return [];
-  const { name, age, node, facts } = row;
-  const state = row.time ?? row.state;
-  const label = row.kind === 'authority' ? `${name} CA${age ? ` (${age})` : ''}` : name;
-  return [{ node, name: label, row, state, facts, ...fixFor(row, found) }];
+  const { node, facts, time: state = row.state } = row;
+  const name = row.kind === 'authority' ? authorityLabel(row) : row.name;
+  return [{ node, name, row, state, facts, ...fixFor(row, found) }];
 }
 
 function fixFor(
@@ -143,17 +142,14 @@ function fixFor(
 }
 
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
-function ofControlPlane({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
+function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
   if (!live) return [];
   const apply = { command: `bootstrap apply${clusterFlags}` };
   const shown = live.served.flatMap(({ node, server, port, facts, state, row }): readonly CertificateFinding[] => {
     // clients do not verify self-signed certificates of a process, and the process regenerates them
     if (state === 'ok' || facts.issuedBy === 'itself' || row?.facts?.fingerprint === facts.fingerprint) return [];
-    const onNode = row && live.agreements.get(row)?.node;
-    const how =
-      onNode === 'same'
-        ? { advice: `${server} reloads the new file within minutes; if it does not, restart it` }
-        : apply;
+    const reload = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
+    const how = row && live.agreements.get(row)?.node === 'same' ? reload : apply;
     return [{ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...how }];
   });
   const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly CertificateFinding[] => {
@@ -167,7 +163,7 @@ function ofControlPlane({ live, clusterFlags }: Overview): readonly CertificateF
   const files = live.differing.flatMap(({ node, row, facts, state }): readonly CertificateFinding[] =>
     state === 'ok' ? [] : [{ node, name: row.name, state, facts, where: 'on the node', ...apply }],
   );
-  const isTold = ({ node, facts }: CertificateFinding) =>
+  const isReported = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
-  return [...files, ...shown.filter((finding) => !isTold(finding)), ...own];
+  return [...files, ...shown.filter((finding) => !isReported(finding)), ...own];
 }

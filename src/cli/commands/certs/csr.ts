@@ -54,7 +54,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
       hint: `renew it with \`bootstrap certs renew ${words.join(' ')}\``,
     });
   }
-  const groups = toSign(requests.requests, inventory, join(space.dir, 'pki'));
+  const groups = groupByIssuer(requests.requests, inventory, join(space.dir, 'pki'));
   io.result(requestsData(requests, groups, out, space), () => requestsText(requests, groups, out, space, io));
   return 0;
 }
@@ -77,15 +77,21 @@ async function writeRequests(out: string, { requests }: Requests): Promise<void>
   await writeFilesAtomic(files);
 }
 
-type ToSign = ReturnType<typeof toSign>[number];
+/** The requests for one CA. */
+interface ToSign extends Pick<LeafRequest, 'issuer'> {
+  /** The certificate of the CA. */
+  readonly file: string;
+  readonly requests: readonly LeafRequest[];
+  /** The validity in full days. */
+  readonly days: number;
+}
 
-function toSign(requests: readonly LeafRequest[], inventory: Inventory, pki: string) {
+function groupByIssuer(requests: readonly LeafRequest[], inventory: Inventory, pki: string): readonly ToSign[] {
   return inventory.authorities.flatMap(({ name, path }) => {
     const own = requests.filter(({ entry }) => entry.authority === name);
     const [first] = own;
     if (!first) return [];
     const { issuer } = first;
-    // the validity in full days
     const days = Math.max(1, daysLeft(Math.min(inventory.certValidity, issuer.notAfter - Date.now()), 0));
     return [{ issuer, file: join(pki, `${path}.crt`), requests: own, days }];
   });

@@ -11,7 +11,7 @@ import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../../u
 import { grouped, isoTime } from '../../../util/text.ts';
 import { type Data, pick, processIo, type TextOptions, yamlText } from '../../io.ts';
 import { table, wrap } from '../../output/format.ts';
-import { type Overview, type OverviewOptions, overview, warnOfUnreachable } from './overview.ts';
+import { collectOverview, type Overview, type OverviewOptions, onNode, warnOfUnreachable } from './overview.ts';
 
 /** `certs list`: every certificate with its path, its users and the effect of renewing it. */
 export async function certsList(options: OverviewOptions): Promise<number> {
@@ -22,7 +22,7 @@ export async function certsList(options: OverviewOptions): Promise<number> {
       hint: 'choose a file for one of them',
     });
   }
-  const found = await overview(options, io);
+  const found = await collectOverview(options, io);
   if (prometheus !== undefined) {
     const text = prometheusText(found);
     if (prometheus === '-') io.out(text.trimEnd());
@@ -185,7 +185,7 @@ function problemTexts({ rows, keys }: Overview): readonly string[] {
   const told = rows.flatMap((row) => {
     const isEarly = row.state === 'not-yet-valid';
     const what = [...row.problems, ...(isEarly ? [`is not valid before ${isoTime(row.facts?.notBefore ?? 0)}`] : [])];
-    return what.length ? [`${[row.node, labelOf(row)].filter(Boolean).join(' ')}: ${what.join('; ')}`] : [];
+    return what.length ? [`${onNode(row.node, labelOf(row))}: ${what.join('; ')}`] : [];
   });
   return [...told, ...keys.problems.map((text) => `service-account: ${text}`)];
 }

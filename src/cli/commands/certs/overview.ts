@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { certificateInventory } from '../../../health/certificates/inventory.ts';
-import { liveView } from '../../../health/certificates/live.ts';
+import { type CertificateInventory, certificateInventory } from '../../../health/certificates/inventory.ts';
+import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { inventoryOf } from '../../../operation/cluster-directory.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
@@ -29,13 +29,18 @@ export interface OverviewOptions extends ReaderOptions {
 }
 
 /** All certificates of a cluster; with `--live` also those on its nodes. */
-export type Overview = Awaited<ReturnType<typeof overview>>;
+export interface Overview extends Pick<CertificateInventory, 'rows' | 'keys'>, Pick<Io, 'clusterFlags'> {
+  readonly cluster: Cluster;
+  readonly now: Date;
+  readonly expiresWithin: string | undefined;
+  readonly live: LiveView | undefined;
+}
 
 /**
  * Collects all certificates without changing anything. Missing or expired certificates and unreachable nodes are reported, not thrown.
  * @throws BootstrapError `usage` if there are no CAs and keys at all, `cluster-file`
  */
-export async function overview(options: OverviewOptions, io: Io) {
+export async function collectOverview(options: OverviewOptions, io: Io): Promise<Overview> {
   const { kubeconfig, expiresWithin } = options;
   const within = expiresWithin === undefined ? undefined : parseTime('--expires-within', expiresWithin);
   const space = workspace(options);
@@ -49,7 +54,7 @@ export async function overview(options: OverviewOptions, io: Io) {
   const store = isReader ? withoutKeys(stored) : stored;
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
-  rejectNothing(listed, space, isReader);
+  rejectEmptyPki(listed, space, isReader);
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space)));
@@ -60,11 +65,11 @@ export async function overview(options: OverviewOptions, io: Io) {
   if (!isReader) await unlock(io, space);
 
   const nodes = allNodes(cluster).flatMap(({ name }) => (chosen.has(name) ? [name] : []));
-  const { certificatesThroughApi, lookAtCertificates } = await import('../../../workflows/certs/inspect.ts');
+  const { inspectThroughApi, inspectCertificates } = await import('../../../workflows/certs/inspect.ts');
   const seen = await withRun(io, { command: 'bootstrap certs' }, (run) => {
-    if (isReader) return certificatesThroughApi(run, { space, loaded, kubeconfig }, nodes);
+    if (isReader) return inspectThroughApi(run, { space, loaded, kubeconfig }, nodes);
     const identities = availablePki(inventory, store);
-    return lookAtCertificates(run, { ...found, space, cluster, context, identities, nodes });
+    return inspectCertificates(run, { ...found, space, cluster, context, identities, nodes });
   });
   io.progress('');
   const { certValidity } = inventory;
@@ -78,7 +83,11 @@ export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
   return !nodes.length || nodes.some(({ why }) => why === undefined);
 }
 
-function rejectNothing({ certificates, serviceAccount }: ListedPki, { show, dir }: Workspace, isReader: boolean): void {
+function rejectEmptyPki(
+  { certificates, serviceAccount }: ListedPki,
+  { show, dir }: Workspace,
+  isReader: boolean,
+): void {
   if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;
   const pki = show(join(dir, 'pki'));
   if (isReader)
@@ -136,5 +145,8 @@ export function leafLines(entries: readonly LeafEntry[], columns: number): reado
   const lines = textsByName([...byNode].map(([node, names]) => [names.join(', '), node]));
   return lines.flatMap((line) => wrap(line, columns, '  ', 4));
 }
+
+/** `cp1 apiserver`; only the name if it belongs to no node. */
+export const onNode = (node: string | undefined, name: string): string => (node ? `${node} ${name}` : name);
 
 export const certificates = (n: number): string => count(n, 'certificate');

@@ -6,7 +6,7 @@ import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import { PemError } from '../../../pki/pem-blocks.ts';
-import { beginRollback, canRollBack, currentRecord, type Journal } from '../../../pki/rotation/journal.ts';
+import { beginRollback, canRollBack, currentRecord, isRollback, type Journal } from '../../../pki/rotation/journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import {
   CAS,
@@ -41,7 +41,7 @@ import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
-  return rotation(options, (cluster, journal) => {
+  return runRotation(options, (cluster, journal) => {
     const ofCas = journal && kindOf(journal.subjects) === 'cas' ? journal.subjects : undefined;
     if (which !== undefined) return chosenAuthorities(which, cluster.etcd.kind === 'local');
     if (ofCas) return ofCas;
@@ -52,16 +52,16 @@ export function rotateCa(options: RotationOptions, which?: string): Promise<numb
 }
 
 export function rotateServiceAccountKey(options: RotationOptions): Promise<number> {
-  return rotation(options, () => ['service-account']);
+  return runRotation(options, () => ['service-account']);
 }
 
 export function rotateEncryption(options: RotationOptions): Promise<number> {
-  return rotation(options, () => ['encryption']);
+  return runRotation(options, () => ['encryption']);
 }
 
 type Chosen = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
 
-async function rotation(options: RotationOptions, chosen: Chosen): Promise<number> {
+async function runRotation(options: RotationOptions, chosen: Chosen): Promise<number> {
   const io = processIo(options);
   const space = workspace(options);
   const store = openPlainStore(space.dir);
@@ -109,24 +109,24 @@ function outcomeText(outcome: Outcome, io: TextOptions): string {
   if (outcome.pause !== undefined) return [outcome.pause, '', rotationText(journal, io)].join('\n');
   const what = subjectsText(journal.subjects);
   if (journal.encryption) return encryptionText(journal);
-  if (journal.direction === 'back') return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
+  if (isRollback(journal)) return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
   const [is, old] = journal.subjects.length > 1 ? ['are', 'ones are'] : ['is', 'one is'];
   return `${what[0]?.toUpperCase()}${what.slice(1)} ${is} replaced. The old ${old} no longer trusted.`;
 }
 
-function encryptionText({ direction, encryption: { from, to } = {} }: Journal): string {
-  const present = direction === 'back' ? from : to;
+function encryptionText(journal: Journal): string {
+  const present = journal.encryption?.[isRollback(journal) ? 'from' : 'to'];
   const how = present
     ? `All objects of ${present.resources.join(', ')} are stored with ${present.provider}.`
     : 'Nothing is encrypted any longer.';
-  if (direction === 'back')
+  if (isRollback(journal))
     return `The rotation was rolled back. ${how}\nRestore the previous spec.encryption in the cluster file, too.`;
   return how;
 }
 
 function outcomeData(outcome: Outcome) {
   return outcome.pause === undefined
-    ? { outcome: outcome.journal.direction === 'back' ? 'taken-back' : 'done', rotation: null }
+    ? { outcome: isRollback(outcome.journal) ? 'taken-back' : 'done', rotation: null }
     : { outcome: 'paused', why: outcome.pause, ...rotationData(outcome.journal) };
 }
 
@@ -175,7 +175,7 @@ function rotationSettings(cluster: Cluster, subjects: readonly Subject[], option
     tokensLastMs: parseTime('--tokens-last', options.tokensLast ?? '24h'),
     acceptLosses: options.acceptLosses === true,
     restartWorkloads: options.restartWorkloads === true,
-    given: (options.newCa ?? []).map((text) => given(text, subjects)),
+    given: (options.newCa ?? []).map((text) => readGivenCa(text, subjects)),
     isKeyLost: options.lostKey === true,
     times: rolloutTimes(options),
   };
@@ -207,7 +207,7 @@ function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject
 }
 
 /** `etcd=new-ca.crt` */
-function given(text: string, subjects: readonly Subject[]): GivenAuthority {
+function readGivenCa(text: string, subjects: readonly Subject[]): GivenAuthority {
   const [name = '', file = ''] = [text.slice(0, text.indexOf('=')), text.slice(text.indexOf('=') + 1)];
   const subject = subjects.find((each) => each === name && each !== 'service-account');
   if (!subject || !file) {
@@ -227,7 +227,7 @@ function given(text: string, subjects: readonly Subject[]): GivenAuthority {
 
 /** The progress of a rotation and the next commands. */
 export function rotationText(journal: Journal, { color, clusterFlags = '' }: TextOptions): string {
-  const { subjects, direction, records } = journal;
+  const { subjects, records } = journal;
   const now = currentRecord(journal);
   const phases = phasesOf(subjects);
   const at = phases.indexOf(now.phase);
@@ -236,20 +236,19 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
     const isDone = i < at || (i === at && now.proven !== undefined);
     const mark = isDone ? color.green('✓') : i === at ? color.yellow('▸') : ' ';
     const record = records.findLast((each) => each.phase === phase);
-    const when = i <= at && record ? clock(record.proven ?? record.placed ?? record.begun) : '';
-    return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${i === at ? state(journal) : phaseText(phase, subjects)}`.trimEnd();
+    const when = i <= at && record ? minuteText(record.proven ?? record.placed ?? record.begun) : '';
+    return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${i === at ? progressText(journal) : phaseText(phase, subjects)}`.trimEnd();
   });
   const command = `${commandOf(subjects)}${clusterFlags}`;
-  const isBack = direction === 'back';
   return [
-    `${isBack ? 'Rollback of the rotation' : 'Rotation'} of ${subjectsText(subjects)}, started ${clock(records[0]?.begun ?? '')}`,
+    `${isRollback(journal) ? 'Rollback of the rotation' : 'Rotation'} of ${subjectsText(subjects)}, started ${minuteText(records[0]?.begun ?? '')}`,
     ...lines,
-    ...(isBack ? [] : [`Resume:     ${command} --apply`]),
+    ...(isRollback(journal) ? [] : [`Resume:     ${command} --apply`]),
     canRollBack(journal) ? `Roll back:  ${command} --rollback --apply` : 'The rotation can no longer be rolled back.',
   ].join('\n');
 }
 
-function state(journal: Journal): string {
+function progressText(journal: Journal): string {
   const { phase, placed, proven } = currentRecord(journal);
   const text = phaseText(phase, journal.subjects);
   if (proven !== undefined) return text;
@@ -257,7 +256,7 @@ function state(journal: Journal): string {
 }
 
 /** `2026-11-23 18:30` (UTC). */
-function clock(moment: string): string {
+function minuteText(moment: string): string {
   return moment.slice(0, 16).replace('T', ' ');
 }
 
