@@ -75,8 +75,8 @@ async function apiserver() {
   return { older, newer, row, look, shows };
 }
 
-describe('directory, node and process', () => {
-  test('match, or the outdated one is reported', async () => {
+describe('the live view', () => {
+  test('reports whether the node or the process has an outdated certificate', async () => {
     const { older, newer, row, look, shows } = await apiserver();
     const said = (file: typeof older | undefined, shown: typeof older | string) =>
       look({ contents: filesWith(file), served: [shows(shown)] }).agreements.get(row)?.text;
@@ -89,14 +89,14 @@ describe('directory, node and process', () => {
     expect(look(undefined).agreements.get(row)?.text).toBe('the node is unreachable');
   });
 
-  test('are distinguished if only the process is behind: its certificate is listed with its expiry date', async () => {
+  test('lists the certificate of a process with its expiry date if only the process is behind', async () => {
     const { older, newer, row, look, shows } = await apiserver();
     const { served, differing } = look({ contents: filesWith(newer), served: [shows(older)] });
     expect(served).toMatchObject([{ server: 'kube-apiserver', port: 6443, row, facts: { notAfter: older.notAfter } }]);
     expect(differing).toEqual([]);
   });
 
-  test('a certificate that is neither older nor newer is different', async () => {
+  test('calls a certificate different if it is neither older nor newer', async () => {
     const { older, newer, row, look } = await apiserver();
     const said = (facts: CertificateRow['facts']) =>
       [...look({ contents: filesWith(newer) }, facts).agreements.values()].map(({ text }) => text);
@@ -158,7 +158,7 @@ describe('a CA', () => {
     expect(look(standalone).agreements.get(row)?.text).toBe('the node is unreachable');
   });
 
-  test('shows additional CAs that a worker trusts, with the file', async () => {
+  test('that only a worker trusts is listed with its file', async () => {
     const { newer, look, nodeWith, onPlain } = await trusted();
     const { older } = await issuedTwice();
     const { foreign } = look(nodeWith('node01', onPlain, older));

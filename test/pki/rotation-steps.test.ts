@@ -95,7 +95,7 @@ describe('a rollback', () => {
   });
 });
 
-test('a worker completes a phase when this is recorded, and the previous phase before that', () => {
+test('the journal records the workers that have completed the current phase', () => {
   const some = markWorkersDone(markWorkersDone(inPhase('trust', 'proven'), ['w2']), ['w1', 'w2']);
   expect(currentRecord(some).workers).toEqual(['w1', 'w2']);
   const stored = { ...some, settings: 'digest' };

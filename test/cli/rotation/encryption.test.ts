@@ -112,7 +112,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     expect(run(world.dir, ['encryption', 'status'], { status: 0 }).stdout).toMatch(/secrets +31 +secretbox, key /);
   });
 
-  test('gets a new key without restarts; the old one is removed from all nodes, but kept for old snapshots', async () => {
+  test('get a new key without restarts; the old one is removed from all nodes, but kept for old snapshots', async () => {
     const world = shared();
     const old = keyIn(world);
     const outdated = emptyDir();
@@ -186,7 +186,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     expect(await done(apply(world))).toContain('nothing to do');
   });
 
-  test('is not changed if the user configures a custom EncryptionConfiguration', async () => {
+  test('are not changed if the user configures a custom EncryptionConfiguration', async () => {
     const world = shared();
     const path = '/etc/kubernetes/pki/mine.yaml';
     const aescbc = { keys: [{ name: 'key1', secret: Buffer.alloc(32, 7).toString('base64') }] };
@@ -220,7 +220,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
   const everyKeyIn = (world: World) =>
     new Set(inEtcd(world, '/registry/secrets/').map((value) => value.split(':', 5)[4]));
 
-  test('stays readable after a restore in the last phase of a rotation, and is written with the new key', async () => {
+  test('stay readable after a restore in the last phase of a rotation, and are written with the new key', async () => {
     const world = shared();
     world.clusterFile({ encryption: { provider: 'secretbox' } });
     await done(apply(world));
@@ -253,7 +253,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     expect(await passwords(world)).toEqual(['aHVudGVy', 'aHVudGVy']);
   });
 
-  test('is found if it was added by other means and no API server can read it', async () => {
+  test('are found if they were added by other means and no API server can read them', async () => {
     const world = shared();
     // written with the key of now, the other one with that of before
     await world.api().request(`${SECRETS}/b`, { method: 'DELETE' });
@@ -276,7 +276,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     expect(everyKeyIn(world)).toEqual(new Set([keyIn(world)]));
   });
 
-  test('remains encrypted by an apply after a restore, even if spec.encryption is missing by mistake', async () => {
+  test('stay encrypted in an apply after a restore, even if spec.encryption is missing by mistake', async () => {
     const world = shared();
     await done(apply(world));
     run(world.dir, ['etcd', 'snapshot', '--out', 'present.db'], { status: 0 });
@@ -298,7 +298,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     world.clusterFile({ encryption: { provider: 'secretbox' } });
   });
 
-  test('a rotation that was interrupted during a phase does not apply later changes of the cluster file', async () => {
+  test('are rotated without the changes of the cluster file that were made while a phase was interrupted', async () => {
     const world = shared();
     await done(apply(world));
     const killed = running(world.dir, ...ROTATE);

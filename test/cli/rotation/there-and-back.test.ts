@@ -40,14 +40,14 @@ async function comesBack(world: World, name: string): Promise<void> {
   await eventually(`${name} is heard of`, isHeard, 120);
 }
 
-describe.runIf(HAS_TOOLS)('all CAs of a running cluster', { timeout: TIMEOUT_MS }, () => {
+describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () => {
   // one control-plane node: what clients of three notice is seen in etcd-ca.test.ts, and on real hosts
   const shared = sharedWorld(1);
   /** A copy of the cluster directory from before the CA was replaced. */
   const outdated = mkdtempSync(join(tmpdir(), 'bootstrap-outdated-'));
   afterAll(() => rmSync(outdated, { recursive: true }));
 
-  test('are not replaced while other changes are pending, or during a different rotation', async () => {
+  test('CAs are not replaced while other changes are pending, or during a different rotation', async () => {
     const world = shared();
     world.clusterFile(CHECKED);
     await done(apply(world));
@@ -63,7 +63,7 @@ describe.runIf(HAS_TOOLS)('all CAs of a running cluster', { timeout: TIMEOUT_MS 
     expect(now(world)).toBeUndefined();
   });
 
-  test('are replaced up to the last phase, and rolled back: everything is as before', async () => {
+  test('all CAs are replaced up to the last phase, and rolled back: everything is as before', async () => {
     const world = shared();
     const read = (path: string) => readFileSync(join(world.dir, 'pki', path), 'utf8');
     const before = ['ca.crt', 'ca.key', 'etcd/ca.crt', 'front-proxy-ca.crt'].map(read);
@@ -127,7 +127,7 @@ describe.runIf(HAS_TOOLS)('all CAs of a running cluster', { timeout: TIMEOUT_MS 
     run(copy, ['token', 'list'], { status: 0 });
   });
 
-  test('are replaced on workers too; an unreachable one stops it before it would lose access, and at the end no client uses an old certificate', async () => {
+  test('CAs are replaced on workers too; an unreachable one stops the rotation before it would lose access, and at the end no client uses an old certificate', async () => {
     const world = shared();
     for (const name of WORKERS) await world.host(name);
     world.clusterFile(CHECKED);
@@ -161,7 +161,7 @@ describe.runIf(HAS_TOOLS)('all CAs of a running cluster', { timeout: TIMEOUT_MS 
     expect(textAt(told.body, 'data', 'ca.crt')).toBe(readFileSync(join(world.dir, 'pki/ca.crt'), 'utf8'));
   });
 
-  test('are not restored by an older copy of the cluster directory, or by a rollback', () => {
+  test('old CAs are not restored by an older copy of the cluster directory, or by a rollback', () => {
     const world = shared();
     const before = alive(world, 'cp1');
     for (const more of [[], ['--to', '1']])

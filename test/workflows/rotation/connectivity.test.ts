@@ -46,8 +46,8 @@ async function controlPlane(pki: Pki, ...trusted: readonly Authorities[]) {
 const prove = (nodeClients: ReadonlyMap<string, ControlPlaneNodeClient>, pki: Pki, since = 0) =>
   checkConnectivity({ nodeClients, pki, since, signal }, new Map());
 
-describe('every component', () => {
-  test('can connect, and every server is checked once', async () => {
+describe('the connectivity check', () => {
+  test('passes if all components can connect, and checks every server once', async () => {
     const { nodeClients } = await controlPlane(before, old, fresh);
     const { tried, broken } = await prove(nodeClients, before);
     expect(broken).toEqual([]);
@@ -69,7 +69,7 @@ describe('every component', () => {
     ]);
   });
 
-  test('fails if another one does not trust its CA yet', async () => {
+  test('fails if a server does not trust the CA of a client yet', async () => {
     const { nodeClients } = await controlPlane(before, old);
     const { broken } = await prove(nodeClients, after);
     expect(broken).toContain('super-admin.conf → apiserver of cp2: gets 401');
@@ -77,7 +77,7 @@ describe('every component', () => {
     expect(broken).toContainEqual(expect.stringContaining('etcd peer of cp1 → etcd peer of cp2: '));
   });
 
-  test('of etcd must present a certificate of the CA that issues now, even if others are trusted', async () => {
+  test('requires etcd to present a certificate of the issuing CA, even if others are trusted', async () => {
     // members that still present the old certificates after `issue`
     const { nodeClients } = await controlPlane(before, old, fresh);
     const { broken } = await prove(nodeClients, after);
@@ -87,7 +87,7 @@ describe('every component', () => {
     );
   });
 
-  test('is reported if it cannot connect to a kubelet, or if a Lease is not renewed', async () => {
+  test('reports an unreachable kubelet, and a Lease that is not renewed', async () => {
     const { all, nodeClients } = await controlPlane(before, old, fresh);
     for (const { leases, deadKubelets } of all) {
       deadKubelets.add('cp2');
@@ -101,7 +101,7 @@ describe('every component', () => {
     ]);
   });
 
-  test('must have renewed its Lease since the files were installed', async () => {
+  test('requires each Lease to be renewed since the files were installed', async () => {
     const { all, nodeClients } = await controlPlane(before, old, fresh);
     const seen = new Map<string, string>();
     const look = () => checkConnectivity({ nodeClients, pki: before, since: NOW - 1000, signal }, seen);

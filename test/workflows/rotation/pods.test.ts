@@ -88,13 +88,13 @@ describe('pods that may trust only the old CA', () => {
     ]);
   });
 
-  test('are those with containers that started before, whatever the age of the pod', () => {
+  test('are found by the start of their containers, whatever the age of the pod', () => {
     expect(look(pod('restarted', AFTER))).toEqual([]);
     expect(look(pod('ended', BEFORE, { phase: 'Succeeded' }))).toEqual([]);
     expect(look(pod('sidecar', AFTER, { sidecar: BEFORE }))).toHaveLength(1);
   });
 
-  test('are only those that get a CA or a token, in any way', () => {
+  test('are reported only if they mount a CA or a token', () => {
     expect(look(pod('no-mount', BEFORE, { mounts: false }))).toEqual([]);
     expect(look(pod('scratch', BEFORE, { volume: { name: 'v', emptyDir: {} } }))).toEqual([]);
     const volumes: readonly JsonMap[] = [

@@ -101,7 +101,7 @@ describe('a rotation', () => {
     expect(now()).toBeUndefined();
   });
 
-  test('of something that workers do not have does not change them', async () => {
+  test('does not change workers that do not use the rotated CA', async () => {
     const { run, from } = started(['etcd']);
     await rotate(run, from);
     expect(seen.done.filter((what) => what.includes('w1'))).toEqual([]);

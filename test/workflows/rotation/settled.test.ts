@@ -69,7 +69,7 @@ test('the ConfigMap for aggregated API servers must contain at least, or exactly
   ]);
 });
 
-test('that ConfigMap is re-created to remove the old CA, and only if it contains it', async () => {
+test('the ConfigMap for aggregated API servers is re-created only if it contains the old CA', async () => {
   const server = await listsServer();
   const wanted = { 'client-ca-file': fresh.certificate, 'requestheader-client-ca-file': undefined };
   server.put(AUTHENTICATION_PATH, authentication(both));

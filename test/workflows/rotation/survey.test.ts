@@ -66,7 +66,7 @@ const summary = (findings: Awaited<ReturnType<typeof surveyBeforeIssue>>) =>
   findings.map(({ severity, object: on }) => `${severity} ${on}`);
 
 describe('objects that trust only one of two CAs', () => {
-  test('are none if all trust both', async () => {
+  test('are not found if all objects trust both', async () => {
     const server = await goodServer();
     server.texts.set('/api/v1/nodes/cp1/proxy/metrics', {
       status: 500,
@@ -120,7 +120,7 @@ describe('objects that trust only one of two CAs', () => {
     expect(summary(await surveyBeforeIssue(input(server)))).toHaveLength(6);
   });
 
-  test('are only those that use the rotated CAs', async () => {
+  test('are reported only for the rotated CAs', async () => {
     const server = await goodServer();
     server.list({ configmaps: [rootCa('default', old.certificate)] });
     server.put(AUTHENTICATION, authentication(old.certificate, oldProxy.certificate));
@@ -172,7 +172,7 @@ describe('the kubelet of a worker', () => {
     expect((await look(`process_start_time_seconds ${start / 1000}\n`))[0]?.message).toContain('does not report');
   });
 
-  test('is known to have one if its request shows it', async () => {
+  test('has a certificate of the new CA if its signing request shows one', async () => {
     const server = await worker(200, `process_start_time_seconds ${(TRUSTED + 1000) / 1000}\n`);
     const { certificate } = await fresh.issue({ commonName: 'system:node:w1', organization: 'system:nodes' });
     server.list({ csrs: [request('csr-1', certificate, 'kubernetes.io/kube-apiserver-client-kubelet')] });
