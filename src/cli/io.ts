@@ -26,7 +26,25 @@ export interface TextOptions {
 export type Data = Json | undefined | readonly Data[] | { readonly [key: string]: Data };
 
 /** Output of a command: results on stdout, everything else on stderr. Control characters in texts are escaped. */
-export type Io = ReturnType<typeof processIo>;
+export interface Io extends Required<TextOptions> {
+  /** Prints the result: the data with `-o json` and `-o yaml`, otherwise the text, unless that is ''. */
+  result(data: Data, text: () => string): void;
+  readonly isData: boolean;
+  /** Prints lines of the result in text format. */
+  out(text: string): void;
+  /** Prints a file as the result, unchanged unless stdout is a terminal. */
+  document(content: Buffer): void;
+  /** Copies a local file to stdout; for large files. */
+  copy(file: string): Promise<void>;
+  err(text: string): void;
+  warn(text: string): void;
+  /** Prints progress and advice, unless --quiet is set. */
+  note(text: string): void;
+  /** Replaces the progress line, on a terminal only; '' clears it. */
+  progress(text: string): void;
+  /** Whether the user can be prompted. */
+  readonly interactive: boolean;
+}
 
 type IoOptions = Pick<CommonOptions, 'quiet' | 'verbose' | 'color' | 'output' | 'dir' | 'file'>;
 
@@ -47,7 +65,7 @@ const jsonText = (data: Data): string => JSON.stringify(data, (_, value) => valu
 export const yamlText = (data: Data): string => emitYaml(JSON.parse(jsonText(data))).trimEnd();
 
 /** Uses the streams of the process. Colours only on a terminal, and not with NO_COLOR or --no-color. */
-export function processIo(options: IoOptions, place: Place = process) {
+export function processIo(options: IoOptions, place: Place = process): Io {
   const { output, quiet = false, verbose = false } = options;
   const advice = (text: string) => (text.includes('bootstrap ') ? advisedAs(text, startedAs(place)) : text);
   const { stdout, stderr, env } = place;
@@ -66,8 +84,7 @@ export function processIo(options: IoOptions, place: Place = process) {
     stderr.write(`${shown(advice(complete))}\n`);
   };
   return {
-    /** Prints the result: the data with `-o json` and `-o yaml`, otherwise the text, unless that is ''. */
-    result: (data: Data, text: () => string) => {
+    result: (data, text) => {
       if (output === 'json') out(jsonText(data));
       else if (output === 'yaml') out(yamlText(data));
       else {
@@ -76,18 +93,13 @@ export function processIo(options: IoOptions, place: Place = process) {
       }
     },
     isData: output === 'json' || output === 'yaml',
-    /** Prints lines of the result in text format. */
     out,
-    /** Prints a file as the result, unchanged unless stdout is a terminal. */
-    document: (content: Buffer) => void stdout.write(stdout.isTTY ? shown(content.toString()) : content),
-    /** Copies a local file to stdout; for large files. */
-    copy: (file: string) => pipeline(createReadStream(file), stdout, { end: false }),
+    document: (content) => void stdout.write(stdout.isTTY ? shown(content.toString()) : content),
+    copy: (file) => pipeline(createReadStream(file), stdout, { end: false }),
     err,
-    warn: (text: string) => err(`${painter('yellow')('warning:')} ${text}`),
-    /** Prints progress and advice, unless --quiet is set. */
-    note: (text: string) => void (quiet || err(text)),
-    /** Replaces the progress line, on a terminal only; '' clears it. */
-    progress: (text: string) => void (stderr.isTTY && !quiet && stderr.write(`\r\x1b[K${shown(text)}`)),
+    warn: (text) => err(`${painter('yellow')('warning:')} ${text}`),
+    note: (text) => void (quiet || err(text)),
+    progress: (text) => void (stderr.isTTY && !quiet && stderr.write(`\r\x1b[K${shown(text)}`)),
     color: Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'],
     // a getter, because accessing process.stdin takes 3 ms
     get interactive() {

@@ -1,4 +1,103 @@
-import type { openAgent, parseContainerLogs } from './open-agent.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
+import type { Generation } from '../pki/generation.ts';
+import type { NodeFacts } from './node-facts.ts';
+import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
+
+/** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
+export interface NodeAgent {
+  readonly node: string;
+  facts(request: FactsRequest): Promise<NodeFacts>;
+  /** The contents of existing files. Only the import of a PKI reads sensitive files. */
+  read(paths: readonly string[]): Promise<ReadonlyMap<string, Buffer>>;
+  /**
+   * Acquires the lock of the node for this process. Every later call of this agent renews it.
+   * @param who e.g. `bootstrap apply by ann@desk (process 4711)`
+   * @throws BootstrapError `locked` with the owner of the lock, its host and start time
+   */
+  lock(who: string): Promise<void>;
+  unlock(): Promise<void>;
+  /** Renews the lock. Throws `locked` if it was lost. */
+  keepLock(): Promise<void>;
+  /** Copies a bundle to the node as its next revision, without activating it. Returns its number. */
+  stage(files: NodeFiles, digest: string, by: string): Promise<number>;
+  /** Installs the files of a revision. Repeat the call to resume after an interruption. */
+  activate(revision: number, options: ActivateOptions): Promise<Record<'placed' | 'removed', readonly string[]>>;
+  /**
+   * Confirms the activated revision: it becomes the current one, and its automatic rollback is cancelled.
+   * @param how `unproven`: keep it although its health checks failed; it is never used as a rollback target
+   */
+  commit(revision: number, how?: 'unproven'): Promise<void>;
+  /** Rolls back an activated revision that was not committed; does nothing if there is none. */
+  revert(why: string): Promise<void>;
+  /**
+   * Records the current generation of the cluster on the node.
+   * @throws BootstrapError `refused` if the node has a generation that is not in this list
+   */
+  claim(generations: readonly Generation[]): Promise<void>;
+  /** Deletes revisions that are not current, including their keys. */
+  forget(revisions: readonly number[]): Promise<void>;
+  /** `systemctl is-active kubelet`. */
+  kubelet(): Promise<string>;
+  /**
+   * The certificates that the kubelet obtained itself, as PEM, current client certificate first; '' if it has none and uses the
+   * installed one.
+   */
+  kubeletIdentity(): Promise<string>;
+  /**
+   * Deletes the client certificate that the kubelet obtained itself and restarts it, so that it uses the installed one. Pods keep
+   * running. Repeat the call to resume after an interruption.
+   * @throws BootstrapError `refused` if no certificate is installed for it
+   */
+  renewKubelet(): Promise<void>;
+  /** Starts a restart of the machine, after the API server on it has terminated. */
+  reboot(): Promise<void>;
+  /**
+   * Everything that this program installed on the node; undefined if there is nothing.
+   * @param etcdDataDir the configured etcd data directory: data from an earlier installation there is reported too
+   */
+  remains(etcdDataDir?: string): Promise<InstalledFiles | undefined>;
+  /**
+   * Removes it. Repeat the call to resume after an interruption.
+   * @param what `pods`: make the kubelet terminate the static pods, without waiting; then `all`, or everything except the etcd data
+   */
+  reset(what: 'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`, etcdDataDir?: string): Promise<void>;
+  /** Static pods that have run on the node, as long as their logs exist. */
+  pods(): Promise<readonly PodRun[]>;
+  /** All pods in the container runtime, including API pods, without using the kubelet. */
+  runtimePods(): Promise<RuntimePods>;
+  /** Exit states of containers of these pods, latest first; empty without crictl. */
+  ends(uids: readonly string[]): Promise<readonly ContainerEnd[]>;
+  /** Checks which of these images are missing. @param endpoint the socket of the runtime */
+  images(images: readonly string[], endpoint: string): Promise<NodeImages>;
+  /** Makes the container runtime pull missing images. @param endpoint the socket of the runtime */
+  pull(images: readonly string[], endpoint: string): Promise<PullResult>;
+  /**
+   * Copies an etcd snapshot to the node, where it stays until it is verified or restored.
+   * @param onSent called with the number of bytes sent so far
+   */
+  takeSnapshot(snapshot: SnapshotFile, onSent: (bytes: number) => void): Promise<void>;
+  /**
+   * Verifies a snapshot by restoring it to a temporary directory and starting a temporary etcd with it.
+   * @throws BootstrapError with the reason if this fails
+   */
+  trySnapshot(sha256: string): Promise<TriedSnapshot>;
+  /** Records that the node gets a new etcd cluster, into which a snapshot will be restored once it runs. */
+  awaitRestore(sha256: string, time: string): Promise<void>;
+  /** Restores a snapshot next to the etcd data, while etcd keeps running. */
+  prepareRestore(sha256: string, how: RestoreOptions): Promise<void>;
+  /** Replaces the etcd data by the restored data. Its pod must have terminated. @returns the new path of the old data */
+  placeRestored(): Promise<string | undefined>;
+  /** Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped. */
+  moveManifests(how: 'hide' | 'show', paths: readonly string[]): Promise<void>;
+  /** Takes the API server out of service gracefully and waits until it has exited, or lets the kubelet start it again. */
+  apiServer(what: 'stop' | 'start'): Promise<void>;
+  /** Restarts the kubelet and deletes the state of the restore. */
+  endRestore(): Promise<void>;
+  /** The last log lines of a container in this pod, or of the kubelet if `pod` is `kubelet`; '' if there are none. */
+  logs(pod: string, lines: number): Promise<string>;
+  /** The logs of all containers of this pod, by name; empty if it has not run there or its logs were deleted. */
+  containerLogs(pod: string, options: ContainerLogsOptions): Promise<readonly ContainerLog[]>;
+}
 
 export interface FactsRequest {
   /** Absolute paths to inspect in addition to those of the current revision; `/etc/x/**` means everything in /etc/x. */
@@ -7,16 +106,50 @@ export interface FactsRequest {
   readonly manifestsDir: string;
 }
 
-/** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
-export type NodeAgent = ReturnType<typeof openAgent>;
-
 /** What this program installed on a node. */
-export type InstalledFiles = NonNullable<Awaited<ReturnType<NodeAgent['remains']>>>;
-export type TriedSnapshot = Awaited<ReturnType<NodeAgent['trySnapshot']>>;
-export type NodeImages = Awaited<ReturnType<NodeAgent['images']>>;
+export interface InstalledFiles {
+  /** Paths of files, including manifests. */
+  readonly files: readonly string[];
+  /** Size of etcd data in bytes, by directory. */
+  readonly data: ReadonlyMap<string, number>;
+  /** The kubelet was configured by this program, and stops if it is removed. */
+  readonly kubelet: boolean;
+  readonly units: readonly string[];
+}
+
+export interface TriedSnapshot {
+  readonly revision: number;
+  readonly keys: number;
+  /** The ConfigMap `kube-system/bootstrap`, in the storage format of the API, which is binary; '' if it is missing. */
+  readonly identity: string;
+}
+
 /** A pod according to the disk of the node, which also works without an API server. */
-export type PodRun = Awaited<ReturnType<NodeAgent['pods']>>[number];
-export type ContainerLog = ReturnType<typeof parseContainerLogs>[number];
+export interface PodRun {
+  /** Name with the node name as suffix: `etcd-cp1`, `default/static-web-cp1`. */
+  readonly pod: string;
+  /** For a static pod, it changes with the manifest. */
+  readonly uid: string;
+  readonly restarts: number;
+}
+
+export interface ContainerLog {
+  readonly container: string;
+  /** UID of its pod. */
+  readonly uid: string;
+  /** Number of restarts. */
+  readonly attempt: number;
+  /** Size of its log in bytes. */
+  readonly size: number;
+  readonly lines: readonly LogLine[];
+}
+
+export interface LogLine {
+  /** RFC 3339, from the container runtime. */
+  readonly time: string;
+  readonly stream: 'stdout' | 'stderr';
+  readonly text: string;
+}
 
 export interface SnapshotFile {
   /** Reads the snapshot from the start on each call; decrypts it if necessary. */

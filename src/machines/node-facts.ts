@@ -1,8 +1,43 @@
-import { readIndexLine } from '../node-files/revision-index.ts';
+import { type IndexEntry, readIndexLine } from '../node-files/revision-index.ts';
 import { recordsIn } from './node-script.ts';
 
 /** The state of a node, read in one call without changing anything. */
-export type NodeFacts = ReturnType<typeof parseFacts>;
+export interface NodeFacts {
+  readonly hostname: string;
+  /** Milliseconds since the epoch, from the node's clock. */
+  readonly clock: number;
+  /** Changes when the machine restarts. */
+  readonly bootId: string;
+  /**
+   * `systemctl is-active`: active, inactive, failed, activating, …; `absent` without a unit, `unknown` without systemd. And
+   * `systemctl is-enabled`.
+   */
+  readonly kubelet: { readonly active: string; readonly enabled: string };
+  /** The file system of the revisions. */
+  readonly disk: { readonly freeBytes: number; readonly writable: boolean };
+  /** Directories with etcd data: the configured one, and those of older manifests. */
+  readonly etcdData: readonly string[];
+  /** etcd data that etcd cannot read, because it belongs to a different user than the one in the manifest. */
+  readonly shutOut?: { readonly path: string; readonly owner: string; readonly wanted: string };
+  /** Existing files among the requested paths and those of the current revision. */
+  readonly files: ReadonlyMap<string, FileFacts>;
+  /** Files in the manifests directory that the kubelet would run: all names that do not start with a dot. */
+  readonly manifests: readonly string[];
+  /** Oldest first. */
+  readonly revisions: readonly RevisionFacts[];
+  /** The last committed revision and its content. */
+  readonly current: number | undefined;
+  readonly index: readonly IndexEntry[];
+  /** A revision that is being installed or is not confirmed yet. */
+  readonly transaction: TransactionFacts | undefined;
+  readonly lock: LockFacts | undefined;
+  /** The automatic etcd snapshots of the node; undefined if it takes none. */
+  readonly backup: BackupFacts | undefined;
+  /** An etcd restore in progress on the node. */
+  readonly restore: RestoreFacts | undefined;
+  /** The last revision that the node rolled back automatically, until a different one is committed. */
+  readonly reverted: { readonly revision: number; readonly at: string; readonly why: string } | undefined;
+}
 
 /** What a plan is made from. */
 export type PlanFacts = Pick<
@@ -10,8 +45,55 @@ export type PlanFacts = Pick<
   'kubelet' | 'files' | 'manifests' | 'current' | 'index' | 'transaction' | 'shutOut'
 >;
 
-export type RestoreFacts = NonNullable<NodeFacts['restore']>;
-export type LockFacts = NonNullable<NodeFacts['lock']>;
+interface RevisionFacts {
+  readonly number: number;
+  /** `nodeFilesDigest` of its files. */
+  readonly digest: string;
+  /** ISO 8601. */
+  readonly at: string;
+  /** `user@host` that installed it. */
+  readonly by: string;
+  /** It was rolled back, by a user or after failed health checks, so it is not a default rollback target. */
+  readonly takenBack?: boolean;
+}
+
+interface TransactionFacts {
+  /** `preparing`: no file has changed yet; `placing`: some files may have changed; `placed`: all are installed, not committed. */
+  readonly state: 'preparing' | 'placing' | 'placed';
+  readonly to: number;
+  /** 0 if there was no previous revision. */
+  readonly from: number;
+  readonly digest: string;
+}
+
+export interface LockFacts {
+  readonly token: string;
+  /** The command, its user and host: `bootstrap apply by ann@desk (process 4711)`. */
+  readonly who: string;
+  /** ISO 8601. */
+  readonly since: string;
+  /** Time until the lock expires. */
+  readonly secondsLeft: number;
+}
+
+/** Times are in milliseconds since the epoch, from the node's clock. */
+interface BackupFacts {
+  /** Time of the newest snapshot; undefined if there is none yet. */
+  readonly taken: number | undefined;
+  readonly bytes: number;
+  /** Latest time for the next snapshot; undefined if systemd does not report it. */
+  readonly due: number | undefined;
+  /** The error of the last run; '' if it succeeded. */
+  readonly problem: string;
+}
+
+export interface RestoreFacts {
+  readonly state: (typeof RESTORE_STATES)[number];
+  /** Of the snapshot. */
+  readonly sha256: string;
+  /** Its start, the same on all nodes. */
+  readonly time: string;
+}
 
 export interface FileFacts {
   /** `other` files have no SHA-256. Links to files are files. */
@@ -33,7 +115,7 @@ type Fields = readonly string[];
  * `end`.
  * @throws Error if it is incomplete
  */
-export function parseFacts(output: string) {
+export function parseFacts(output: string): NodeFacts {
   if (!output.endsWith('\nend\n')) throw new Error('the output is truncated');
   const hashes = new Map(
     [...output.matchAll(/^([0-9a-f]{64}) [ *]\.(\/[^\n]*)/gm)].map(([, hash = '', path = '']) => [path, hash]),
@@ -53,40 +135,23 @@ export function parseFacts(output: string) {
   const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
   return {
     hostname,
-    /** Milliseconds since the epoch, from the node's clock. */
     clock: Number(BigInt(nanoseconds) / 1_000_000n),
-    /** Changes when the machine restarts. */
     bootId,
-    /**
-     * `systemctl is-active`: active, inactive, failed, activating, …; `absent` without a unit, `unknown` without systemd. And
-     * `systemctl is-enabled`.
-     */
     kubelet: { active, enabled },
-    /** The file system of the revisions. */
     disk: { freeBytes: Number(freeBytes), writable: writable === 'yes' },
-    /** Directories with etcd data: the configured one, and those of older manifests. */
     etcdData: all('etcd-data').map(([place = '']) => place),
-    /** etcd data that etcd cannot read, because it belongs to a different user than the one in the manifest. */
     ...(path && { shutOut: { path, owner, wanted } }),
-    /** Existing files among the requested paths and those of the current revision. */
     files: new Map(all('stat').map((fields) => readStat(fields, hashes, owners, mayChown))),
-    /** Files in the manifests directory that the kubelet would run: all names that do not start with a dot. */
     manifests: all('manifest').map(([name = '']) => name),
-    /** Oldest first. */
     revisions: all('revision')
       .map(readRevision)
       .sort((a, b) => a.number - b.number),
-    /** The last committed revision and its content. */
     current: current === undefined ? undefined : Number(current),
     index,
-    /** A revision that is being installed or is not confirmed yet. */
     transaction: readTransaction(one('transaction')),
     lock: readLock(one('lock')),
-    /** The automatic etcd snapshots of the node; undefined if it takes none. */
     backup: readBackup(one('backup')),
-    /** An etcd restore in progress on the node. */
     restore: readRestore(one('restore')),
-    /** The last revision that the node rolled back automatically, until a different one is committed. */
     reverted: reverted && { revision: Number(reverted[0]), at: reverted[1] ?? '', why: reverted[2] ?? '' },
   };
 }
@@ -117,38 +182,28 @@ function readStat(
   return [path, { type: isFile ? 'file' : 'other', sha256: isFile ? sha256 : '', mode: bits & 0o7777, owner }];
 }
 
-const readRevision = ([number, digest = '', at = '', by = '', word]: Fields) => ({
+const readRevision = ([number, digest = '', at = '', by = '', word]: Fields): RevisionFacts => ({
   number: Number(number),
-  /** `bundleDigest` of the installed bundle. */
   digest,
-  /** ISO 8601. */
   at,
-  /** `user@host` that installed it. */
   by,
-  /** It was rolled back, by a user or after failed health checks, so it is not a default rollback target. */
   ...(word === 'taken-back' && { takenBack: true }),
 });
 
-/** States: `preparing`: no file has changed yet; `placing`: some files may have changed; `placed`: all are installed, not committed. */
-function readTransaction(fields: Fields | undefined) {
+function readTransaction(fields: Fields | undefined): TransactionFacts | undefined {
   const [state, to, from, digest = ''] = fields ?? [];
   if (state !== 'preparing' && state !== 'placing' && state !== 'placed') return undefined;
-  // 0 = there was no previous revision
-  return { state, to: Number(to), from: Number(from), digest } as const;
+  return { state, to: Number(to), from: Number(from), digest };
 }
 
-/** Times are in milliseconds since the epoch, from the node's clock. */
-function readBackup(fields: Fields | undefined) {
+function readBackup(fields: Fields | undefined): BackupFacts | undefined {
   if (!fields) return undefined;
   const [taken, bytes, due, problem = ''] = fields;
   const time = (seconds: string | undefined) => Number(seconds) * 1000 || undefined;
   return {
-    /** Time of the newest snapshot; undefined if there is none yet. */
     taken: time(taken),
     bytes: Number(bytes),
-    /** Latest time for the next snapshot; undefined if systemd does not report it. */
     due: time(due),
-    /** The error of the last run; '' if it succeeded. */
     problem,
   };
 }
@@ -159,8 +214,7 @@ function readBackup(fields: Fields | undefined) {
  */
 const RESTORE_STATES = ['awaited', 'prepared', 'stopped', 'mixed', 'placed'] as const;
 
-/** The SHA-256 is that of the snapshot; the start time is the same on all nodes. */
-function readRestore(fields: Fields | undefined) {
+function readRestore(fields: Fields | undefined): RestoreFacts | undefined {
   const [word, sha256 = '', time = ''] = fields ?? [];
   const state = RESTORE_STATES.find((each) => each === word);
   return state && { state, sha256, time };
@@ -183,16 +237,13 @@ export const formerRevisions = ({ revisions, current }: Pick<NodeFacts, 'revisio
   revisions.map(({ number }) => number).filter((number) => number !== current);
 
 /** Parses a `lock` line, which is also printed if a different process has the lock. */
-export function readLock(fields: Fields | undefined) {
+export function readLock(fields: Fields | undefined): LockFacts | undefined {
   if (!fields) return undefined;
   const [token = '', since = '', left, who = ''] = fields;
   return {
     token,
-    /** The command, its user and host: `bootstrap apply by ann@desk (process 4711)`. */
     who,
-    /** ISO 8601. */
     since,
-    /** Time until the lock expires. */
     secondsLeft: Number(left),
   };
 }

@@ -91,7 +91,7 @@ interface ScriptCall {
 const REPORTS = ['look', 'probe', 'copied'];
 
 /** The lines of a script's output by their first word, with their other fields, which are separated by tabs. */
-type Records = ReadonlyMap<string, readonly (readonly string[])[]>;
+export type Records = ReadonlyMap<string, readonly (readonly string[])[]>;
 
 /**
  * Runs a script that needs no lock on the node, and logs it.

@@ -1,20 +1,12 @@
 import { randomBytes } from 'node:crypto';
-import type { NodeFiles } from '../node-files/node-files.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
-import { type Generation, generationsText } from '../pki/generation.ts';
+import { generationsText } from '../pki/generation.ts';
 import { askedTogether } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 import { logged } from '../util/log.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
-import type {
-  ActivateOptions,
-  ContainerLog,
-  ContainerLogsOptions,
-  FactsRequest,
-  RestoreOptions,
-  SnapshotFile,
-} from './agent.ts';
+import type { ContainerLog, InstalledFiles, LogLine, NodeAgent, TriedSnapshot } from './agent.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
 import { readNodeScript, recordsIn, scriptError, scriptRun, sendInParts } from './node-script.ts';
 import { MEBIBYTE } from './run-program.ts';
@@ -97,7 +89,7 @@ interface AgentOptions {
  * The node's side of the rollout over a transport: each call runs `templates/node/node.sh` there. Calls that change something renew the
  * lock, read-only calls do not.
  */
-export function openAgent(transport: Transport, options: AgentOptions) {
+export function openAgent(transport: Transport, options: AgentOptions): NodeAgent {
   const { packageDir, holder = thisHolder(), signal } = options;
   const { node } = transport;
   const { token } = holder;
@@ -148,16 +140,10 @@ export function openAgent(transport: Transport, options: AgentOptions) {
 
   return {
     node,
-    facts: ({ paths, etcdDataDir, manifestsDir }: FactsRequest) =>
+    facts: ({ paths, etcdDataDir, manifestsDir }) =>
       ask('facts', (output) => parseFacts(String(output)), [etcdDataDir, manifestsDir], pathLines(node, paths)),
-    /** The contents of existing files. Only the import of a PKI reads sensitive files. */
     read: askedTogether(async (paths) => ask('read', unpacked, [], pathLines(node, paths), mostRead(paths.length))),
-    /**
-     * Acquires the lock of the node for this process. Every later call of this agent renews it.
-     * @param who e.g. `bootstrap apply by ann@desk (process 4711)`
-     * @throws BootstrapError `locked` with the owner of the lock, its host and start time
-     */
-    async lock(who: string) {
+    async lock(who) {
       const args = [token, String(LEASE_SECONDS), who];
       const first = await run('lock', args);
       const held = lockOwner(first);
@@ -166,10 +152,8 @@ export function openAgent(transport: Transport, options: AgentOptions) {
       if (outcome.status !== 0) throw failure(node, 'lock', SECONDS.lock, outcome);
     },
     unlock: () => change('unlock'),
-    /** Renews the lock. Throws `locked` if it was lost. */
     keepLock: () => change('keep'),
-    /** Copies a bundle to the node as its next revision, without activating it. Returns its number. */
-    async stage(bundle: NodeFiles, digest: string, by: string) {
+    async stage(bundle, digest, by) {
       const tar = await packFiles([
         { path: 'index', content: Buffer.from(revisionIndex(bundle, script.complete)) },
         { path: SCRIPT_FILE, content: script.complete },
@@ -178,103 +162,52 @@ export function openAgent(transport: Transport, options: AgentOptions) {
       ]);
       return ask('stage', revisionNumber, [token, digest, by], tar);
     },
-    /** Installs the files of a revision. Repeat the call to resume after an interruption. */
-    async activate(revision: number, { kubelet, later, isLearner, confirmSeconds }: ActivateOptions) {
+    async activate(revision, { kubelet, later, isLearner, confirmSeconds }) {
       const action = `${kubelet}${later ? '-later' : ''}`;
       const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
       const answer = await call('activate', isLearner ? [...args, 'learner'] : args);
       const records = recordsIn(answer);
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
-    /**
-     * Confirms the activated revision: it becomes the current one, and its automatic rollback is cancelled.
-     * @param how `unproven`: keep it although its health checks failed; it is never used as a rollback target
-     */
-    commit: (revision: number, how?: 'unproven') => change('commit', String(revision), ...(how ? [how] : [])),
-    /** Rolls back an activated revision that was not committed; does nothing if there is none. */
-    revert: (why: string) => change('revert', why),
-    /**
-     * Records the current generation of the cluster on the node.
-     * @throws BootstrapError `refused` if the node has a generation that is not in this list
-     */
-    async claim(generations: readonly Generation[]) {
+    commit: (revision, how) => change('commit', String(revision), ...(how ? [how] : [])),
+    revert: (why) => change('revert', why),
+    async claim(generations) {
       await call('claim', [token], Buffer.from(generationsText(generations)));
     },
-    /** Deletes revisions that are not current, including their keys. */
-    async forget(revisions: readonly number[]) {
+    async forget(revisions) {
       if (revisions.length) await change('forget', ...revisions.map(String));
     },
-    /** `systemctl is-active kubelet`. */
     kubelet: async () => String(await call('kubelet', [])).split('\t')[1] ?? 'unknown',
-    /**
-     * The certificates that the kubelet obtained itself, as PEM, current client certificate first; '' if it has none and uses the
-     * installed one.
-     */
     kubeletIdentity: async () => String(await call('kubelet-identity', [])),
-    /**
-     * Deletes the client certificate that the kubelet obtained itself and restarts it, so that it uses the installed one. Pods keep
-     * running. Repeat the call to resume after an interruption.
-     * @throws BootstrapError `refused` if no certificate is installed for it
-     */
     renewKubelet: () => change('renew-kubelet'),
-    /** Starts a restart of the machine, after the API server on it has terminated. */
     reboot: () =>
       change('reboot').catch((error: unknown) => {
         // the connection can break before the response arrives
         if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
       }),
-    /**
-     * Everything that this program installed on the node; undefined if there is nothing.
-     * @param etcdDataDir the configured etcd data directory: data from an earlier installation there is reported too
-     */
-    remains: (etcdDataDir?: string) => ask('remains', installedFiles, etcdDataDir === undefined ? [] : [etcdDataDir]),
-    /**
-     * Removes it. Repeat the call to resume after an interruption.
-     * @param what `pods`: make the kubelet terminate the static pods, without waiting; then `all`, or everything except the etcd data
-     */
-    reset: (what: 'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`, etcdDataDir?: string) =>
-      change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
-    /** Static pods that have run on the node, as long as their logs exist. */
+    remains: (etcdDataDir) => ask('remains', parseInstalledFiles, etcdDataDir === undefined ? [] : [etcdDataDir]),
+    reset: (what, etcdDataDir) => change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
     async pods() {
       const records = recordsIn(await call('pods', []));
       return records('pod').map(([pod = '', uid = '', , restarts]) => ({
-        /** Name with the node name as suffix: `etcd-cp1`, `default/static-web-cp1`. */
         pod,
-        /** For a static pod, it changes with the manifest. */
         uid,
         restarts: Number(restarts),
       }));
     },
-    /** All pods in the container runtime, including API pods, without using the kubelet. */
     runtimePods: () => ask('runtime', (output) => parseRuntimePods(String(output))),
-    /** Exit states of containers of these pods, latest first; empty without crictl. */
-    ends: async (uids: readonly string[]) =>
-      uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : [],
-    /** Checks which of these images are missing. @param endpoint the socket of the runtime */
-    images: async (images: readonly string[], endpoint: string) =>
-      parseImages(await call('images', [endpoint], pathLines(node, images))),
-    /** Makes the container runtime pull missing images. @param endpoint the socket of the runtime */
-    pull: async (images: readonly string[], endpoint: string) =>
-      parsePull(await call('pull', [endpoint], pathLines(node, images))),
-    /**
-     * Copies an etcd snapshot to the node, where it stays until it is verified or restored.
-     * @param onSent called with the number of bytes sent so far
-     */
-    async takeSnapshot({ read, size, sha256 }: SnapshotFile, onSent: (bytes: number) => void) {
+    ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
+    images: async (images, endpoint) => parseImages(await call('images', [endpoint], pathLines(node, images))),
+    pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
+    async takeSnapshot({ read, size, sha256 }, onSent) {
       await sendInParts(read(), async (offset, part) => {
         await call('take-snapshot', [sha256, String(offset), String(size)], part);
         onSent(offset + part.length);
       });
     },
-    /**
-     * Verifies a snapshot by restoring it to a temporary directory and starting a temporary etcd with it.
-     * @throws BootstrapError with the reason if this fails
-     */
-    trySnapshot: (sha256: string) => ask('try-snapshot', triedSnapshot, [sha256]),
-    /** Records that the node gets a new etcd cluster, into which a snapshot will be restored once it runs. */
-    awaitRestore: (sha256: string, time: string) => change('await-restore', sha256, time),
-    /** Restores a snapshot next to the etcd data, while etcd keeps running. */
-    prepareRestore(sha256: string, how: RestoreOptions) {
+    trySnapshot: (sha256) => ask('try-snapshot', parseTriedSnapshot, [sha256]),
+    awaitRestore: (sha256, time) => change('await-restore', sha256, time),
+    prepareRestore(sha256, how) {
       const flags = [
         `--name=${how.member}`,
         `--initial-advertise-peer-urls=${how.peerUrls}`,
@@ -285,24 +218,15 @@ export function openAgent(transport: Transport, options: AgentOptions) {
       ];
       return change('prepare-restore', sha256, how.dataDir, how.time, ...flags);
     },
-    /** Replaces the etcd data by the restored data. Its pod must have terminated. @returns the new path of the old data */
     placeRestored: async () => String(await call('place-restored', [token])).trimEnd() || undefined,
-    /** Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped. */
-    moveManifests: (how: 'hide' | 'show', paths: readonly string[]) => change('manifests', how, ...paths),
-    /** Takes the API server out of service gracefully and waits until it has exited, or lets the kubelet start it again. */
-    apiServer: (what: 'stop' | 'start') => change('apiserver', what),
-    /** Restarts the kubelet and deletes the state of the restore. */
+    moveManifests: (how, paths) => change('manifests', how, ...paths),
+    apiServer: (what) => change('apiserver', what),
     endRestore: () => change('end-restore'),
-    /** The last log lines of a container in this pod, or of the kubelet if `pod` is `kubelet`; '' if there are none. */
-    async logs(pod: string, lines: number) {
+    async logs(pod, lines) {
       const podName = pod === 'kubelet' ? pod : `${pod}-${node.toLowerCase()}`;
       return readable(String((await run('logs', [podName, String(lines)])).stdout));
     },
-    /** The logs of all containers of this pod, by name; empty if it has not run there or its logs were deleted. */
-    async containerLogs(
-      pod: string,
-      { lines, previous = false, container = '', after = [] }: ContainerLogsOptions,
-    ): Promise<readonly ContainerLog[]> {
+    async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
       // up to where each log was already read
       const read = after
         .map((log) => `container\t${log.container}\t${log.uid}\t${log.attempt}\t${log.size}\n`)
@@ -322,28 +246,24 @@ function revisionNumber(output: Buffer): number {
   return Number(number);
 }
 
-function installedFiles(output: Buffer) {
+function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
   const records = recordsIn(output);
   if (!records('end').length) throw new Error('the output is truncated');
   if (!records('records').length && !records('data').length) return undefined;
   return {
-    /** Paths of files, including manifests. */
     files: records('file').map(([, path = '']) => path),
-    /** Size of etcd data in bytes, by directory. */
     data: new Map(records('data').map(([path = '', size]) => [path, Number(size) * 1024])),
-    /** The kubelet was configured by this program, and stops if it is removed. */
     kubelet: records('kubelet').length > 0,
     units: records('unit').map(([unit = '']) => unit),
   };
 }
 
-function triedSnapshot(output: Buffer) {
+function parseTriedSnapshot(output: Buffer): TriedSnapshot {
   const [, revision, keys, identity = ''] = TRIED.exec(output.toString('latin1')) ?? [];
   if (revision === undefined) throw new Error('the output has no revision');
   return {
     revision: Number(revision),
     keys: Number(keys),
-    /** The ConfigMap `kube-system/bootstrap`, in the storage format of the API, which is binary; '' if it is missing. */
     identity,
   };
 }
@@ -390,20 +310,23 @@ function failure(node: string, verb: string, seconds: number, outcome: CommandRe
 }
 
 /** A process as recorded in the lock of a node. */
-export type Holder = ReturnType<typeof thisHolder>;
+export interface Holder {
+  /** `host~boot~pid-namespace~pid~start-time~random`; boot, namespace and start time are empty without /proc. */
+  readonly token: string;
+  /** Whether the token belongs to a process of this machine that has exited. */
+  isDead(token: string): boolean;
+}
 
 /**
  * This process, according to /proc. The token identifies it, so that a later run on the same machine can take over its lock
  * immediately if the process has exited.
  */
-export function thisHolder() {
+export function thisHolder(): Holder {
   const { host: name, boot: id, namespace: pids } = thisMachine();
   const here = [name, id, pids].map(plain);
   const parts = [...here, String(process.pid), startTime(process.pid), randomBytes(6).toString('hex')];
   return {
-    /** `host~boot~pid-namespace~pid~start-time~random`; boot, namespace and start time are empty without /proc. */
     token: parts.join('~'),
-    /** Whether the token belongs to a process of this machine that has exited. */
     isDead(token: string): boolean {
       const [host, boot, namespace, pid = '', started = ''] = token.split('~');
       // processes on other machines and in other containers are not visible
@@ -420,18 +343,8 @@ const plain = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
 const LINE = /^(\S+) (stdout|stderr) ([FP])(?: (.*))?$/s;
 
 /** Parses the output of the script's verb `container-logs`. Log lines cannot start like its own header lines. */
-export function parseContainerLogs(output: string) {
-  const logs: {
-    readonly container: string;
-    /** UID of its pod. */
-    readonly uid: string;
-    /** Number of restarts. */
-    readonly attempt: number;
-    /** Size of its log in bytes. */
-    readonly size: number;
-    /** The time is in RFC 3339, from the container runtime. */
-    readonly lines: { readonly time: string; readonly stream: 'stdout' | 'stderr'; readonly text: string }[];
-  }[] = [];
+export function parseContainerLogs(output: string): readonly ContainerLog[] {
+  const logs: (Omit<ContainerLog, 'lines'> & { readonly lines: LogLine[] })[] = [];
   const begun = new Map<string, string>();
   for (const line of output.split('\n')) {
     const [word, container = '', uid = '', attempt, size] = line.split('\t');

@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs';
 import type { PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
-import { PART, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
+import { PART, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
 import type { Transport } from './transport.ts';
 
@@ -9,8 +9,46 @@ export type Program = 'kubelet' | 'containerd';
 const PROGRAMS: readonly Program[] = ['containerd', 'kubelet'];
 
 /** Manages the packages of a node. Each call runs `templates/node/packages.sh` there. Throws BootstrapError. */
-export type MachinePackages = ReturnType<typeof machinePackages>;
-export type InstalledPrograms = Awaited<ReturnType<MachinePackages['installed']>>;
+export interface MachinePackages {
+  installed(): Promise<InstalledPrograms>;
+  /**
+   * Downloads a version of a program to the node, without changing anything that is running.
+   * @param version a version prefix; '' = the newest
+   * @throws BootstrapError `refused` if it is not available
+   */
+  prepare(program: Program, version: string, origin: PackageOrigin): Promise<void>;
+  /**
+   * Installs the prepared version, and reverts to the previous one if it does not keep running. Cannot be interrupted.
+   * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
+   */
+  install(program: Program, args?: readonly string[]): Promise<Records>;
+  /** Reverts to the previous version. */
+  back(program: Program): Promise<Records>;
+  /** Prepares the machine for pods, now and after each boot (templates/node/machine.sh). */
+  prepareMachine(args: readonly string[]): Promise<Records>;
+  /**
+   * Copies files of an offline bundle to the node, and resumes an interrupted copy.
+   * @param onSent called with the number of bytes that the node has
+   */
+  copy(files: readonly BundledFile[], onSent: (bytes: number) => void): Promise<void>;
+  /** Deletes the copied files. */
+  clear(): Promise<Records>;
+  /**
+   * Imports copied images into containerd.
+   * @param index of these images, see `OfflineBundle`
+   * @param kept full names of all images that the kubelet must not delete
+   */
+  importImages(index: Buffer, kept: readonly string[], endpoint: string): Promise<Records>;
+}
+
+export interface InstalledPrograms {
+  /** Without `v`; '' if it is not installed. */
+  readonly versions: Readonly<Record<Program, string>>;
+  /** Programs that were updated, but not restarted yet. */
+  readonly stale: ReadonlySet<Program>;
+  /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
+  readonly platform: string;
+}
 
 const SECONDS = {
   look: 60,
@@ -25,7 +63,7 @@ const SECONDS = {
   ready: 600,
 } as const;
 
-export function machinePackages(transport: Transport, { packageDir, signal }: ScriptOptions) {
+export function machinePackages(transport: Transport, { packageDir, signal }: ScriptOptions): MachinePackages {
   const call = (verb: keyof typeof SECONDS, args: readonly string[], payload?: Buffer) => {
     const options = verb === 'install' || verb === 'back' ? { packageDir } : { packageDir, signal };
     return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: SECONDS[verb] });
@@ -35,20 +73,12 @@ export function machinePackages(transport: Transport, { packageDir, signal }: Sc
       const records = await call('look', []);
       const of = (program: Program) => records.get(program)?.[0] ?? [];
       return {
-        /** Without `v`; '' if it is not installed. */
         versions: { kubelet: of('kubelet')[0] ?? '', containerd: of('containerd')[0] ?? '' },
-        /** Programs that were updated, but not restarted yet. */
         stale: new Set(PROGRAMS.filter((program) => of(program)[1] === 'stale')),
-        /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
         platform: records.get('platform')?.[0]?.[0] ?? '',
       };
     },
-    /**
-     * Downloads a version of a program to the node, without changing anything that is running.
-     * @param version a version prefix; '' = the newest
-     * @throws BootstrapError `refused` if it is not available
-     */
-    async prepare(program: Program, version: string, origin: PackageOrigin) {
+    async prepare(program, version, origin) {
       if (origin.kind === 'repository') {
         const { name, url, key, dnfRepository = '' } = origin;
         const [, minor = ''] = /^(\d+\.\d+)/.exec(version) ?? [];
@@ -70,20 +100,10 @@ export function machinePackages(transport: Transport, { packageDir, signal }: Sc
         );
       await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
     },
-    /**
-     * Installs the prepared version, and reverts to the previous one if it does not keep running. Cannot be interrupted.
-     * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
-     */
-    install: (program: Program, args: readonly string[] = []) => call('install', [program, ...args]),
-    /** Reverts to the previous version. */
-    back: (program: Program) => call('back', [program]),
-    /** Prepares the machine for pods, now and after each boot (templates/node/machine.sh). */
-    prepareMachine: (args: readonly string[]) => call('ready', args),
-    /**
-     * Copies files of an offline bundle to the node, and resumes an interrupted copy.
-     * @param onSent called with the number of bytes that the node has
-     */
-    async copy(files: readonly BundledFile[], onSent: (bytes: number) => void) {
+    install: (program, args = []) => call('install', [program, ...args]),
+    back: (program) => call('back', [program]),
+    prepareMachine: (args) => call('ready', args),
+    async copy(files, onSent) {
       const records = await call('copied', [], Buffer.from(files.map(({ path }) => `${path}\n`).join('')));
       const copied = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
       let sent = 0;
@@ -109,14 +129,8 @@ export function machinePackages(transport: Transport, { packageDir, signal }: Sc
       }
       await send();
     },
-    /** Deletes the copied files. */
     clear: () => call('clear', []),
-    /**
-     * Imports copied images into containerd.
-     * @param index of these images, see `OfflineBundle`
-     * @param kept full names of all images that the kubelet must not delete
-     */
-    importImages(index: Buffer, kept: readonly string[], endpoint: string) {
+    importImages(index, kept, endpoint) {
       const names = kept.map((image) => `${image}\n`).join('');
       return call('import', [endpoint], Buffer.concat([Buffer.from(`${names}\n`), index]));
     },

@@ -1,5 +1,5 @@
 import type { HostPort } from '../kubernetes/addresses.ts';
-import { runScript, type ScriptOptions } from './node-script.ts';
+import { type Records, runScript, type ScriptOptions } from './node-script.ts';
 import type { Transport } from './transport.ts';
 
 export interface PreflightQuestions {
@@ -16,14 +16,21 @@ export interface PreflightQuestions {
 }
 
 /** The report of a machine. */
-export type MachineReport = Awaited<ReturnType<typeof inspectMachine>>;
+export interface MachineReport {
+  readonly node: string;
+  /** The fields of its lines by their first word (`templates/node/preflight.sh`). */
+  readonly lines: Records;
+  /** How far its clock is ahead of this machine's, and the maximum error, in milliseconds. */
+  readonly skew: number;
+  readonly uncertainty: number;
+}
 
 /** Changes nothing on the machine. @throws BootstrapError if it does not respond */
 export async function inspectMachine(
   transport: Transport,
   { criSocket, name, ports, peers, etcdDataDir }: PreflightQuestions,
   options: ScriptOptions,
-) {
+): Promise<MachineReport> {
   const args = [
     criSocket.replace(/^unix:\/\//, ''),
     name ?? '',
@@ -36,12 +43,5 @@ export async function inspectMachine(
   // the clock is the first line, so that it is compared immediately
   const [seconds, nanoseconds] = lines.get('clock')?.[0] ?? [];
   const clock = Number(seconds) * 1000 + Number(nanoseconds) / 1e6;
-  return {
-    node: transport.node,
-    /** The fields of its lines by their first word (`templates/node/preflight.sh`). */
-    lines,
-    /** How far its clock is ahead of this machine's, and the maximum error, in milliseconds. */
-    skew: clock - sent,
-    uncertainty: Date.now() - sent,
-  };
+  return { node: transport.node, lines, skew: clock - sent, uncertainty: Date.now() - sent };
 }

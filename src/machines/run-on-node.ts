@@ -1,22 +1,27 @@
 import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import { MEBIBYTE, spawnNow } from './run-program.ts';
-import { openShell, type Shell, shellLine } from './shell.ts';
+import { openShell, type Shell, type ShellRequest, type ShellResult, shellLine } from './shell.ts';
 import type { RunOptions } from './transport.ts';
 
 /** How to run commands on a node, and the shells that wait there for the next one. */
-export type Link = ReturnType<typeof openLink>;
+export interface Link {
+  /** @param ending aborted when the command is about to be terminated, together with its shell */
+  run(request: ShellRequest, ending?: AbortSignal): Promise<ShellResult>;
+  /** Runs a command synchronously, for the end of this process. */
+  runNow(argv: readonly string[]): void;
+  close(): void;
+}
 
 /**
  * @param words the local command that runs a line in the login shell of the node
  * @param sudo whether commands need sudo to run as root
  */
-export function openLink(words: (line: string) => readonly string[], sudo: boolean) {
+export function openLink(words: (line: string) => readonly string[], sudo: boolean): Link {
   const idle: Shell[] = [];
   let isClosed = false;
   return {
-    /** @param ending aborted when the command is about to be terminated, together with its shell */
-    async run(request: Parameters<Shell['run']>[0], ending = request.signal): ReturnType<Shell['run']> {
+    async run(request, ending = request.signal) {
       for (;;) {
         const used = idle.pop();
         const shell = used ?? openShell(words, sudo);
@@ -28,16 +33,13 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
         if (!used || ran.began || ending.aborted) return ran;
       }
     },
-    /** Runs a command synchronously, for the end of this process. */
-    runNow: (argv: readonly string[]) => spawnNow(words(shellLine(argv, sudo)), 2000),
+    runNow: (argv) => spawnNow(words(shellLine(argv, sudo)), 2000),
     close(): void {
       isClosed = true;
       for (const shell of idle.splice(0)) shell.close();
     },
   };
 }
-
-export type MarkedRun = NonNullable<Awaited<ReturnType<typeof runOn>>>;
 
 /** Additional time for terminating a command on the node and receiving its output. */
 const GRACE_SECONDS = 10;
@@ -56,7 +58,12 @@ const running = new Set<Running>();
  * @throws the abort reason of `signal`, or BootstrapError `failed` if the output is too long; the command on the node is then
  * terminated if the node is reachable
  */
-export async function runOn(party: RemoteMachine, link: Link, argv: readonly string[], options: RunOptions) {
+export async function runOn(
+  party: RemoteMachine,
+  link: Link,
+  argv: readonly string[],
+  options: RunOptions,
+): Promise<ShellResult | undefined> {
   const { input, signal, maxBytes = MEBIBYTE } = options;
   const seconds = scaled(options.seconds);
   const silent = AbortSignal.timeout((seconds + scaled(GRACE_SECONDS)) * 1000);

@@ -48,7 +48,32 @@ export interface RuntimeContainer {
 }
 
 /** The exit state of a container, as reported by the runtime. */
-export type ContainerEnd = ReturnType<typeof parseEnds>[number];
+export interface ContainerEnd {
+  /** UID of its pod. */
+  readonly uid: string;
+  readonly container: string;
+  readonly exitCode: number;
+  /** `OOMKilled`, `StartError`, `Error`, `Completed`, … */
+  readonly reason: string;
+  readonly message: string;
+}
+
+export interface NodeImages {
+  readonly missing: readonly string[];
+  /** Registries of missing images to which the node cannot connect. */
+  readonly unreachable: ReadonlySet<string>;
+  /** In the names of images: `amd64`. */
+  readonly architecture: string;
+  /** Why the container runtime did not respond. */
+  readonly problem?: string;
+}
+
+export interface PullResult {
+  /** Images that are missing and cannot be pulled, with the error of the runtime. Empty if the node has no crictl. */
+  readonly missing: ReadonlyMap<string, string>;
+  /** Why the container runtime did not respond. */
+  readonly problem?: string;
+}
 
 /**
  * Parses the output of the script's verb `runtime`: a line `source`, of which the last one applies, then either the output of crictl for
@@ -72,40 +97,36 @@ export function parseRuntimePods(text: string): RuntimePods {
 const ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' };
 
 /** Parses the output of the script's verb `images`. */
-export function parseImages(output: Buffer) {
+export function parseImages(output: Buffer): NodeImages {
   const records = recordsIn(output);
   const [[machine = ''] = []] = records('architecture');
   return {
     missing: records('missing').flat(),
-    /** Registries of missing images to which the node cannot connect. */
     unreachable: new Set(records('unreachable').flat()),
-    /** In the names of images: `amd64`. */
     architecture: ARCHITECTURES[machine] ?? machine,
-    ...silentRuntime(records),
+    ...readRuntimeProblem(records),
   };
 }
 
 /** Parses the output of the script's verb `pull`: a line `missing` for each unavailable image, or one `runtime`. */
-export function parsePull(output: Buffer) {
+export function parsePull(output: Buffer): PullResult {
   const records = recordsIn(output);
   const missing = records('missing').map(
     ([image = '', why = '']) => [image, runtimeWords(why).replace(`${image}: `, '')] as const,
   );
   return {
-    /** Images that are missing and cannot be pulled, with the error of the runtime. Empty if the node has no crictl. */
     missing: new Map(missing.sort(([a], [b]) => compare(a, b))),
-    ...silentRuntime(records),
+    ...readRuntimeProblem(records),
   };
 }
 
-/** Why the container runtime did not respond. */
-function silentRuntime(records: ReturnType<typeof recordsIn>): { readonly problem?: string } {
+function readRuntimeProblem(records: ReturnType<typeof recordsIn>): { readonly problem?: string } {
   const problem = records('runtime')[0]?.[0];
   return problem === undefined ? {} : { problem: runtimeWords(problem) };
 }
 
 /** Parses the output of the script's verb `ends`: a line `container` with the UID of its pod, then the output of crictl. */
-export function parseEnds(text: string) {
+export function parseEnds(text: string): readonly ContainerEnd[] {
   const ended = text
     .split(/^container\t/m)
     .slice(1)
@@ -120,11 +141,9 @@ export function parseEnds(text: string) {
   return ended
     .sort((a, b) => b.finishedAt - a.finishedAt)
     .map(({ uid, status }) => ({
-      /** UID of its pod. */
       uid,
       container: textAt(status, 'metadata', 'name'),
       exitCode: numberAt(status, 'exitCode'),
-      /** `OOMKilled`, `StartError`, `Error`, `Completed`, … */
       reason: textAt(status, 'reason'),
       message: runtimeWords(textAt(status, 'message')),
     }));

@@ -34,7 +34,7 @@ function encodeArgument(word: string): string {
   return `%b${word.replace(/[^ -~]+|\\/g, (odd) => Array.from(Buffer.from(odd), octal).join(''))}`;
 }
 
-interface Request {
+export interface ShellRequest {
   readonly argv: readonly string[];
   readonly input: Buffer | undefined;
   readonly seconds: number;
@@ -47,13 +47,27 @@ interface Request {
   readonly onPids: (pids: readonly string[]) => void;
 }
 
-export type Shell = ReturnType<typeof openShell>;
+export interface ShellResult {
+  /** Whether the command may have started. Otherwise, the output is that of ssh, the login shell and sudo. */
+  readonly began: boolean;
+  /** The exit status of the command, if known. */
+  readonly status: number | undefined;
+  readonly stdout: Buffer;
+  readonly stderr: string;
+  /** The exit status of the local process, if it has exited; ssh returns 255 if it fails itself. */
+  readonly localStatus: number | null | undefined;
+}
+
+export interface Shell {
+  run(request: ShellRequest): Promise<ShellResult>;
+  close(): void;
+}
 
 /**
  * Starts a root shell on a node for many commands: a new ssh process, login shell and sudo would take longer than most of them.
  * @param words the local command that runs a line in the login shell of the node
  */
-export function openShell(words: (line: string) => readonly string[], sudo: boolean) {
+export function openShell(words: (line: string) => readonly string[], sudo: boolean): Shell {
   const key = newMark();
   const child = startProgram(words(shellLine(['sh', '-c', LOOP, 'sh', key], sudo)));
   const { stdin, stdout, stderr } = child;
@@ -66,7 +80,7 @@ export function openShell(words: (line: string) => readonly string[], sudo: bool
   child.on('close', ended).on('error', () => ended(127));
   stdin.on('error', () => {});
 
-  async function run({ argv, input, seconds, signal, maxBytes, onTooMuch, onPids }: Request) {
+  async function run({ argv, input, seconds, signal, maxBytes, onTooMuch, onPids }: ShellRequest) {
     const mark = newMark();
     const end = new RegExp(`${mark} end (\\d+)\\n`);
     const pids = new RegExp(`${mark} pids (\\d+ \\d+)\\n`);
@@ -110,13 +124,10 @@ export function openShell(words: (line: string) => readonly string[], sudo: bool
       return all.subarray(first < 0 ? 0 : first + mark.length + 1, last < 0 ? undefined : last);
     };
     return {
-      /** Whether the command may have started. Otherwise, the output is that of ssh, the login shell and sudo. */
       began,
-      /** The exit status of the command, if known. */
       status: left.size ? undefined : Number(end.exec(text)?.[1]),
       stdout: between(Buffer.concat(out)),
       stderr: String(between(Buffer.from(text.replace(pids, '')))).replace(/\n+$/, ''),
-      /** The exit status of the local process, if it has exited; ssh returns 255 if it fails itself. */
       localStatus,
     };
   }

@@ -6,9 +6,9 @@ import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import { type MarkedRun, openLink, type RemoteMachine, readRootAnswer, rootQuestion, runOn } from './run-on-node.ts';
+import { openLink, type RemoteMachine, readRootAnswer, rootQuestion, runOn } from './run-on-node.ts';
 import { runLogin, spawnNow } from './run-program.ts';
-import { newMark } from './shell.ts';
+import { newMark, type ShellResult } from './shell.ts';
 import {
   directSsh,
   exitingSsh,
@@ -86,7 +86,7 @@ export class SshTransport implements Transport {
   }
 
   /** @param ran undefined if nothing was received */
-  #broken(ran: MarkedRun | undefined, [program = '']: readonly string[], { seconds }: RunOptions): BootstrapError {
+  #broken(ran: ShellResult | undefined, [program = '']: readonly string[], { seconds }: RunOptions): BootstrapError {
     if (ran && !ran.began && ran.localStatus !== 255) {
       const why = lastLine(ran.stderr) || `status ${ran.localStatus}`;
       return unreachable(this, `${this.target} cannot run ${program}: ${why}`);
@@ -171,10 +171,10 @@ export function closeSshNow(): void {
   for (const transport of open) transport.closeNow();
 }
 
-const outcome = ({ stdout, stderr }: MarkedRun, status: number): CommandResult => ({ status, stdout, stderr });
+const outcome = ({ stdout, stderr }: ShellResult, status: number): CommandResult => ({ status, stdout, stderr });
 
 /** Whether the command was never sent: there was no connection, or it had no free session. */
-const isUnused = ({ began, localStatus, stderr }: MarkedRun): boolean =>
+const isUnused = ({ began, localStatus, stderr }: ShellResult): boolean =>
   !began && localStatus === 255 && stderr.includes(NO_CONNECTION);
 
 function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {

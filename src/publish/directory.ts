@@ -39,7 +39,14 @@ export interface DirectoryChange {
   readonly edited: boolean;
 }
 
-export type DirectoryPlan = ReturnType<typeof planDirectory>;
+export interface DirectoryPlan {
+  readonly changes: readonly DirectoryChange[];
+  /** Unmanaged files in the directory of a node. They are not changed. */
+  readonly strays: readonly string[];
+  /** Unmanaged files that would be overwritten by rendered ones. */
+  readonly foreign: readonly string[];
+  readonly unchanged: number;
+}
 
 export function wasRendered(root: string): boolean {
   return existsSync(join(root, INDEX));
@@ -96,12 +103,11 @@ export function planDirectory(
   all: readonly NodeFiles[],
   chosen: ReadonlySet<string>,
   banned: ReadonlySet<string> = new Set(),
-) {
+): DirectoryPlan {
   const present = walk(root);
   const index = readIndex(root);
   const changes: DirectoryChange[] = [];
   const wanted = new Set<string>();
-  /** Unmanaged files that would be overwritten by rendered ones. */
   const foreign: string[] = [];
   let unchanged = 0;
   for (const bundle of all) {
@@ -123,7 +129,6 @@ export function planDirectory(
     }
   }
   const members = new Set(all.map((bundle) => bundle.node));
-  /** Unmanaged files in the directory of a node. They are not changed. */
   const strays: string[] = [];
   for (const path of present) {
     const node = path.split('/')[0] ?? '';

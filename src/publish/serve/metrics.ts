@@ -2,10 +2,15 @@ import { exposition, type Sample, wholeSeconds } from '../../util/exposition.ts'
 import type { Served } from './server.ts';
 import type { Reading } from './snapshot.ts';
 
-export type ServeMetrics = ReturnType<typeof serveMetrics>;
+export interface ServeMetrics {
+  countRefused(): void;
+  count(served: Served): void;
+  /** In the format of Prometheus. */
+  text(reading: Reading, connections: number): string;
+}
 
 /** Statistics since the server was started. Only nodes that have sent a valid token are counted separately. */
-export function serveMetrics(started: Date) {
+export function serveMetrics(started: Date): ServeMetrics {
   const answers = new Map<string, number>();
   /** `at`: milliseconds since the epoch. */
   const polls = new Map<string, { readonly at: number; readonly revision: string | undefined }>();
@@ -14,13 +19,13 @@ export function serveMetrics(started: Date) {
     countRefused: () => {
       refused += 1;
     },
-    count({ at, answer: { status, node, revision } }: Served) {
+    count({ at, answer: { status, node, revision } }) {
       const key = `${node ?? ''} ${status}`;
       answers.set(key, (answers.get(key) ?? 0) + 1);
       if (node === undefined) return;
       polls.set(node, { at, revision: revision ?? polls.get(node)?.revision });
     },
-    text(reading: Reading, connections: number) {
+    text(reading, connections) {
       const state = reading.state();
       const last = reading.last();
       const { taken, takenAt, failed } = reading.counts();

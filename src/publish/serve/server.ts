@@ -18,7 +18,15 @@ export interface Served {
   readonly milliseconds: number;
 }
 
-export type PodServer = Awaited<ReturnType<typeof startServer>>;
+export interface PodServer {
+  /** The address it listens on, with the actual port if port 0 was requested. */
+  readonly at: HostPort;
+  /** Uses a new certificate for new connections, without closing existing ones. */
+  use(tls: Snapshot['tls']): void;
+  connections(): number;
+  /** Stops listening, closes idle connections, and waits for unfinished responses until the timeout. */
+  close(milliseconds: number): Promise<void>;
+}
 
 interface ServerOptions {
   /** '' = all addresses. */
@@ -48,7 +56,7 @@ const LAST_REQUEST_MS = 1000;
  * Starts the HTTPS server that kubelets poll. It does not request client certificates, because the kubelet has none for this
  * connection, and rejects request bodies. @throws BootstrapError `failed` if it cannot listen
  */
-export async function startServer(options: ServerOptions) {
+export async function startServer(options: ServerOptions): Promise<PodServer> {
   const server = createServer(
     {
       minVersion: 'TLSv1.2',
@@ -88,13 +96,10 @@ export async function startServer(options: ServerOptions) {
   });
   const at = await listen(server, options, 'choose a different address with --listen');
   return {
-    /** The address it listens on, with the actual port if port 0 was requested. */
     at,
-    /** Uses a new certificate for new connections, without closing existing ones. */
-    use: ({ cert, key }: Snapshot['tls']) => server.setSecureContext({ cert, key, minVersion: 'TLSv1.2' }),
+    use: ({ cert, key }) => server.setSecureContext({ cert, key, minVersion: 'TLSv1.2' }),
     connections: () => connections,
-    /** Stops listening, closes idle connections, and waits for unfinished responses until the timeout. */
-    close: async (milliseconds: number) => {
+    close: async (milliseconds) => {
       isClosing = true;
       const closed = once(server, 'close');
       server.close();

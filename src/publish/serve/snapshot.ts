@@ -119,13 +119,25 @@ const INTERVAL_MS = 250;
 /** Reading twenty thousand lists takes a second: the pause is then longer, this many times the duration. */
 const PAUSE_FACTOR = 4;
 
-export type Reading = ReturnType<typeof watchServeDirectory>;
+export interface Reading {
+  state(): ServeState;
+  /** The last valid snapshot, also if the server has stopped serving it. */
+  last(): Snapshot | undefined;
+  /**
+   * How often a new snapshot was loaded, the time of the last one in milliseconds since the epoch, and how often the directory was
+   * inconsistent.
+   */
+  counts(): Readonly<Record<'taken' | 'takenAt' | 'failed', number>>;
+  /** Checks the directory immediately. */
+  look(): void;
+  stop(): void;
+}
 
 /**
  * Checks several times a second whether the server's directory has changed, and reads it again.
  * @param onChange called with every new state
  */
-export function watchServeDirectory(dir: string, onChange: (state: ServeState) => void) {
+export function watchServeDirectory(dir: string, onChange: (state: ServeState) => void): Reading {
   let last: Snapshot | undefined;
   let state: ServeState = { kind: 'doubt', why: 'the files have not been read yet' };
   let doubtSince: number | undefined;
@@ -162,12 +174,7 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
   look();
   return {
     state: () => state,
-    /** The last valid snapshot, also if the server has stopped serving it. */
     last: () => last,
-    /**
-     * How often a new snapshot was loaded, the time of the last one in milliseconds since the epoch, and how often the directory was
-     * inconsistent.
-     */
     counts: () => ({ taken, takenAt, failed }),
     look,
     stop: () => clearTimeout(timer),

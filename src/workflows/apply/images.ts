@@ -2,7 +2,7 @@ import type { ManagedNode } from '../../health/managed-node.ts';
 import { findingLines, unavailableImages } from '../../health/preflight/checks.ts';
 import { familyOf } from '../../kubernetes/addresses.ts';
 import { fullImageName, imagesIn, readManifest } from '../../kubernetes/manifest.ts';
-import type { NodeImages } from '../../machines/agent.ts';
+import type { NodeImages } from '../../machines/runtime-pods.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Run } from '../../operation/run.ts';
 import { imagesByNode } from '../../render/images.ts';
