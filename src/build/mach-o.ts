@@ -7,15 +7,15 @@ import { hash } from 'node:crypto';
 
 const SEGMENT = 0x19;
 const CODE_SIGNATURE = 0x1d;
-const HEADER = 32;
+const HEADER_BYTES = 32;
 /** Size of the load command that says where the signature is. */
-const COMMAND = 16;
-const PAGE = 4096;
+const COMMAND_BYTES = 16;
+const PAGE_BYTES = 4096;
 
 /** Offsets of the segment's load commands, and of the signature's. */
 function loadCommands(program: Buffer) {
   const segments = new Map<string, number>();
-  let at = HEADER;
+  let at = HEADER_BYTES;
   let signature: number | undefined;
   for (let left = program.readUInt32LE(16); left > 0; left--) {
     const command = program.readUInt32LE(at);
@@ -34,7 +34,7 @@ function loadCommands(program: Buffer) {
 /** Changes the header for one load command more or less, and lets the last segment end at `end`. */
 function resize(program: Buffer, link: number, commands: 1 | -1, end: number): void {
   program.writeUInt32LE(program.readUInt32LE(16) + commands, 16);
-  program.writeUInt32LE(program.readUInt32LE(20) + commands * COMMAND, 20);
+  program.writeUInt32LE(program.readUInt32LE(20) + commands * COMMAND_BYTES, 20);
   const size = BigInt(end) - program.readBigUInt64LE(link + 40);
   program.writeBigUInt64LE(size, link + 48);
   program.writeBigUInt64LE((size + 0x3fffn) & ~0x3fffn, link + 32);
@@ -45,7 +45,7 @@ export function withoutSignature(signed: Buffer): Buffer {
   const program = Buffer.from(signed);
   const { link, signature, end } = loadCommands(program);
   if (signature === undefined) return program;
-  if (signature + COMMAND !== end) throw new Error('the signature is not the last load command');
+  if (signature + COMMAND_BYTES !== end) throw new Error('the signature is not the last load command');
   const start = program.readUInt32LE(signature + 8);
   program.fill(0, signature, end);
   resize(program, link, -1, start);
@@ -57,15 +57,16 @@ export function signed(unsigned: Buffer, identifier: string): Buffer {
   const size = Math.ceil(unsigned.length / 16) * 16;
   const program = Buffer.concat([unsigned], size);
   const { text, link, end } = loadCommands(program);
-  const pages = Math.ceil(size / PAGE);
+  const pages = Math.ceil(size / PAGE_BYTES);
   const name = Buffer.from(`${identifier}\0`);
   const hashes = 88 + name.length;
   const directory = Buffer.alloc(hashes + 32 * pages);
   const signature = Buffer.alloc(20 + directory.length);
 
-  if (program.subarray(end, end + COMMAND).some((byte) => byte !== 0)) throw new Error('no space for a load command');
+  if (program.subarray(end, end + COMMAND_BYTES).some((byte) => byte !== 0))
+    throw new Error('no space for a load command');
   program.writeUInt32LE(CODE_SIGNATURE, end);
-  program.writeUInt32LE(COMMAND, end + 4);
+  program.writeUInt32LE(COMMAND_BYTES, end + 4);
   program.writeUInt32LE(size, end + 8);
   program.writeUInt32LE(signature.length, end + 12);
   resize(program, link, 1, size + signature.length);
@@ -81,7 +82,10 @@ export function signed(unsigned: Buffer, identifier: string): Buffer {
   directory.writeBigUInt64BE(mainProgram, 80);
   directory.set(name, 88);
   for (let page = 0; page < pages; page++)
-    directory.set(hash('sha256', program.subarray(page * PAGE, (page + 1) * PAGE), 'buffer'), hashes + 32 * page);
+    directory.set(
+      hash('sha256', program.subarray(page * PAGE_BYTES, (page + 1) * PAGE_BYTES), 'buffer'),
+      hashes + 32 * page,
+    );
 
   // a list with one part: type 0, after the 20 bytes of the list
   [0xfade0cc0, signature.length, 1, 0, 20].forEach((value, index) => {

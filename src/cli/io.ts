@@ -54,7 +54,7 @@ type Place = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'
 const ESCAPE = `<${randomBytes(12).toString('hex')}>`;
 
 /** Escapes control characters in texts from nodes, files and servers, for everything that is printed. */
-const shown = (text: string): string => printable(text).replaceAll(ESCAPE, '\x1b');
+const escapeOutput = (text: string): string => printable(text).replaceAll(ESCAPE, '\x1b');
 
 /** These keys of an object, as data for `-o json` and `-o yaml`: a new field must not add a key to the output. */
 export const pick = <T extends object, K extends keyof T & string>(from: T, ...keys: readonly K[]) =>
@@ -78,10 +78,10 @@ export function processIo(options: IoOptions, place: Place = process): Io {
   const colors = createColors(colorful);
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
     colors[name](printable(text)).replaceAll('\x1b', ESCAPE);
-  const out = (text: string) => void stdout.write(`${shown(text)}\n`);
+  const out = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
   const err = (text: string) => {
     const complete = text.includes('`bootstrap ') ? withClusterFlags(text, clusterFlagsOf(options)) : text;
-    stderr.write(`${shown(advice(complete))}\n`);
+    stderr.write(`${escapeOutput(advice(complete))}\n`);
   };
   return {
     result: (data, text) => {
@@ -94,12 +94,12 @@ export function processIo(options: IoOptions, place: Place = process): Io {
     },
     isData: output === 'json' || output === 'yaml',
     out,
-    document: (content) => void stdout.write(stdout.isTTY ? shown(content.toString()) : content),
+    document: (content) => void stdout.write(stdout.isTTY ? escapeOutput(content.toString()) : content),
     copy: (file) => pipeline(createReadStream(file), stdout, { end: false }),
     err,
     warn: (text) => err(`${painter('yellow')('warning:')} ${text}`),
     note: (text) => void (quiet || err(text)),
-    progress: (text) => void (stderr.isTTY && !quiet && stderr.write(`\r\x1b[K${shown(text)}`)),
+    progress: (text) => void (stderr.isTTY && !quiet && stderr.write(`\r\x1b[K${escapeOutput(text)}`)),
     color: Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'],
     // a getter, because accessing process.stdin takes 3 ms
     get interactive() {

@@ -1,7 +1,7 @@
 import { relative } from 'node:path';
 import { CommanderError } from 'commander';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
-import { unforeseen } from '../util/file-error.ts';
+import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { endOnClosedStreams, type Io, processIo } from './io.ts';
@@ -14,9 +14,9 @@ import { program } from './program.ts';
  */
 export async function main(argv: readonly string[]): Promise<void> {
   const io = processIo({
-    output: given(argv, 'o', 'output') as CommonOptions['output'],
-    dir: given(argv, 'd', 'dir'),
-    file: given(argv, 'f', 'file'),
+    output: readOption(argv, 'o', 'output') as CommonOptions['output'],
+    dir: readOption(argv, 'd', 'dir'),
+    file: readOption(argv, 'f', 'file'),
     color: !argv.includes('--no-color'),
   });
   let status = 0;
@@ -24,19 +24,19 @@ export async function main(argv: readonly string[]): Promise<void> {
   // the exit status if the event loop becomes empty before the command has finished
   process.exitCode = EXIT_STATUS.internal;
   try {
-    needWorkingDirectory();
+    requireWorkingDirectory();
     await program((ended) => {
       status = ended;
     }, argv[0]).parseAsync(argv, { from: 'user' });
   } catch (error) {
     io.progress('');
-    status = failure(unforeseen(error), argv, io);
+    status = reportFailure(convertFileError(error), argv, io);
   }
   process.exitCode = status;
 }
 
 /** Prints the error and returns the exit status. */
-function failure(error: unknown, argv: readonly string[], io: Io): number {
+function reportFailure(error: unknown, argv: readonly string[], io: Io): number {
   if (error instanceof Interrupted) {
     io.err(error.message);
     if (error.hint) io.err(`  ${error.hint}`);
@@ -60,11 +60,11 @@ function failure(error: unknown, argv: readonly string[], io: Io): number {
 }
 
 /** The value of an option that error messages need. Read directly from the arguments, because parsing them may have failed. */
-function given(argv: readonly string[], short: string, long: string): string | undefined {
+function readOption(argv: readonly string[], short: string, long: string): string | undefined {
   return new RegExp(`\\0(?:-${short}\\0?|--${long}[\\0=])([^\\0]+)`).exec(`\0${argv.join('\0')}`)?.[1];
 }
 
-function needWorkingDirectory(): void {
+function requireWorkingDirectory(): void {
   try {
     process.cwd();
   } catch (cause) {

@@ -6,7 +6,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import { makeRunDir, removeRunDir, runProgram } from './run-program.ts';
 import { configFor, LOGIN_SECONDS } from './ssh.ts';
-import { firstSsh } from './ssh-command.ts';
+import { loginSshCommand } from './ssh-command.ts';
 import { lastLine, mayBeStarting } from './ssh-errors.ts';
 
 type Machine = Pick<ClusterNode, 'name' | 'ssh'>;
@@ -36,7 +36,7 @@ export async function awaitLogins(nodes: readonly Machine[], options: LoginOptio
   try {
     for (let left = nodes; ; await pause(Math.min(PAUSE_MS, end - performance.now()), signal)) {
       if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
-      const reasons = await mapConcurrent(left, (node) => whyNotYet(node, dir, options), MACHINES_AT_ONCE);
+      const reasons = await mapConcurrent(left, (node) => tryLogin(node, dir, options), MACHINES_AT_ONCE);
       const pending = left.flatMap(({ name }, i) => (reasons[i] === undefined ? [] : [`${name}: ${reasons[i]}`]));
       left = left.filter((_, i) => reasons[i] !== undefined);
       if (!signal.aborted && (!left.length || performance.now() >= end)) return;
@@ -56,9 +56,9 @@ function rejectChosenRecord({ ssh: { config = '', configFile } }: Machine): void
 }
 
 /** @returns undefined if another attempt would not change the result */
-async function whyNotYet({ name, ssh }: Machine, dir: string, options: LoginOptions): Promise<string | undefined> {
+async function tryLogin({ name, ssh }: Machine, dir: string, options: LoginOptions): Promise<string | undefined> {
   const { acceptsNew, onRecorded } = options;
-  const words = firstSsh(ssh, configFor(ssh, join(dir, `${name}.conf`), acceptsNew), acceptsNew);
+  const words = loginSshCommand(ssh, configFor(ssh, join(dir, `${name}.conf`), acceptsNew), acceptsNew);
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(scaled(LOGIN_SECONDS) * 1000)]);
   const { status, stderr: printed } = await runProgram(words, { signal });
   const stderr = printed.toString('utf8');

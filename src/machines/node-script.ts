@@ -60,7 +60,7 @@ export function onlyFunctions(script: string, entries: readonly string[]): strin
  * `head -c` (uutils reads ahead on a pipe) and the shell itself. The command ends with `exit 70`, so that a truncated script is an
  * error.
  */
-export function scriptRun(
+export function scriptCommand(
   script: Buffer,
   verb: string,
   args: readonly string[],
@@ -103,7 +103,7 @@ export async function runScript(
   { name, verb, args, payload, seconds }: ScriptCall,
 ): Promise<Records> {
   const script = Buffer.from(readScript(join(packageDir, 'templates', 'node', name)));
-  const { argv, input } = scriptRun(script, verb, args, payload);
+  const { argv, input } = scriptCommand(script, verb, args, payload);
   const { status, stdout, stderr } = await logged(
     `${transport.node}: ${name} ${verb} ${args.join(' ')}`.slice(0, 150),
     () => transport.run(argv, { input, seconds, ...(signal && { signal }) }),
@@ -147,7 +147,7 @@ export function recordsIn(output: Buffer | string): (word: string) => readonly (
 }
 
 /** Bytes per transfer, limited so that each one completes within the timeout of its verb. */
-export const PART = 16 * MEBIBYTE;
+export const PART_BYTES = 16 * MEBIBYTE;
 
 /** Sends a local file in several parts. */
 export async function sendInParts(
@@ -166,7 +166,7 @@ export async function sendInParts(
   for await (const piece of pieces) {
     held.push(piece);
     length += piece.length;
-    if (length - offset >= PART) await pass();
+    if (length - offset >= PART_BYTES) await pass();
   }
   if (held.length) await pass();
 }

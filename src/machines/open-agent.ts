@@ -1,14 +1,14 @@
 import { randomBytes } from 'node:crypto';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
 import { generationsText } from '../pki/generation.ts';
-import { askedTogether } from '../util/concurrency.ts';
+import { batchRequests } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 import { logged } from '../util/log.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
 import type { ContainerLog, InstalledFiles, LogLine, NodeAgent, TriedSnapshot } from './agent.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
-import { readNodeScript, recordsIn, scriptError, scriptRun, sendInParts } from './node-script.ts';
+import { readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
 import { MEBIBYTE } from './run-program.ts';
 import { parseEnds, parseImages, parsePull, parseRuntimePods } from './runtime-pods.ts';
 import type { CommandResult, Transport } from './transport.ts';
@@ -20,7 +20,7 @@ export const LEASE_SECONDS = 180;
 export const STOPPING_SECONDS = 150 + 600;
 
 /** Timeouts of the verbs on the node. */
-const SECONDS = {
+const TIMEOUT_SECONDS = {
   facts: 60,
   read: 60,
   // waits for a command of the previous owner, if that was killed
@@ -58,9 +58,9 @@ const SECONDS = {
   'end-restore': 150,
 } as const;
 
-type Verb = keyof typeof SECONDS;
+type Verb = keyof typeof TIMEOUT_SECONDS;
 
-const TRIED = /^"Revision" : (\d+)\n"Count" : (\d+)\n(.*)$/s;
+const SNAPSHOT_RESULT = /^"Revision" : (\d+)\n"Count" : (\d+)\n(.*)$/s;
 
 /**
  * Maximum output in bytes; 1 MiB for other verbs. `facts` has a line for each file, `runtime` a few KiB for each container; container
@@ -74,7 +74,7 @@ const MAX_BYTES: Partial<Record<Verb, number>> = {
 };
 
 /** These verbs also run after an interruption. */
-const ENDING: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock', 'apiserver', 'manifests']);
+const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock', 'apiserver', 'manifests']);
 
 interface AgentOptions {
   /** The root of the package, which contains `templates/`. */
@@ -101,8 +101,13 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     payload?: Buffer,
     maxBytes = MAX_BYTES[verb] ?? MEBIBYTE,
   ): Promise<CommandResult> => {
-    const { argv, input } = scriptRun(script.forVerb(verb), verb, args.map(oneLine), payload);
-    const options = { input, seconds: SECONDS[verb], maxBytes, ...(signal && !ENDING.has(verb) && { signal }) };
+    const { argv, input } = scriptCommand(script.forVerb(verb), verb, args.map(oneLine), payload);
+    const options = {
+      input,
+      seconds: TIMEOUT_SECONDS[verb],
+      maxBytes,
+      ...(signal && !UNINTERRUPTIBLE.has(verb) && { signal }),
+    };
     const shown = args.filter((arg) => arg !== token).join(' ');
     return logged(
       `${node}: node.sh ${verb} ${shown.slice(0, 100)}`.trimEnd(),
@@ -113,7 +118,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
   /** Like `run`, but throws an error if the verb fails. */
   const call = async (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes?: number): Promise<Buffer> => {
     const outcome = await run(verb, args, payload, maxBytes);
-    if (outcome.status !== 0) throw failure(node, verb, SECONDS[verb], outcome);
+    if (outcome.status !== 0) throw failure(node, verb, TIMEOUT_SECONDS[verb], outcome);
     return outcome.stdout;
   };
 
@@ -142,14 +147,16 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     node,
     facts: ({ paths, etcdDataDir, manifestsDir }) =>
       ask('facts', (output) => parseFacts(String(output)), [etcdDataDir, manifestsDir], pathLines(node, paths)),
-    read: askedTogether(async (paths) => ask('read', unpacked, [], pathLines(node, paths), mostRead(paths.length))),
+    read: batchRequests(async (paths) =>
+      ask('read', unpackNodeFiles, [], pathLines(node, paths), maxReadBytes(paths.length)),
+    ),
     async lock(who) {
       const args = [token, String(LEASE_SECONDS), who];
       const first = await run('lock', args);
       const held = lockOwner(first);
       // the lock of a process on this machine that was killed: taken over, so that the user can resume the command
       const outcome = held && holder.isDead(held.token) ? await run('lock', [...args, held.token]) : first;
-      if (outcome.status !== 0) throw failure(node, 'lock', SECONDS.lock, outcome);
+      if (outcome.status !== 0) throw failure(node, 'lock', TIMEOUT_SECONDS.lock, outcome);
     },
     unlock: () => change('unlock'),
     keepLock: () => change('keep'),
@@ -160,7 +167,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
         // the node copies these secrets from its current files
         ...bundle.files.flatMap(({ path, content, sha256 }) => (sha256 ? [] : [{ path: `files${path}`, content }])),
       ]);
-      return ask('stage', revisionNumber, [token, digest, by], tar);
+      return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },
     async activate(revision, { kubelet, later, isLearner, confirmSeconds }) {
       const action = `${kubelet}${later ? '-later' : ''}`;
@@ -224,7 +231,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     endRestore: () => change('end-restore'),
     async logs(pod, lines) {
       const podName = pod === 'kubelet' ? pod : `${pod}-${node.toLowerCase()}`;
-      return readable(String((await run('logs', [podName, String(lines)])).stdout));
+      return cleanLog(String((await run('logs', [podName, String(lines)])).stdout));
     },
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
       // up to where each log was already read
@@ -237,10 +244,10 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
   };
 }
 
-const unpacked = async (tar: Buffer): Promise<ReadonlyMap<string, Buffer>> =>
+const unpackNodeFiles = async (tar: Buffer): Promise<ReadonlyMap<string, Buffer>> =>
   new Map([...(await unpackFiles(tar))].map(([path, content]) => [`/${path}`, content]));
 
-function revisionNumber(output: Buffer): number {
+function parseRevisionNumber(output: Buffer): number {
   const number = /^revision\t(\d+)\n$/.exec(String(output))?.[1];
   if (number === undefined) throw new Error('the output has no revision');
   return Number(number);
@@ -259,7 +266,7 @@ function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
 }
 
 function parseTriedSnapshot(output: Buffer): TriedSnapshot {
-  const [, revision, keys, identity = ''] = TRIED.exec(output.toString('latin1')) ?? [];
+  const [, revision, keys, identity = ''] = SNAPSHOT_RESULT.exec(output.toString('latin1')) ?? [];
   if (revision === undefined) throw new Error('the output has no revision');
   return {
     revision: Number(revision),
@@ -269,7 +276,7 @@ function parseTriedSnapshot(output: Buffer): TriedSnapshot {
 }
 
 /** The script omits files larger than 1 MiB; a tar also has a header for each file. */
-const mostRead = (files: number): number => Math.min(64, 1 + 1.1 * files) * MEBIBYTE;
+const maxReadBytes = (files: number): number => Math.min(64, 1 + 1.1 * files) * MEBIBYTE;
 
 function pathLines(node: string, paths: readonly string[]): Buffer {
   const odd = paths.find((path) => /[\t\n\0]/.test(path));
@@ -284,7 +291,7 @@ const oneLine = (text: string): string => text.replace(/[\t\n\0]+/g, ' ');
  * Removes the time and stream that the container runtime writes before each line, and lines of the kubelet that contain the headers of
  * staticPodURL in plain text (pkg/kubelet/kubelet.go).
  */
-function readable(log: string): string {
+function cleanLog(log: string): string {
   return log
     .split('\n')
     .filter((line) => !/adding pod url/i.test(line))
@@ -323,7 +330,7 @@ export interface Holder {
  */
 export function thisHolder(): Holder {
   const { host: name, boot: id, namespace: pids } = thisMachine();
-  const here = [name, id, pids].map(plain);
+  const here = [name, id, pids].map(stripSeparators);
   const parts = [...here, String(process.pid), startTime(process.pid), randomBytes(6).toString('hex')];
   return {
     token: parts.join('~'),
@@ -337,7 +344,7 @@ export function thisHolder(): Holder {
 }
 
 /** Replaces characters that separate fields. */
-const plain = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
+const stripSeparators = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
 
 /** A log line in the CRI format: `2026-11-24T00:39:35.773Z stderr F text`; P: the next line continues it. */
 const LINE = /^(\S+) (stdout|stderr) ([FP])(?: (.*))?$/s;

@@ -2,16 +2,16 @@ import type { ClusterNode } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import {
-  endOnNodesNow,
   type Link,
   openLink,
+  parseRootCheck,
   type RemoteMachine,
-  readRootAnswer,
-  rootQuestion,
+  rootCheckCommand,
   runOn,
   THIS_MACHINE,
+  terminateOnNodesNow,
 } from './run-on-node.ts';
-import { endProgramsNow, removeRunDirsNow, runProgram } from './run-program.ts';
+import { removeRunDirsNow, runProgram, terminateProgramsNow } from './run-program.ts';
 import { newMark } from './shell.ts';
 import { closeSshNow, SshTransport } from './ssh.ts';
 import { lastLine } from './ssh-errors.ts';
@@ -29,9 +29,9 @@ export const openTransport = (node: Pick<ClusterNode, 'name' | 'transport' | 'ss
  * signal handlers; otherwise use `close`.
  */
 export function closeAllNow(): void {
-  endOnNodesNow();
+  terminateOnNodesNow();
   closeSshNow();
-  endProgramsNow();
+  terminateProgramsNow();
   removeRunDirsNow();
 }
 
@@ -42,7 +42,7 @@ function localTransport(node: string): Transport {
   const machine = { node, target: THIS_MACHINE };
   let asked: Promise<Link> | undefined;
   const root = () => {
-    asked ??= askForRoot(machine).then(({ sudo }) => openLink(words, sudo));
+    asked ??= checkRoot(machine).then(({ sudo }) => openLink(words, sudo));
     return asked;
   };
   return {
@@ -61,8 +61,8 @@ function localTransport(node: string): Transport {
   };
 }
 
-async function askForRoot(machine: RemoteMachine): Promise<{ readonly sudo: boolean }> {
+async function checkRoot(machine: RemoteMachine): Promise<{ readonly sudo: boolean }> {
   const mark = newMark();
-  const { stdout } = await runProgram(words(rootQuestion(mark)), { signal: AbortSignal.timeout(scaled(60_000)) });
-  return readRootAnswer(stdout.toString('utf8'), mark, machine) ?? { sudo: false };
+  const { stdout } = await runProgram(words(rootCheckCommand(mark)), { signal: AbortSignal.timeout(scaled(60_000)) });
+  return parseRootCheck(stdout.toString('utf8'), mark, machine) ?? { sudo: false };
 }

@@ -1,7 +1,7 @@
 import { createReadStream } from 'node:fs';
 import type { PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
-import { PART, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
+import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
 import type { Transport } from './transport.ts';
 
@@ -50,7 +50,7 @@ export interface InstalledPrograms {
   readonly platform: string;
 }
 
-const SECONDS = {
+const TIMEOUT_SECONDS = {
   look: 60,
   take: 600,
   copied: 60,
@@ -63,10 +63,10 @@ const SECONDS = {
   ready: 600,
 } as const;
 
-export function machinePackages(transport: Transport, { packageDir, signal }: ScriptOptions): MachinePackages {
-  const call = (verb: keyof typeof SECONDS, args: readonly string[], payload?: Buffer) => {
+export function openPackages(transport: Transport, { packageDir, signal }: ScriptOptions): MachinePackages {
+  const call = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => {
     const options = verb === 'install' || verb === 'back' ? { packageDir } : { packageDir, signal };
-    return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: SECONDS[verb] });
+    return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: TIMEOUT_SECONDS[verb] });
   };
   return {
     async installed() {
@@ -116,15 +116,15 @@ export function machinePackages(transport: Transport, { packageDir, signal }: Sc
       };
       for (const { path, size, read } of files) {
         // small files can have the same name in different bundles
-        let offset = size < PART ? 0 : Math.min(copied.get(path) ?? 0, size);
+        let offset = size < PART_BYTES ? 0 : Math.min(copied.get(path) ?? 0, size);
         sent += offset;
         while (offset < size) {
-          const part = read(offset, Math.min(size - offset, PART - length));
+          const part = read(offset, Math.min(size - offset, PART_BYTES - length));
           args.push(`bundle/${path}`, String(offset), String(part.length));
           parts.push(part);
           offset += part.length;
           length += part.length;
-          if (length === PART) await send();
+          if (length === PART_BYTES) await send();
         }
       }
       await send();

@@ -71,7 +71,8 @@ export async function runOn(
   const interrupted = AbortSignal.any([silent, tooMuch.signal, ...(signal ? [signal] : [])]);
   const local = new AbortController();
   const entry: Running = { link };
-  const interrupt = () => void (silent.aborted ? Promise.resolve() : endOnNode(entry)).finally(() => local.abort());
+  const interrupt = () =>
+    void (silent.aborted ? Promise.resolve() : terminateOnNode(entry)).finally(() => local.abort());
   interrupted.addEventListener('abort', interrupt, { once: true });
   running.add(entry);
   const began = performance.now();
@@ -106,20 +107,20 @@ function outputTooLong({ node, target }: RemoteMachine, maxBytes: number): Boots
  * `timeout` passes the signal on to all processes of the command and kills it 5 s later. The surrounding shell is terminated too,
  * because it may be blocked: sshd stops reading its error output when the local side no longer does.
  */
-const killing = (pids: readonly string[]): readonly string[] => ['sh', '-c', 'kill -TERM "$@"', 'sh', ...pids];
+const killCommand = (pids: readonly string[]): readonly string[] => ['sh', '-c', 'kill -TERM "$@"', 'sh', ...pids];
 
-async function endOnNode(entry: Running): Promise<void> {
+async function terminateOnNode(entry: Running): Promise<void> {
   for (let tries = 0; !entry.pids && tries < 20; tries++) await new Promise((done) => setTimeout(done, 50));
   if (!entry.pids || !running.has(entry)) return;
   const ignored = { maxBytes: MEBIBYTE, onTooMuch: () => {}, onPids: () => {} };
   const seconds = scaled(3);
   const signal = AbortSignal.timeout(seconds * 1000);
-  await entry.link.run({ argv: killing(entry.pids), input: undefined, seconds, signal, ...ignored });
+  await entry.link.run({ argv: killCommand(entry.pids), input: undefined, seconds, signal, ...ignored });
 }
 
 /** Synchronously terminates all commands on nodes that are reachable. */
-export function endOnNodesNow(): void {
-  for (const { link, pids } of running) if (pids) link.runNow(killing(pids));
+export function terminateOnNodesNow(): void {
+  for (const { link, pids } of running) if (pids) link.runNow(killCommand(pids));
   running.clear();
 }
 
@@ -136,21 +137,21 @@ export interface RemoteMachine {
  * Detects how to run commands as root. With a prefix instead of the real root directory (tests), root is not needed.
  * LC_ALL=C makes the messages of sudo parseable.
  */
-const QUESTION = [
+const ROOT_CHECK = [
   'if [ "$(id -u)" = 0 ] || [ -n "${BOOTSTRAP_NODE_ROOT-}" ]; then w=root t=',
   'else t=$(LC_ALL=C sudo -n -- sh -c : 2>&1) && w=sudo || w=no; fi',
   'printf "%s\\n" "$1" "$w" "$(id -un)" "$t"',
 ].join('; ');
 
 /** The first command to run on a node. */
-export const rootQuestion = (mark: string): string => shellLine(['sh', '-c', QUESTION, 'sh', mark], false);
+export const rootCheckCommand = (mark: string): string => shellLine(['sh', '-c', ROOT_CHECK, 'sh', mark], false);
 
 /**
  * Parses its output: whether sudo is needed.
  * @returns undefined if the output is not from this command
  * @throws BootstrapError `unreachable` if commands cannot run as root
  */
-export function readRootAnswer(
+export function parseRootCheck(
   stdout: string,
   mark: string,
   party: RemoteMachine,

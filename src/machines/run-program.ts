@@ -116,7 +116,7 @@ export function startProgram([program = '', ...words]: readonly string[]) {
   return child.on('exit', () => groups.delete(pid ?? 0));
 }
 
-export const endProgramsNow = (): void => groups.forEach(terminateGroup);
+export const terminateProgramsNow = (): void => groups.forEach(terminateGroup);
 
 function terminateGroup(pid: number | undefined): void {
   try {
@@ -136,7 +136,7 @@ export function spawnNow([program = '', ...words]: readonly string[], millisecon
  * A socket path can have 107 bytes (unix(7); macOS: 103), and ssh appends 17 characters while creating it. This is the remaining length
  * for the directory, whose file names have at most ten characters.
  */
-const MAX_LENGTH = 70;
+const MAX_DIR_BYTES = 70;
 
 /** Directories created by this process and not removed yet. */
 const mine = new Set<string>();
@@ -150,7 +150,7 @@ export function makeRunDir(runtimeDir: string | undefined): string {
   let failure: unknown;
   for (const parent of parents) {
     const prefix = join(parent, `bootstrap-${process.pid}-`);
-    if (Buffer.byteLength(prefix) + 6 > MAX_LENGTH) continue;
+    if (Buffer.byteLength(prefix) + 6 > MAX_DIR_BYTES) continue;
     try {
       const dir = mkdtempSync(prefix);
       chmodSync(dir, 0o700);

@@ -88,8 +88,8 @@ export function parseRuntimePods(text: string): RuntimePods {
   const [, source, problem] = (lines[start] ?? '').split('\t');
   const told = problem ? { problem: runtimeWords(problem) } : {};
   const rest = lines.slice(start + 1);
-  if (source === 'crictl') return { source, pods: sorted(ofCrictl(rest)), ...told };
-  if (source === 'cgroup') return { source, pods: sorted(ofCgroups(rest)), ...told };
+  if (source === 'crictl') return { source, pods: sortPods(parseCrictl(rest)), ...told };
+  if (source === 'cgroup') return { source, pods: sortPods(parseCgroups(rest)), ...told };
   return { source: 'none', pods: [], ...told };
 }
 
@@ -163,7 +163,7 @@ export function runtimeWords(line: string): string {
 }
 
 /** The header lines are bare words, which JSON lines never are. */
-function ofCrictl(lines: readonly string[]): readonly RuntimePod[] {
+function parseCrictl(lines: readonly string[]): readonly RuntimePod[] {
   const start = lines.indexOf('pods');
   const middle = lines.indexOf('containers');
   if (start < 0 || middle < start) throw new Error('the output of crictl is incomplete');
@@ -205,7 +205,7 @@ function podOf(sandbox: JsonMap, containers: readonly JsonMap[]): RuntimePod {
     annotations,
     ready: textAt(sandbox, 'state') === 'SANDBOX_READY',
     ...(createdAt !== undefined && { createdAt }),
-    containers: byName([...last].map(([name, container]) => containerOf(name, container))),
+    containers: sortByName([...last].map(([name, container]) => containerOf(name, container))),
   };
 }
 
@@ -231,7 +231,7 @@ function containerOf(name: string, container: JsonMap): RuntimeContainer {
 }
 
 /** `pod`, then its `container`s. */
-function ofCgroups(lines: readonly string[]): readonly RuntimePod[] {
+function parseCgroups(lines: readonly string[]): readonly RuntimePod[] {
   const pods: { pod: Omit<RuntimePod, 'containers'>; containers: RuntimeContainer[] }[] = [];
   for (const line of lines) {
     const [word, ...fields] = line.split('\t');
@@ -245,17 +245,17 @@ function ofCgroups(lines: readonly string[]): readonly RuntimePod[] {
       pods.at(-1)?.containers.push({ name, id, image: '', state: known, restarts: Number(restarts) || 0 });
     }
   }
-  return pods.map(({ pod, containers }) => ({ ...pod, containers: byName(containers) }));
+  return pods.map(({ pod, containers }) => ({ ...pod, containers: sortByName(containers) }));
 }
 
-function sorted(pods: readonly RuntimePod[]): readonly RuntimePod[] {
+function sortPods(pods: readonly RuntimePod[]): readonly RuntimePod[] {
   const key = ({ namespace, name }: RuntimePod) => `${namespace}/${name}`;
   return [...pods].sort(
     (a, b) => compare(key(a), key(b)) || compare(b.createdAt ?? '', a.createdAt ?? '') || compare(a.uid, b.uid),
   );
 }
 
-const byName = (containers: readonly RuntimeContainer[]): readonly RuntimeContainer[] =>
+const sortByName = (containers: readonly RuntimeContainer[]): readonly RuntimeContainer[] =>
   [...containers].sort((a, b) => compare(a.name, b.name));
 
 const compare = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);

@@ -35,26 +35,44 @@ const commonOptions = () => [
 const KNOWN_HOSTS_ONLY = 'StrictHostKeyChecking=yes';
 
 /** A connection that is not shared. */
-export const directSsh = (ssh: SshSettings, { config }: Pick<SshPaths, 'config'>, line: string): readonly string[] =>
-  connecting({ ...ssh, configFile: config }, [KNOWN_HOSTS_ONLY, 'LogLevel=ERROR'].flatMap(option), ALONE, line);
+export const directSshCommand = (
+  ssh: SshSettings,
+  { config }: Pick<SshPaths, 'config'>,
+  line: string,
+): readonly string[] =>
+  connectCommand(
+    { ...ssh, configFile: config },
+    [KNOWN_HOSTS_ONLY, 'LogLevel=ERROR'].flatMap(option),
+    NOT_SHARED,
+    line,
+  );
 
 /** A connection that only logs in. @param acceptsNew ssh records host keys that it does not know yet, and reports that on stderr */
-export function firstSsh(ssh: SshSettings, config: string | undefined, acceptsNew: boolean): readonly string[] {
+export function loginSshCommand(ssh: SshSettings, config: string | undefined, acceptsNew: boolean): readonly string[] {
   const hostKeys = acceptsNew ? 'StrictHostKeyChecking=accept-new' : KNOWN_HOSTS_ONLY;
-  return connecting({ ...ssh, configFile: config }, [hostKeys, 'LogLevel=INFO'].flatMap(option), ALONE, 'true');
+  return connectCommand(
+    { ...ssh, configFile: config },
+    [hostKeys, 'LogLevel=INFO'].flatMap(option),
+    NOT_SHARED,
+    'true',
+  );
 }
 
 /** A connection that other commands can share until a minute after its last use. */
-export function sharingSsh(ssh: SshSettings, { control, log, config }: SshPaths, line: string): readonly string[] {
+export function masterSshCommand(
+  ssh: SshSettings,
+  { control, log, config }: SshPaths,
+  line: string,
+): readonly string[] {
   const share = ['ControlMaster=auto', `ControlPath=${control}`, 'ControlPersist=60'];
   const words = ['-E', log, ...[KNOWN_HOSTS_ONLY, 'LogLevel=INFO'].flatMap(option)];
-  return connecting({ ...ssh, configFile: config }, words, share, line);
+  return connectCommand({ ...ssh, configFile: config }, words, share, line);
 }
 
-const ALONE = ['ControlPath=none'];
+const NOT_SHARED = ['ControlPath=none'];
 
 /** @param words also apply to the jump host. @param sharing options for the connection to the node only */
-function connecting(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
+function connectCommand(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
   const common = [...words, '-T', ...commonOptions().flatMap(option)];
   return [
     'ssh',
@@ -73,23 +91,23 @@ function jump({ jumpHost, configFile, identityFile }: SshSettings, common: reado
   const words = [
     ...['ssh', ...settings({ ...jumpHost, configFile, identityFile: undefined }, absolute)],
     ...(identityFile === undefined ? [] : ['-i', absolute(identityFile)]),
-    ...[...common, ...ALONE.flatMap(option)],
+    ...[...common, ...NOT_SHARED.flatMap(option)],
   ];
   const escaped = (word: string) => shellQuoted(word).replaceAll('%', '%%');
   return [`ProxyCommand=${words.map(escaped).join(' ')} -W '[%h]:%p' -- ${escaped(jumpHost.host)}`];
 }
 
 /** Uses an existing connection, or fails. Options in the user's ssh_config have no effect. */
-function muxed(paths: SshPaths, ...words: readonly string[]): readonly string[] {
+function sharedCommand(paths: SshPaths, ...words: readonly string[]): readonly string[] {
   const options = ['LogLevel=ERROR', 'BatchMode=yes', `ProxyCommand=sh -c 'echo ${NO_CONNECTION} >&2'`];
   return ['ssh', '-F', '/dev/null', '-T', '-S', paths.control, ...options.flatMap(option), ...words];
 }
 
-export const muxedSsh = (paths: SshPaths, { host }: SshSettings, line: string): readonly string[] =>
-  muxed(paths, '--', host, line);
+export const sharedSshCommand = (paths: SshPaths, { host }: SshSettings, line: string): readonly string[] =>
+  sharedCommand(paths, '--', host, line);
 
-export const exitingSsh = (paths: SshPaths, { host }: SshSettings): readonly string[] =>
-  muxed(paths, '-O', 'exit', '--', host);
+export const exitSshCommand = (paths: SshPaths, { host }: SshSettings): readonly string[] =>
+  sharedCommand(paths, '-O', 'exit', '--', host);
 
 /** A command for the user to connect to the same host with the same options. */
 export function sshForPeople(ssh: SshSettings, ...options: readonly string[]): string {

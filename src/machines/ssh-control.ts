@@ -8,24 +8,24 @@ const LOCAL_FORWARD = 1;
 /** Instead of a port number: the address is the path of a socket. */
 const SOCKET_PATH = 0xfffffffe;
 
-const MILLISECONDS = 5000;
+const TIMEOUT_MS = 5000;
 
 /** Makes the ssh process forward a new socket to a port. @throws Error with the reason */
 export const forwardSocket = (control: string, path: string, host: string, port: number): Promise<void> =>
   request(control, MUX.forward, LOCAL_FORWARD, path, SOCKET_PATH, host, port);
 
 /** Makes the ssh process exit. @throws Error if it does not respond */
-export const exitSsh = (control: string): Promise<void> => request(control, MUX.terminate);
+export const stopSsh = (control: string): Promise<void> => request(control, MUX.terminate);
 
 /**
  * Connects to a socket, and disconnects immediately.
  * @param until `close` also waits until the other side has disconnected
  * @returns whether that succeeded in time
  */
-export async function knock(path: string, until: 'connect' | 'close'): Promise<boolean> {
+export async function tryConnect(path: string, until: 'connect' | 'close'): Promise<boolean> {
   const socket = connect(path).resume().end();
   try {
-    await once(socket, until, { signal: AbortSignal.timeout(scaled(MILLISECONDS)) });
+    await once(socket, until, { signal: AbortSignal.timeout(scaled(TIMEOUT_MS)) });
     return true;
   } catch {
     return false;
@@ -35,7 +35,7 @@ export async function knock(path: string, until: 'connect' | 'close'): Promise<b
 }
 
 async function request(control: string, type: number, ...fields: readonly (number | string)[]): Promise<void> {
-  const socket = connect(control).setTimeout(scaled(MILLISECONDS), () =>
+  const socket = connect(control).setTimeout(scaled(TIMEOUT_MS), () =>
     socket.destroy(new Error('ssh does not respond')),
   );
   socket.write(Buffer.concat([message(MUX.hello, MUX.version), message(type, 0, ...fields)]));
@@ -52,10 +52,10 @@ async function request(control: string, type: number, ...fields: readonly (numbe
 }
 
 const message = (...fields: readonly (number | string)[]): Buffer =>
-  withLength(
-    Buffer.concat(fields.map((each) => (typeof each === 'number' ? uint(each) : withLength(Buffer.from(each))))),
+  prefixLength(
+    Buffer.concat(fields.map((each) => (typeof each === 'number' ? uint(each) : prefixLength(Buffer.from(each))))),
   );
 
-const withLength = (bytes: Buffer): Buffer => Buffer.concat([uint(bytes.length), bytes]);
+const prefixLength = (bytes: Buffer): Buffer => Buffer.concat([uint(bytes.length), bytes]);
 
 const uint = (value: number): Buffer => Buffer.from(value.toString(16).padStart(8, '0'), 'hex');

@@ -6,7 +6,7 @@ import type { RemoteMachine } from './run-on-node.ts';
 import { absolute, sshForPeople, targetOf } from './ssh-command.ts';
 
 /** A known error message of ssh, its meaning and a solution. */
-interface Known {
+interface KnownError {
   readonly said: RegExp;
   readonly means: (
     found: RegExpExecArray,
@@ -16,7 +16,7 @@ interface Known {
 }
 
 /** Errors that need an explanation. The first match is used. The texts are those of OpenSSH 7.6 to 10. */
-const KNOWN: readonly Known[] = [
+const KNOWN: readonly KnownError[] = [
   {
     said: /Host key for (\S+) has changed and you have requested strict checking/,
     means: ([, name = ''], _, text) => {

@@ -6,27 +6,27 @@ import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import { openLink, type RemoteMachine, readRootAnswer, rootQuestion, runOn } from './run-on-node.ts';
+import { openLink, parseRootCheck, type RemoteMachine, rootCheckCommand, runOn } from './run-on-node.ts';
 import { runLogin, spawnNow } from './run-program.ts';
 import { newMark, type ShellResult } from './shell.ts';
 import {
-  directSsh,
-  exitingSsh,
+  directSshCommand,
+  exitSshCommand,
   KEEPALIVE_SECONDS,
-  muxedSsh,
+  masterSshCommand,
   NO_CONNECTION,
   type SshPaths,
-  sharingSsh,
+  sharedSshCommand,
   targetOf,
 } from './ssh-command.ts';
-import { exitSsh, forwardSocket, knock } from './ssh-control.ts';
+import { forwardSocket, stopSsh, tryConnect } from './ssh-control.ts';
 import { connectError, lastLine, unreachable } from './ssh-errors.ts';
 import type { CommandResult, Reach, RunOptions, Transport } from './transport.ts';
 
 /** sshd allows ten sessions per connection (MaxSessions); two are reserved for terminating commands. */
-const SESSIONS = 8;
+const MAX_SESSIONS = 8;
 /** Less than the minute after which ssh closes an unused connection. */
-const BEAT_MILLISECONDS = 20_000;
+const HEARTBEAT_MS = 20_000;
 
 const open = new Set<SshTransport>();
 
@@ -36,7 +36,7 @@ export class SshTransport implements Transport {
   readonly target: string;
   readonly #ssh: ClusterNode['ssh'];
   readonly #dir: string;
-  readonly #slots = new Semaphore(SESSIONS);
+  readonly #slots = new Semaphore(MAX_SESSIONS);
   readonly #closing = new AbortController();
   readonly #beat: NodeJS.Timeout;
   #connecting: Promise<SshConnection> | undefined;
@@ -50,7 +50,7 @@ export class SshTransport implements Transport {
     this.target = targetOf(ssh);
     this.#ssh = ssh;
     this.#dir = dir;
-    this.#beat = setInterval(() => void this.#keep(), BEAT_MILLISECONDS).unref();
+    this.#beat = setInterval(() => void this.#keep(), HEARTBEAT_MS).unref();
     open.add(this);
   }
 
@@ -228,15 +228,15 @@ class SshConnection {
     const seconds = scaled(LOGIN_SECONDS);
     const late = AbortSignal.timeout(seconds * 1000);
     const signal = AbortSignal.any([late, closing]);
-    const ran = await runLogin(sharingSsh(ssh, this.#paths, rootQuestion(mark)), signal);
+    const ran = await runLogin(masterSshCommand(ssh, this.#paths, rootCheckCommand(mark)), signal);
     closing.throwIfAborted();
-    const answer = readRootAnswer(ran.stdout.toString('utf8'), mark, party);
+    const answer = parseRootCheck(ran.stdout.toString('utf8'), mark, party);
     if (answer) {
       this.links = this.#links(answer.sudo);
       return;
     }
     if (late.aborted) throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`);
-    const said = ofOriginal(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
+    const said = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
     if (ran.status === 255 || ran.status === 127) throw connectError(party, ssh, said);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;
     throw unreachable(party, `${party.target} allows logging in, but not running commands: ${why}`);
@@ -244,14 +244,14 @@ class SshConnection {
 
   #links(sudo: boolean) {
     return {
-      shared: openLink((line) => muxedSsh(this.#paths, this.#ssh, line), sudo),
-      direct: openLink((line) => directSsh(this.#ssh, this.#paths, line), sudo),
+      shared: openLink((line) => sharedSshCommand(this.#paths, this.#ssh, line), sudo),
+      direct: openLink((line) => directSshCommand(this.#ssh, this.#paths, line), sudo),
     };
   }
 
   /** Whether its process still listens. Concurrent callers share one check. */
   isAlive(): Promise<boolean> {
-    this.#knocking ??= knock(this.#paths.control, 'connect').finally(() => {
+    this.#knocking ??= tryConnect(this.#paths.control, 'connect').finally(() => {
       this.#knocking = undefined;
     });
     return this.#knocking;
@@ -288,7 +288,7 @@ class SshConnection {
    */
   async #mayForward(path: string, to: string): Promise<void> {
     const before = this.#log().length;
-    await knock(path, 'close');
+    await tryConnect(path, 'close');
     const said = this.#log().slice(before);
     if (/administratively prohibited/.test(said))
       throw unreachable(
@@ -302,7 +302,7 @@ class SshConnection {
   /** Closes the connection and all forwarded ports. Never throws. */
   async exit(): Promise<void> {
     for (const link of Object.values(this.links)) link.close();
-    await exitSsh(this.#paths.control).catch(() => {});
+    await stopSsh(this.#paths.control).catch(() => {});
     const sockets = await Promise.allSettled(this.#forwards.values());
     const files = sockets.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : []));
     for (const file of [this.#paths.control, this.#paths.log, ...files])
@@ -311,7 +311,7 @@ class SshConnection {
 
   /** Closes it synchronously; files in the directory are not removed. */
   exitNow(): void {
-    spawnNow(exitingSsh(this.#paths, this.#ssh), 2000);
+    spawnNow(exitSshCommand(this.#paths, this.#ssh), 2000);
   }
 
   #log(): string {
@@ -338,7 +338,7 @@ export function configFor({ config, configFile }: SshSettings, copy: string, acc
 }
 
 /** Replaces the path and line of the copy in messages by those of the original file. */
-function ofOriginal(said: string, copy: string, { config, configFile }: SshSettings): string {
+function restoreConfigPlaces(said: string, copy: string, { config, configFile }: SshSettings): string {
   if (config === undefined || configFile === undefined) return said;
   const [before, ...parts] = said.split(copy);
   const moved = parts.map((part) => part.replace(/^(:? line )(\d+)/, (_, word, n) => `${word}${n - FIRST.length}`));

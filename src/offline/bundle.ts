@@ -111,7 +111,7 @@ export function openOfflineBundle(file: string): OfflineBundle {
   };
 }
 
-const BLOCK = 512;
+const BLOCK_BYTES = 512;
 
 /** The files in a tar. Reads only their headers, because the file can have several gigabytes. */
 function entriesOf(file: string): readonly BundledFile[] {
@@ -123,18 +123,19 @@ function entriesOf(file: string): readonly BundledFile[] {
     const descriptor = openSync(file, 'r');
     const entries: BundledFile[] = [];
     for (let position = 0; ; ) {
-      const header = readAt(descriptor, position, BLOCK);
+      const header = readAt(descriptor, position, BLOCK_BYTES);
       const text = (from: number, to: number) => header.toString('utf8', from, to).replace(/\0.*/s, '');
-      if (!entries.length && text(0, 100) !== FIRST) throw notBundle(file);
-      if (header.length < BLOCK) throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });
+      if (!entries.length && text(0, 100) !== CHECKSUMS_FILE) throw notBundle(file);
+      if (header.length < BLOCK_BYTES)
+        throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });
       if (header[0] === 0) return entries;
-      const start = position + BLOCK;
+      const start = position + BLOCK_BYTES;
       const size = Number.parseInt(text(124, 136), 8);
       if (!(size >= 0)) throw damaged(`${file}: the tar header at byte ${position}`);
       const path = [text(345, 500), text(0, 100)].filter(Boolean).join('/');
       const isFile = ['', '0'].includes(text(156, 157));
       if (isFile) entries.push({ path, size, read: (offset, length) => readAt(descriptor, start + offset, length) });
-      position = start + Math.ceil(size / BLOCK) * BLOCK;
+      position = start + Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
     }
   } catch (error) {
     if (error instanceof BootstrapError) throw error;
@@ -145,7 +146,7 @@ function entriesOf(file: string): readonly BundledFile[] {
 }
 
 /** The first file in a bundle: `sha256sum -c` checks all others with it. */
-export const FIRST = 'SHA256SUMS';
+export const CHECKSUMS_FILE = 'SHA256SUMS';
 
 const notBundle = (file: string) =>
   new BootstrapError('usage', `${file}: is not a file from \`bootstrap bundle create\``);

@@ -2,7 +2,7 @@ import type { ApplyEvent } from '../rollout/events.ts';
 import type { WorkerContext } from '../rollout/workers/roll-out.ts';
 import { BootstrapError, type Diagnostic, errorText } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
-import { log, spent } from '../util/log.ts';
+import { log, recordSpan } from '../util/log.ts';
 
 /** Progress events of a workflow. `src/cli` prints them. */
 type RunEvent =
@@ -70,7 +70,7 @@ export function startRun(command: string, { signal, onEvent }: Pick<Run, 'signal
         throw error;
       } finally {
         waiting('');
-        spent(name, began);
+        recordSpan(name, began);
       }
     },
   };

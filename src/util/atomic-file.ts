@@ -64,7 +64,7 @@ export async function writeFilesAtomic(files: readonly AtomicFile[], { durable =
   try {
     await mapConcurrent(pending, (file) => writeTemporary(file, durable), OPEN_AT_ONCE);
     for (const { path, temporary } of pending) {
-      naming(path, () => renameSync(temporary, path));
+      withFileError(path, () => renameSync(temporary, path));
       renamed++;
     }
   } finally {
@@ -97,7 +97,7 @@ export async function streamFileAtomic<T>(
     const result = await write((piece) => handle.appendFile(piece).catch(failed));
     await handle.chmod(mode).catch(failed);
     await handle.sync().catch(failed);
-    naming(path, () => renameSync(temporary, path));
+    withFileError(path, () => renameSync(temporary, path));
     await syncDirectories([dirname(path)]);
     return result;
   } finally {
@@ -135,7 +135,7 @@ export function removeStaleTemps(directory: string, idle = 0): void {
  */
 export async function makeDirectory(path: string, mode: number): Promise<readonly string[]> {
   const directory = resolve(path);
-  const made = naming(path, () => {
+  const made = withFileError(path, () => {
     const first = mkdirSync(directory, { recursive: true, mode });
     const found: string[] = [];
     for (let next = directory; first !== undefined && next.length >= first.length; next = dirname(next)) {
@@ -151,7 +151,7 @@ export async function makeDirectory(path: string, mode: number): Promise<readonl
 /** Removes files in this order and syncs their directories. Missing files are ignored. */
 export async function removeFiles(paths: readonly string[]): Promise<void> {
   const found = paths.filter((path) => existsSync(path));
-  for (const path of found) naming(path, () => rmSync(path));
+  for (const path of found) withFileError(path, () => rmSync(path));
   await syncDirectories(found.map((path) => dirname(path)));
 }
 
@@ -163,9 +163,9 @@ async function writeTemporary(
   { path, temporary, content, mode }: AtomicFile & { readonly temporary: string },
   durable: boolean,
 ): Promise<void> {
-  const descriptor = naming(path, () => openSync(temporary, 'wx', mode));
+  const descriptor = withFileError(path, () => openSync(temporary, 'wx', mode));
   try {
-    naming(path, () => {
+    withFileError(path, () => {
       if ((fstatSync(descriptor).mode & 0o7777) !== mode) fchmodSync(descriptor, mode);
       writeFileSync(descriptor, content);
     });
@@ -180,7 +180,7 @@ async function syncDirectories(directories: readonly string[]): Promise<void> {
 }
 
 async function syncDirectory(directory: string): Promise<void> {
-  const descriptor = naming(directory, () => openSync(directory, 'r'));
+  const descriptor = withFileError(directory, () => openSync(directory, 'r'));
   try {
     await sync(descriptor);
   } catch (error) {
@@ -191,7 +191,7 @@ async function syncDirectory(directory: string): Promise<void> {
   }
 }
 
-function naming<T>(path: string, action: () => T): T {
+function withFileError<T>(path: string, action: () => T): T {
   try {
     return action();
   } catch (error) {

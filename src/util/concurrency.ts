@@ -35,7 +35,7 @@ export class Semaphore {
 }
 
 /** Concurrent requests: the number of connections of the API client. */
-const REQUESTS = 4;
+const REQUESTS_AT_ONCE = 4;
 /** Connections to machines that are opened in parallel: each is a local process, and there may be hundreds of nodes. */
 export const MACHINES_AT_ONCE = 16;
 
@@ -47,7 +47,7 @@ export const MACHINES_AT_ONCE = 16;
 export async function mapConcurrent<T, R>(
   items: readonly T[],
   work: (item: T) => Promise<R>,
-  atOnce = REQUESTS,
+  atOnce = REQUESTS_AT_ONCE,
 ): Promise<readonly R[]> {
   const results: R[] = [];
   const errors: unknown[] = [];
@@ -72,7 +72,7 @@ export async function mapConcurrent<T, R>(
  * Combines all requests in the same turn of the event loop into one: for files of a node, each request costs a login and a shell. Every
  * caller gets only its own items, in its order.
  */
-export function askedTogether<T>(
+export function batchRequests<T>(
   ask: (all: readonly string[]) => Promise<ReadonlyMap<string, T>>,
 ): (wanted: readonly string[]) => Promise<ReadonlyMap<string, T>> {
   let next: { readonly all: Set<string>; readonly answer: Promise<ReadonlyMap<string, T>> } | undefined;

@@ -20,7 +20,7 @@ const ENVIRONMENT_ERRORS: ReadonlySet<string> = new Set(
 );
 
 /** Converts an unexpected file error; other errors are unchanged. */
-export function unforeseen(error: unknown): unknown {
+export function convertFileError(error: unknown): unknown {
   if (!ENVIRONMENT_ERRORS.has(systemErrorCode(error) ?? '') || !(error instanceof Error) || !('path' in error))
     return error;
   const { path } = error;

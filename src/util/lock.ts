@@ -26,7 +26,7 @@ const LOCK = '.bootstrap.lock';
 const LEASE_MS = 180_000;
 const RENEWAL_MS = 15_000;
 /** Temporary files that are older belong to killed commands. */
-const LEFT_SECONDS = 60;
+const STALE_TEMP_SECONDS = 60;
 
 interface Holder extends Partial<Pick<ReturnType<typeof thisMachine>, 'boot' | 'namespace'>> {
   readonly pid: number;
@@ -54,7 +54,7 @@ export function thisMachine() {
 }
 
 /** @returns how long a lock remains valid if its holder does not renew it, in milliseconds; 0 if it has expired */
-function timeLeft({ pid, started, host, boot, namespace }: Holder, age: number): number {
+function remainingMs({ pid, started, host, boot, namespace }: Holder, age: number): number {
   const here = thisMachine();
   // earlier versions recorded only the host name, and do not renew their lock
   const isVisible = boot ? boot === here.boot && namespace === here.namespace : host === here.host;
@@ -114,7 +114,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
         // a link is created with its content, unlike a file that is created and then written
         linkSync(own, path);
         let stop: (() => void) | undefined = (mayBlock ? renewByThread : renewByTimer)(openSync(own, 'a'));
-        removeStaleTemps(dir, LEFT_SECONDS);
+        removeStaleTemps(dir, STALE_TEMP_SECONDS);
         return {
           release: () => {
             stop?.();
@@ -127,7 +127,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
       }
       const other = readHolder(path);
       // both times are from the clock of the file system
-      const left = other ? timeLeft(other, modified(own) - modified(path)) : 0;
+      const left = other ? remainingMs(other, modifiedMs(own) - modifiedMs(path)) : 0;
       if (other && left) throw lockedError(path, other, left);
       moveAway(path, other);
     }
@@ -140,7 +140,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
 }
 
 /** Milliseconds; 0 if the file does not exist. */
-const modified = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
+const modifiedMs = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
 let mayBlock = false;
 

@@ -69,22 +69,22 @@ export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
 const spans: { readonly what: string; readonly from: number; readonly to: number }[] = [];
 
 /** Adds an action or a wait to the timeline. @param from `performance.now()` at its start */
-export function spent(what: string, from: number): void {
+export function recordSpan(what: string, from: number): void {
   spans.push({ what: oneLine(what, 90), from, to: performance.now() });
 }
 
 /** Columns of the bars in the timeline. */
-const BAR = 30;
+const BAR_COLUMNS = 30;
 
 /** All actions and waits that took at least 50 ms and a hundredth of the time, with bars that show what ran at the same time. */
 export function timeline(): string {
   const total = performance.now() - began;
-  const column = (time: number) => Math.round(((time - began) / total) * BAR);
+  const column = (time: number) => Math.round(((time - began) / total) * BAR_COLUMNS);
   const shown = spans.filter(({ from, to }) => to - from >= Math.max(50, total / 100)).sort((a, b) => a.from - b.from);
   const seconds = (time: number) => (time / 1000).toFixed(1).padStart(6);
   const lines = shown.map(({ what, from, to }) => {
     const bar = ' '.repeat(column(from)) + '━'.repeat(Math.max(1, column(to) - column(from)));
-    return `${seconds(from - began)} ${seconds(to - from)}  ${bar.padEnd(BAR + 1)}  ${what}`;
+    return `${seconds(from - began)} ${seconds(to - from)}  ${bar.padEnd(BAR_COLUMNS + 1)}  ${what}`;
   });
   return [' START   TOOK', ...lines].join('\n');
 }
@@ -93,7 +93,7 @@ export function timeline(): string {
 export async function logged<T>(what: string, act: () => Promise<T>, ended: (result: T) => string): Promise<T> {
   const began = performance.now();
   const write = (how: string) => {
-    spent(what, began);
+    recordSpan(what, began);
     log('debug', `${what}: ${how} (${Math.round(performance.now() - began)} ms)`);
   };
   try {

@@ -1,6 +1,6 @@
 import { pause } from './concurrency.ts';
 import { BootstrapError, type ErrorCode, errorText } from './errors.ts';
-import { log, spent } from './log.ts';
+import { log, recordSpan } from './log.ts';
 
 /** The result of a check: successful, pending, or permanently failed. */
 export type CheckResult =
@@ -53,7 +53,7 @@ export async function waitFor(look: () => Promise<CheckResult>, options: WaitOpt
   let said = '';
   let since = performance.now();
   const tell = (text: string) => {
-    if (said) spent(`waiting for ${said}`, since);
+    if (said) recordSpan(`waiting for ${said}`, since);
     [said, since] = [text, performance.now()];
   };
   const ended = new AbortController();

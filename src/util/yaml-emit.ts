@@ -30,7 +30,7 @@ const LONE_SURROGATE = /[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[
 const ASCII = /^[\u0000-\u007e]*$/;
 
 /** An implicit key can have at most 1024 characters (YAML 1.2 section 7.4). */
-const MAX_IMPLICIT_KEY = 1000;
+const MAX_IMPLICIT_KEY_LENGTH = 1000;
 
 /**
  * Formats a double-quoted scalar that every YAML 1.1 and 1.2 parser reads correctly: JSON with additional escapes for characters that
@@ -80,7 +80,7 @@ function block(value: YamlValue, first: string, indent: string, lines: string[])
   }
   for (const [key, item] of entriesOf(value as { readonly [key: string]: YamlValue })) {
     const name = scalar(key);
-    const explicit = name.length > MAX_IMPLICIT_KEY;
+    const explicit = name.length > MAX_IMPLICIT_KEY_LENGTH;
     if (explicit) lines.push(`${start}? ${name}`);
     const head = explicit ? `${indent}:` : `${start}${name}:`;
     if (isInline(item)) {

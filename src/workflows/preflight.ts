@@ -9,7 +9,7 @@ import {
 } from '../health/preflight/checks.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { openAgent } from '../machines/open-agent.ts';
-import { machinePackages } from '../machines/packages.ts';
+import { openPackages } from '../machines/packages.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import { withChange } from '../operation/change.ts';
@@ -86,7 +86,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
     const machines = [...transports].map(([name, transport]) => ({
       node: nodeNamed(cluster, name),
       look: (questions: PreflightQuestions) => inspectMachine(transport, questions, { packageDir, signal }),
-      packages: machinePackages(transport, { packageDir, signal }),
+      packages: openPackages(transport, { packageDir, signal }),
       agent: openAgent(transport, { packageDir, signal }),
     }));
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);

@@ -7,7 +7,7 @@ import { listens } from '../../src/health/component-health.ts';
 import { etcdReport } from '../../src/health/etcd-report.ts';
 import { etcdView } from '../../src/health/quorum.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
-import { scriptError, scriptRun } from '../../src/machines/node-script.ts';
+import { scriptCommand, scriptError } from '../../src/machines/node-script.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { checkTimeoutFactor, withSlowHint } from '../../src/util/timeouts.ts';
@@ -49,7 +49,7 @@ test('the factor lengthens the timeout of scripts on nodes, and they can read it
   onTestFinished(() => transport.close());
   await transport.connect(new AbortController().signal);
   setFactor('20');
-  const { argv, input } = scriptRun(Buffer.from('sleep 1.2; echo "$BOOTSTRAP_TIMEOUT_FACTOR"; exit'), 'verb', []);
+  const { argv, input } = scriptCommand(Buffer.from('sleep 1.2; echo "$BOOTSTRAP_TIMEOUT_FACTOR"; exit'), 'verb', []);
   expect(String((await transport.run(argv, { input, seconds: 1 })).stdout)).toBe('20\n');
   const { message, hint } = scriptError('cp1', 'facts', 60, { status: 124, stderr: '' });
   expect(message).toContain('longer than 1200 s');

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { afterEach, beforeEach, expect, test } from 'vitest';
-import { machinePackages } from '../../src/machines/packages.ts';
+import { openPackages } from '../../src/machines/packages.ts';
 import type { BundledFile } from '../../src/offline/bundle.ts';
 import { makeAptBox } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
@@ -29,7 +29,7 @@ beforeEach(() => {
 afterEach(() => box.remove());
 
 const packagesOf = (transport = box.transport(box.env)) =>
-  machinePackages(transport, { packageDir: PACKAGE, signal: new AbortController().signal });
+  openPackages(transport, { packageDir: PACKAGE, signal: new AbortController().signal });
 
 function bundled(path: string, content: Buffer): BundledFile {
   return { path, size: content.length, read: (offset, size) => content.subarray(offset, offset + size) };

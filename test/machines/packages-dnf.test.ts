@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
-import { machinePackages } from '../../src/machines/packages.ts';
+import { openPackages } from '../../src/machines/packages.ts';
 import { replay } from '../recorded/recorded.ts';
 import { sha256Of } from '../support/apt-box.ts';
 import { type Box, makeBox, PACKAGE, program } from '../support/node-box.ts';
@@ -12,7 +12,7 @@ const named = (name: string): PackageOrigin => ({ kind: 'repository', name, url:
 
 function packagesOf(box: Box) {
   onTestFinished(() => box.remove());
-  return machinePackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal });
+  return openPackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal });
 }
 
 describe('with dnf', () => {

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { machinePackages } from '../../src/machines/packages.ts';
+import { openPackages } from '../../src/machines/packages.ts';
 import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
@@ -59,7 +59,7 @@ describe.runIf(needTool('apt-get') && needTool('gpg') && needTool('curl'))('a re
     });
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     const signal = new AbortController().signal;
-    const packages = machinePackages(box.transport(box.env), { packageDir: PACKAGE, signal });
+    const packages = openPackages(box.transport(box.env), { packageDir: PACKAGE, signal });
     const prepare = (key = '') =>
       packages.prepare('kubelet', '1.33.4', { kind: 'repository', name: 'kubelet', url, key });
     return { box, prepare };

@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
-import { type MachinePackages, machinePackages } from '../../src/machines/packages.ts';
+import { type MachinePackages, openPackages } from '../../src/machines/packages.ts';
 import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
@@ -13,7 +13,7 @@ let packages: MachinePackages;
 beforeEach(() => {
   box = makeAptBox();
   const signal = new AbortController().signal;
-  packages = machinePackages(box.transport(box.env), { packageDir: PACKAGE, signal });
+  packages = openPackages(box.transport(box.env), { packageDir: PACKAGE, signal });
 });
 
 afterEach(() => box.remove());

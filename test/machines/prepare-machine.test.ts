@@ -1,6 +1,6 @@
 import { existsSync, rmSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { machinePackages } from '../../src/machines/packages.ts';
+import { openPackages } from '../../src/machines/packages.ts';
 import { fakeContainerd } from '../support/containerd.ts';
 import { makeBox, PACKAGE } from '../support/node-box.ts';
 
@@ -12,7 +12,7 @@ afterEach(() => box.remove());
 
 const CONFIG = '/etc/containerd/config.toml';
 const prepare = (...args: readonly string[]) =>
-  machinePackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal }).prepareMachine(args);
+  openPackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal }).prepareMachine(args);
 
 test('containerd from apt on Debian finds CNI plugins, keeps its other settings, and restarts once', async () => {
   box.write('/usr/bin/containerd', fakeContainerd('1.7.24'), 0o755);

@@ -1,13 +1,13 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { FIRST, IMAGE_NAME, openOfflineBundle } from '../../src/offline/bundle.ts';
+import { CHECKSUMS_FILE, IMAGE_NAME, openOfflineBundle } from '../../src/offline/bundle.ts';
 import { packFiles } from '../../src/util/tar.ts';
 import { emptyDir } from '../support/cli.ts';
 
 async function bundleWith(files: Readonly<Record<string, string>>, change = (tar: Buffer) => tar): Promise<string> {
   const path = join(emptyDir(), 'bundle.tar');
-  const entries = Object.entries({ [FIRST]: '', ...files }).map(([path, text]) => ({
+  const entries = Object.entries({ [CHECKSUMS_FILE]: '', ...files }).map(([path, text]) => ({
     path,
     content: Buffer.from(text),
   }));

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { askedTogether, pause } from '../../src/util/concurrency.ts';
+import { batchRequests, pause } from '../../src/util/concurrency.ts';
 
 test('an aborted signal ends a pause immediately', async () => {
   const began = performance.now();
@@ -9,7 +9,7 @@ test('an aborted signal ends a pause immediately', async () => {
 
 test('concurrent requests are combined, and every caller gets its own items', async () => {
   const questions: (readonly string[])[] = [];
-  const read = askedTogether(async (all) => {
+  const read = batchRequests(async (all) => {
     questions.push(all);
     return new Map(all.flatMap((path) => (path === '/missing' ? [] : [[path, `what ${path} holds`] as const])));
   });
@@ -25,7 +25,7 @@ test('concurrent requests are combined, and every caller gets its own items', as
 
 test('if a combined request fails, it fails for all callers, and the next one is sent again', async () => {
   let fails = true;
-  const read = askedTogether(async () => {
+  const read = batchRequests(async () => {
     if (fails) throw new Error('no answer');
     return new Map([['/a', 'a']]);
   });

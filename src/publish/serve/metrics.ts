@@ -1,12 +1,12 @@
 import { exposition, type Sample, wholeSeconds } from '../../util/exposition.ts';
 import type { Served } from './server.ts';
-import type { Reading } from './snapshot.ts';
+import type { DirectoryWatcher } from './snapshot.ts';
 
 export interface ServeMetrics {
   countRefused(): void;
   count(served: Served): void;
   /** In the format of Prometheus. */
-  text(reading: Reading, connections: number): string;
+  text(reading: DirectoryWatcher, connections: number): string;
 }
 
 /** Statistics since the server was started. Only nodes that have sent a valid token are counted separately. */

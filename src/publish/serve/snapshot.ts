@@ -56,7 +56,7 @@ export function loadTls(dir: string): Snapshot['tls'] | undefined {
 }
 
 function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAfter'> {
-  const cert = verified(dir, CERTIFICATE, tls.certificate);
+  const cert = readVerified(dir, CERTIFICATE, tls.certificate);
   const stored = readStored(join(dir, KEY));
   if (stored?.isLocked) throw new Error(`${KEY} is encrypted, and was not decrypted`);
   const key = stored ? Buffer.from(stored.text) : read(dir, KEY);
@@ -71,7 +71,7 @@ function listOf(dir: string, node: string, digest: string, last: Snapshot | unde
   const known = last?.nodes.get(node)?.list;
   if (known?.sha256 === digest) return known;
   const file = listFile(node);
-  const body = verified(dir, file, digest);
+  const body = readVerified(dir, file, digest);
   attempt(file, () => checkList(body));
   return { body, sha256: digest };
 }
@@ -87,7 +87,7 @@ function checkList(body: Buffer): void {
   if (!items.every(isPod)) throw new Error('contains an invalid Pod');
 }
 
-function verified(dir: string, file: string, digest: string): Buffer {
+function readVerified(dir: string, file: string, digest: string): Buffer {
   const content = read(dir, file);
   if (sha256(content) !== digest) throw new Error(`${file} does not match ${INDEX}`);
   return content;
@@ -119,7 +119,7 @@ const INTERVAL_MS = 250;
 /** Reading twenty thousand lists takes a second: the pause is then longer, this many times the duration. */
 const PAUSE_FACTOR = 4;
 
-export interface Reading {
+export interface DirectoryWatcher {
   state(): ServeState;
   /** The last valid snapshot, also if the server has stopped serving it. */
   last(): Snapshot | undefined;
@@ -137,7 +137,7 @@ export interface Reading {
  * Checks several times a second whether the server's directory has changed, and reads it again.
  * @param onChange called with every new state
  */
-export function watchServeDirectory(dir: string, onChange: (state: ServeState) => void): Reading {
+export function watchServeDirectory(dir: string, onChange: (state: ServeState) => void): DirectoryWatcher {
   let last: Snapshot | undefined;
   let state: ServeState = { kind: 'doubt', why: 'the files have not been read yet' };
   let doubtSince: number | undefined;

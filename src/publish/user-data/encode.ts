@@ -18,7 +18,7 @@ export interface Encoded {
  * @throws BootstrapError `usage` if compression was requested, but the provider does not support it
  */
 export function encode(document: Buffer, provider: Provider, compress: Compress, format: Format): Encoded {
-  const plain = encoded(document, 'plain', provider, format);
+  const plain = encodeAs(document, 'plain', provider, format);
   if (compress === 'none' || format === 'ignition') return plain;
   const form = compressedForm(provider, format);
   if (form === undefined) {
@@ -27,7 +27,7 @@ export function encode(document: Buffer, provider: Provider, compress: Compress,
       hint: 'use `--compress auto`: the files in the user-data are compressed anyway',
     });
   }
-  const compressed = encoded(document, form, provider, format);
+  const compressed = encodeAs(document, form, provider, format);
   if (compress === 'gzip') return compressed;
   const isWanted = format === 'tar' || provider.auto === 'smaller' || !fits(plain, provider);
   return isWanted && compressed.counted < plain.counted ? compressed : plain;
@@ -43,7 +43,7 @@ function compressedForm({ gzip }: Provider, format: Format): Form | undefined {
   return gzip === 'base64' ? 'gzip+base64' : undefined;
 }
 
-function encoded(document: Buffer, form: Form, provider: Provider, format: Format): Encoded {
+function encodeAs(document: Buffer, form: Form, provider: Provider, format: Format): Encoded {
   const content = inForm(document, form);
   // most providers count bytes, and there are never fewer bytes than characters
   const counted = provider.counts === 'base64' ? 4 * Math.ceil(content.length / 3) : content.length;
@@ -61,7 +61,7 @@ function nameOf(document: Buffer, format: Format): string {
 /** Encodes base64 without line breaks, not even at the end: cloud-init's maybe_b64decode accepts nothing else. */
 function inForm(document: Buffer, form: Form): Buffer {
   if (form === 'plain') return document;
-  const packed = squeezed(document);
+  const packed = compressFully(document);
   return form === 'gzip' ? packed : Buffer.from(packed.toString('base64'), 'latin1');
 }
 
@@ -73,7 +73,7 @@ export const COMPRESS = ['auto', 'gzip', 'none'] as const;
 export type Compress = (typeof COMPRESS)[number];
 
 /** Offset of the byte for the operating system (RFC 1952 section 2.3), and its value for an unknown one. */
-const SYSTEM_AT = 9;
+const SYSTEM_OFFSET = 9;
 const UNKNOWN = 255;
 
 /**
@@ -83,9 +83,9 @@ const UNKNOWN = 255;
 const MEM_LEVELS = [3, 4, 5, 6, 7, 8, 9] as const;
 
 /** Compresses with gzip as much as zlib can. The result depends only on the content and the zlib version. */
-export function squeezed(content: Buffer): Buffer {
+export function compressFully(content: Buffer): Buffer {
   const all = MEM_LEVELS.map((memLevel) => gzipSync(content, { level: 9, memLevel }));
   const packed = all.reduce((best, next) => (next.length < best.length ? next : best));
-  packed[SYSTEM_AT] = UNKNOWN;
+  packed[SYSTEM_OFFSET] = UNKNOWN;
   return packed;
 }

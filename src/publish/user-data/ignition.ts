@@ -3,7 +3,7 @@ import type { NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
 import { inPlacingOrder } from '../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../render/layout.ts';
 import type { Json } from '../../util/json.ts';
-import { squeezed } from './encode.ts';
+import { compressFully } from './encode.ts';
 import {
   FIRST_BOOT_DIR,
   FIRST_BOOT_SERVICE,
@@ -45,7 +45,7 @@ interface IgnitionInput {
 export function ignitionConfig(input: IgnitionInput): Buffer {
   const config = document({}, contentsOf(input));
   if (!input.compress) return config;
-  return document({ config: { replace: { source: base64Url(squeezed(config)), compression: 'gzip' } } }, {});
+  return document({ config: { replace: { source: base64Url(compressFully(config)), compression: 'gzip' } } }, {});
 }
 
 function document(ignition: object, contents: IgnitionContents | object): Buffer {
@@ -114,16 +114,16 @@ function firstBootContents(files: readonly FirstBootFile[], hostname: string | u
 
 /** Modes are decimal. The user must exist on the machine; the default is root. */
 function directoryEntry({ path, mode, owner }: NodeDirectory): Entry {
-  return { path, mode, ...owned(owner) };
+  return { path, mode, ...parseOwner(owner) };
 }
 
 /** Without `overwrite`, a machine does not boot if its image already contains the file (internal/exec/stages/files). */
 function fileEntry({ path, content, mode }: RecordFile, owner = ROOT): Entry {
   const common = { path, overwrite: true, mode, contents: { source: dataUrl(content) } };
-  return owner === ROOT ? common : { ...common, ...owned(owner) };
+  return owner === ROOT ? common : { ...common, ...parseOwner(owner) };
 }
 
-function owned(owner: string): Entry {
+function parseOwner(owner: string): Entry {
   const [user = '', group = ''] = owner.split(':');
   if (isNumber(user)) return { user: { id: Number(user) }, group: { id: Number(group) } };
   return { user: { name: user }, group: { name: group } };

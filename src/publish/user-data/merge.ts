@@ -152,7 +152,7 @@ const PLAIN = /^[\t\n\x20-\x7e]*$/;
  * collects all cloud-configs before it applies any of them.
  */
 export function mimeDocument(parts: readonly MimePart[]): string {
-  const bodies = parts.map((part) => ({ ...part, ...encoded(part.content) }));
+  const bodies = parts.map((part) => ({ ...part, ...encodePart(part.content) }));
   let boundary = 'bootstrap';
   for (let i = 1; bodies.some(({ body }) => body.includes(`--${boundary}`)); i++) boundary = `bootstrap-${i}`;
   const lines = ['MIME-Version: 1.0', `Content-Type: multipart/mixed; boundary="${boundary}"`, ''];
@@ -188,7 +188,7 @@ export function withParts(
   ]);
 }
 
-function encoded(content: string): { readonly encoding: string; readonly body: string } {
+function encodePart(content: string): { readonly encoding: string; readonly body: string } {
   if (PLAIN.test(content)) return { encoding: '7bit', body: content };
   const lines =
     Buffer.from(content)

@@ -5,7 +5,7 @@ import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../node
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { packEntries, type TarEntry } from '../../util/tar.ts';
-import { squeezed } from './encode.ts';
+import { compressFully } from './encode.ts';
 import { BY, type Machine, type Secrets, withoutSecrets } from './seal.ts';
 
 /** The files of one machine in a single file that a POSIX shell with coreutils can unpack (templates/user-data/install.sh). */
@@ -37,7 +37,7 @@ export function packPayload(bundle: NodeFiles): Payload {
   const bytes = files.flatMap(({ segments }) => segments.map((segment) => segment.bytes));
   const hash = createHash('sha256').update(head);
   for (const { file } of files) hash.update(file.content);
-  return { content: squeezed(Buffer.concat([head, ...bytes])), sha256: hash.digest('hex') };
+  return { content: compressFully(Buffer.concat([head, ...bytes])), sha256: hash.digest('hex') };
 }
 
 function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {
@@ -66,7 +66,7 @@ function segmentsOf(content: Buffer): readonly Segment[] {
   let end = 0;
   for (const match of text.matchAll(CANDIDATES)) {
     const segment = readPem('pem', match[0]) ?? readPem('data', Buffer.from(match[0], 'base64').toString('latin1'));
-    if (!segment || restored(segment) !== match[0]) continue;
+    if (!segment || restoreSegment(segment) !== match[0]) continue;
     segments.push(...plain(text.slice(end, match.index)), segment);
     end = match.index + match[0].length;
   }
@@ -85,7 +85,7 @@ function readPem(kind: 'pem' | 'data', text: string): Segment | undefined {
 }
 
 /** Restores a segment like the node does: lines of 64 characters (RFC 7468 section 2). */
-function restored({ kind, label, bytes }: Segment): string {
+function restoreSegment({ kind, label, bytes }: Segment): string {
   const lines = bytes.toString('base64').match(/.{1,64}/g) ?? [];
   const pem = [`-----BEGIN ${label}-----`, ...lines, `-----END ${label}-----`, ''].join('\n');
   return kind === 'data' ? Buffer.from(pem, 'latin1').toString('base64') : pem;

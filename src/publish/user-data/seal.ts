@@ -7,9 +7,9 @@ import type { RecordFile } from './payload.ts';
 
 /** The defaults of `openssl enc -pbkdf2` (OpenSSL apps/enc.c): iterations, and bytes of salt, key and IV. */
 const ROUNDS = 10_000;
-const SALT = 8;
-const KEY = 32;
-const IV = 16;
+const SALT_BYTES = 8;
+const KEY_BYTES = 32;
+const IV_BYTES = 16;
 
 /** The key of an encrypted payload: one line of base64url, 256 bits. */
 class SealKey extends Secret {
@@ -27,10 +27,10 @@ class SealKey extends Secret {
 export function seal(payload: Buffer): Sealed {
   const derived = (label: string, length: number): Buffer =>
     Buffer.from(hkdfSync('sha256', payload, '', `bootstrap user-data ${label}`, length));
-  const key = derived('key', KEY).toString('base64url');
-  const salt = derived('salt', SALT);
-  const stretched = pbkdf2Sync(key, salt, ROUNDS, KEY + IV, 'sha256');
-  const cipher = createCipheriv('aes-256-cbc', stretched.subarray(0, KEY), stretched.subarray(KEY));
+  const key = derived('key', KEY_BYTES).toString('base64url');
+  const salt = derived('salt', SALT_BYTES);
+  const stretched = pbkdf2Sync(key, salt, ROUNDS, KEY_BYTES + IV_BYTES, 'sha256');
+  const cipher = createCipheriv('aes-256-cbc', stretched.subarray(0, KEY_BYTES), stretched.subarray(KEY_BYTES));
   const content = Buffer.concat([Buffer.from('Salted__'), salt, cipher.update(payload), cipher.final()]);
   return { content, sha256: createHash('sha256').update(content).digest('hex'), key: new SealKey(key) };
 }

@@ -1,6 +1,6 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
-import { FIRST, openOfflineBundle } from '../../offline/bundle.ts';
+import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';
 import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
@@ -127,7 +127,7 @@ function machineOf(cluster: Cluster, node: ClusterNode, bundle: NodeFiles, isGro
     etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
     prepare: prepareArguments(cluster, node, refusesSwap(node)).join(' '),
     offline: cluster.bundle?.url
-      ? { bundle: cluster.bundle.url, sums: sha256(openOfflineBundle(cluster.bundle.file).read(FIRST)) }
+      ? { bundle: cluster.bundle.url, sums: sha256(openOfflineBundle(cluster.bundle.file).read(CHECKSUMS_FILE)) }
       : undefined,
   };
 }

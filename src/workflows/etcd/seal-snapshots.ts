@@ -8,7 +8,7 @@ import { encrypting, isAgeFile } from '../../pki/age/stream.ts';
 import { SEALED } from '../../pki/store.ts';
 import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
-import { unforeseen } from '../../util/file-error.ts';
+import { convertFileError } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { PIECE_SECONDS, SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
 
@@ -63,7 +63,7 @@ export async function sealSnapshots(
       }
       if (target !== file) await removeFiles([file]);
     } catch (cause) {
-      const error = unforeseen(cause);
+      const error = convertFileError(cause);
       if (!(error instanceof BootstrapError)) throw error;
       failed.push(errorAt(undefined, error.message, error.hint));
     }

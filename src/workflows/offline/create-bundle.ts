@@ -15,7 +15,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { runProgram } from '../../machines/run-program.ts';
-import { blobPath, blobsOf, type Descriptor, FIRST, IMAGE_NAME } from '../../offline/bundle.ts';
+import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
@@ -142,8 +142,8 @@ async function pack(run: Run, dir: string, out: string, packageDir: string, blob
     ...others.map((path) => [sha256(readFileSync(join(dir, path))), path]),
     ...blobs.map((path) => [basename(path), path]),
   ];
-  writeFileSync(join(dir, FIRST), sums.map(([sum, path]) => `${sum}  ${path}\n`).join(''));
-  writeFileSync(join(dir, 'files'), [FIRST, ...sums.map(([, path]) => path)].join('\n'));
+  writeFileSync(join(dir, CHECKSUMS_FILE), sums.map(([sum, path]) => `${sum}  ${path}\n`).join(''));
+  writeFileSync(join(dir, 'files'), [CHECKSUMS_FILE, ...sums.map(([, path]) => path)].join('\n'));
   const file = join(dir, 'new');
   await tar(run, ['--format', 'ustar', '-cf', file, '-C', dir, '-T', join(dir, 'files')]);
   renameSync(file, out);

@@ -822,7 +822,7 @@ const onNodeWith = (shell: string) => () => {
   test('a script that arrives slowly is separated from the payload after it', async () => {
     const box = newBox();
     const { spawn } = await import('node:child_process');
-    const { scriptRun } = await import('../../../src/machines/node-script.ts');
+    const { scriptCommand: scriptRun } = await import('../../../src/machines/node-script.ts');
     const { argv, input } = scriptRun(NODE_SCRIPT.forVerb('read'), 'read', [], Buffer.from('/etc/hosts\n'));
     box.write('/etc/hosts', 'localhost\n');
     const child = spawn(shell, argv.slice(1), { env: { ...process.env, BOOTSTRAP_NODE_ROOT: box.root } });
@@ -839,7 +839,7 @@ const onNodeWith = (shell: string) => () => {
 
   test('a truncated script does nothing and returns an error status', async () => {
     const box = newBox();
-    const { scriptRun } = await import('../../../src/machines/node-script.ts');
+    const { scriptCommand: scriptRun } = await import('../../../src/machines/node-script.ts');
     const { argv, input } = scriptRun(NODE_SCRIPT.forVerb('lock'), 'lock', ['token', '60', 'ann']);
     const { status } = await box.transport().run(argv, { input: input.subarray(0, input.length - 12), seconds: 5 });
     expect(status).not.toBe(0);
@@ -851,7 +851,7 @@ const onNodeWith = (shell: string) => () => {
     const agent = box.agent();
     await agent.lock(WHO);
     const { packFiles } = await import('../../../src/util/tar.ts');
-    const { scriptRun } = await import('../../../src/machines/node-script.ts');
+    const { scriptCommand: scriptRun } = await import('../../../src/machines/node-script.ts');
     const { token } = (await facts(agent)).lock ?? { token: '' };
     const index = `f\t${'0'.repeat(64)}\t600\troot:root\tnone\t/etc/a\nend\n`;
     const send = async (files: Readonly<Record<string, string>>, cut = 0) => {

@@ -7,7 +7,7 @@ import { SEALED } from '../../../pki/store.ts';
 import { type ServeMetrics, serveMetrics } from '../../../publish/serve/metrics.ts';
 import { INDEX, KEY, publishedIndex } from '../../../publish/serve/published.ts';
 import { answer, listen, type PodServer, type ServeState, startServer } from '../../../publish/serve/server.ts';
-import { loadTls, type Reading, watchServeDirectory } from '../../../publish/serve/snapshot.ts';
+import { type DirectoryWatcher, loadTls, watchServeDirectory } from '../../../publish/serve/snapshot.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { atMostEvery, type Io, outlivingStreams, processIo } from '../../io.ts';
@@ -90,7 +90,13 @@ function onEvent(io: Io, dir: string, state: ServeState): void {
 }
 
 /** @returns a function that stops it */
-async function serveMetricsAt(io: Io, place: HostPort, metrics: ServeMetrics, reading: Reading, server: PodServer) {
+async function serveMetricsAt(
+  io: Io,
+  place: HostPort,
+  metrics: ServeMetrics,
+  reading: DirectoryWatcher,
+  server: PodServer,
+) {
   const http = createServer((request, response) => {
     if (request.url === '/metrics') {
       response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
@@ -110,7 +116,7 @@ async function serveMetricsAt(io: Io, place: HostPort, metrics: ServeMetrics, re
 }
 
 /** SIGHUP checks for new files immediately. */
-function untilStopped({ look }: Reading): Promise<void> {
+function untilStopped({ look }: DirectoryWatcher): Promise<void> {
   return new Promise((stopped) => {
     process.on('SIGHUP', look);
     for (const signal of ['SIGTERM', 'SIGINT'] as const) {
