@@ -1,5 +1,6 @@
 import { dirname, join } from 'node:path';
 import { readAsset } from '../util/assets.ts';
+import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logged } from '../util/log.ts';
 import { grouped } from '../util/text.ts';
@@ -14,30 +15,42 @@ const INCLUDE = /^\. "\$\{0%\/\*\}\/(.+)"\n/gm;
 export const readScript = (path: string): string =>
   String(readAsset(path)).replace(INCLUDE, (_, name: string) => readScript(join(dirname(path), name)));
 
+interface NodeScript {
+  /** With all verbs, as it is installed on nodes. */
+  readonly complete: Buffer;
+  /** Without comments and the parts that the verb does not need, as it is sent. */
+  forVerb(verb: string): Buffer;
+}
+
+const scripts = new Map<string, NodeScript>();
+
 /**
  * `node.sh` and its parts. A verb needs the part that defines its function, and the parts in the line `# Uses:` of each.
  * @param packageDir the package's root, which contains `templates/`
  */
-export function readNodeScript(packageDir: string) {
+export const readNodeScript = (packageDir: string): NodeScript =>
+  getOrCreate(scripts, packageDir, () => assembleNodeScript(packageDir));
+
+function assembleNodeScript(packageDir: string): NodeScript {
   const dir = join(packageDir, 'templates', 'node');
   const text = String(readAsset(join(dir, 'node.sh')));
   const parts = new Map([...text.matchAll(INCLUDE)].map(([, name = '']) => [name, String(readAsset(join(dir, name)))]));
   const withParts = (names: { has(name: string): boolean }) =>
     text.replace(INCLUDE, (_, name: string) => (names.has(name) ? (parts.get(name) ?? '') : ''));
+  const reduceTo = (verb: string) => {
+    const definition = `\ndo_${verb.replaceAll('-', '_')}() `;
+    const needed = new Set([...parts.keys()].filter((name) => parts.get(name)?.includes(definition)));
+    // the loop also visits the parts that it adds
+    for (const name of needed) {
+      const uses = /^# Uses: (.*)/.exec(parts.get(name) ?? '')?.[1]?.split(' ') ?? [];
+      for (const used of uses) needed.add(`parts/${used}.sh`);
+    }
+    return Buffer.from(withParts(needed).replace(/^ *#.*\n/gm, ''));
+  };
+  const reduced = new Map<string, Buffer>();
   return {
-    /** With all verbs, as it is installed on nodes. */
     complete: Buffer.from(withParts(parts)),
-    /** Without comments and the parts that the verb does not need, as it is sent. */
-    forVerb(verb: string) {
-      const definition = `\ndo_${verb.replaceAll('-', '_')}() `;
-      const needed = new Set([...parts.keys()].filter((name) => parts.get(name)?.includes(definition)));
-      // the loop also visits the parts that it adds
-      for (const name of needed) {
-        const uses = /^# Uses: (.*)/.exec(parts.get(name) ?? '')?.[1]?.split(' ') ?? [];
-        for (const used of uses) needed.add(`parts/${used}.sh`);
-      }
-      return Buffer.from(withParts(needed).replace(/^ *#.*\n/gm, ''));
-    },
+    forVerb: (verb) => getOrCreate(reduced, verb, () => reduceTo(verb)),
   };
 }
 

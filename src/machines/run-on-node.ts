@@ -13,22 +13,42 @@ export interface Link {
   close(): void;
 }
 
+/** Most commands finish sooner, and a new shell costs an ssh process here, and a login shell and sudo on the node. */
+const WAIT_FOR_SHELL_MS = 150;
+
 /**
  * @param words the local command that runs a line in the login shell of the node
  * @param sudo whether commands need sudo to run as root
  */
 export function openLink(words: (line: string) => readonly string[], sudo: boolean): Link {
   const idle: Shell[] = [];
+  /** Each function wakes a command that waits for a shell. */
+  const waiting = new Set<() => void>();
+  let busy = 0;
   let isClosed = false;
+  const waitForShell = () =>
+    new Promise<void>((resolve) => {
+      const wake = () => {
+        clearTimeout(timer);
+        waiting.delete(wake);
+        resolve();
+      };
+      const timer = setTimeout(wake, WAIT_FOR_SHELL_MS);
+      waiting.add(wake);
+    });
   return {
     async run(request, ending = request.signal) {
+      if (busy && !idle.length) await waitForShell();
       for (;;) {
         const used = idle.pop();
         const shell = used ?? openShell(words, sudo);
+        busy++;
         const ran = await shell.run(request);
+        busy--;
         // a command that was terminated may have left processes that still write
         if (ran.status !== undefined && ran.status < 124 && !isClosed && !ending.aborted) idle.push(shell);
         else shell.close();
+        [...waiting][0]?.();
         // otherwise the shell has exited while it was idle
         if (!used || ran.began || ending.aborted) return ran;
       }

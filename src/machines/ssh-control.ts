@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { scaled } from '../util/timeouts.ts';
 
-/** Messages of a control socket (OpenSSH, PROTOCOL.mux). Sending them takes a millisecond, `ssh -O` twenty times as long. */
+/** Messages of a control socket (OpenSSH, PROTOCOL.mux). With `ssh -O` instead, `status` needs a quarter more CPU time. */
 const MUX = { hello: 1, version: 4, terminate: 0x10000005, forward: 0x10000006, ok: 0x80000001 } as const;
 const LOCAL_FORWARD = 1;
 /** Instead of a port number: the address is the path of a socket. */

@@ -189,6 +189,8 @@ export function isWithin(path: string, dir: string): boolean {
 
 /** Removes `..`, duplicate slashes and a trailing slash from a path. */
 export function normalPath(path: string): string {
+  // most paths are normal already, and each is compared with every mount
+  if (/^(?:\/[^/.][^/]*)+$/.test(path)) return path;
   return normalize(path).replace(/(?<=.)\/$/, '');
 }
 
