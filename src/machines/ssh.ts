@@ -1,6 +1,7 @@
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { rm } from 'node:fs/promises';
+import { existsSync, readFileSync, unlink, writeFileSync } from 'node:fs';
+import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import type { ClusterNode, SshSettings } from '../config/cluster.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
@@ -98,7 +99,7 @@ export class SshTransport implements Transport {
 
   async forward(address: string, port: number): Promise<Reach> {
     const connection = await this.#connected();
-    if (await connection.isAlive()) return { path: await connection.forward(address, port) };
+    if (await connection.isWatchedAlive()) return { path: await connection.forward(address, port) };
     this.#forget(connection);
     const another = await this.#connected();
     return { path: await another.forward(address, port) };
@@ -198,7 +199,7 @@ class SshConnection {
   readonly #dir: string;
   readonly #forwards = new Map<string, Promise<string>>();
   #forwarding = false;
-  #knocking: Promise<boolean> | undefined;
+  #watch: Socket | undefined;
   /** Run commands through this connection, or through separate ones. */
   links = this.#links(false);
 
@@ -233,6 +234,8 @@ class SshConnection {
     const answer = parseRootCheck(ran.stdout.toString('utf8'), mark, party);
     if (answer) {
       this.links = this.#links(answer.sudo);
+      this.#watch = connect(this.#paths.control).on('error', () => {});
+      this.#watch.resume().unref();
       return;
     }
     if (late.aborted) throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`);
@@ -249,12 +252,17 @@ class SshConnection {
     };
   }
 
-  /** Whether its process still listens. Concurrent callers share one check. */
+  /** Whether its process still listens. */
   isAlive(): Promise<boolean> {
-    this.#knocking ??= tryConnect(this.#paths.control, 'connect').finally(() => {
-      this.#knocking = undefined;
-    });
-    return this.#knocking;
+    return tryConnect(this.#paths.control, 'connect');
+  }
+
+  /** A cheaper `isAlive` for each request: whether the process has kept our connection to its control socket open. */
+  async isWatchedAlive(): Promise<boolean> {
+    // lets the event loop notice an exit that happened while it was blocked
+    await setImmediate();
+    await setImmediate();
+    return this.#watch?.readable === true || this.isAlive();
   }
 
   /** Whether it was closed because the node did not respond to keepalive messages. */
@@ -302,11 +310,12 @@ class SshConnection {
   /** Closes the connection and all forwarded ports. Never throws. */
   async exit(): Promise<void> {
     for (const link of Object.values(this.links)) link.close();
+    this.#watch?.destroy();
     await stopSsh(this.#paths.control).catch(() => {});
     const sockets = await Promise.allSettled(this.#forwards.values());
     const files = sockets.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : []));
     for (const file of [this.#paths.control, this.#paths.log, ...files])
-      await rm(file, { force: true }).catch(() => {});
+      await new Promise((removed) => unlink(file, removed));
   }
 
   /** Closes it synchronously; files in the directory are not removed. */

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { HELP } from '../../generated/help.ts';
 import { hasAsset } from '../../util/assets.ts';
 import { endOnClosedStreams } from '../io.ts';
-import { cacheName, delayOptimizer, loadScript } from './load-program.ts';
+import { cacheName, tuneV8, loadScript } from './load-program.ts';
 
 const argv = process.argv.slice(2);
 const help = readyHelp();
@@ -11,7 +11,7 @@ if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
   if (hasAsset(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
-    delayOptimizer();
+    tuneV8();
     void program.main(argv);
   } else {
     process.stderr.write(

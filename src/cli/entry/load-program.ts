@@ -56,14 +56,18 @@ export function cacheName(): string {
   return `main-${process.version}-${process.arch}-${size}-${Math.round(mtimeMs)}.cache`;
 }
 
+/** Modules that all commands with connections load later. */
+const PRELOADED = ['node:child_process', 'node:http', 'node:tls', 'node:perf_hooks'];
+
 /**
- * Makes V8 optimize only functions that run for a long time. In Node.js 20, its threads otherwise spend an eighth of the CPU time of a
- * command on code that is finished before they are; later versions do not have this flag. Call it after `loadScript`, because V8 rejects a
- * code cache that was created with other flags.
+ * Tunes the V8 of Node.js 20 for short runs; later versions have other flags. By default, it spends an eighth of the CPU time of a command on
+ * optimizing code that has already finished, and it enlarges the heap in many small steps. Call this after `loadScript`: with changed
+ * flags, V8 rejects code caches, also those of Node's own modules.
  */
-export function delayOptimizer(): void {
-  if (process.versions.v8.startsWith('11.3.'))
-    process.getBuiltinModule('node:v8').setFlagsFromString('--interrupt-budget=2000000');
+export function tuneV8(): void {
+  if (!process.versions.v8.startsWith('11.3.')) return;
+  for (const id of PRELOADED) process.getBuiltinModule(id);
+  process.getBuiltinModule('node:v8').setFlagsFromString('--interrupt-budget=2000000 --semi-space-growth-factor=16');
 }
 
 function readIfThere(file: string): Buffer | undefined {
