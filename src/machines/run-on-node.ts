@@ -6,6 +6,10 @@ import type { RunOptions } from './transport.ts';
 
 /** How to run commands on a node, and the shells that wait there for the next one. */
 export interface Link {
+  /** Whether all its shells are in use, so that `run` would open another one. */
+  isBusy(): boolean;
+  /** Waits for a short time, or until a command has finished. */
+  waitForShell(): Promise<void>;
   /** @param ending aborted when the command is about to be terminated, together with its shell */
   run(request: ShellRequest, ending?: AbortSignal): Promise<ShellResult>;
   /** Runs a command synchronously, for the end of this process. */
@@ -19,26 +23,27 @@ const WAIT_FOR_SHELL_MS = 150;
 /**
  * @param words the local command that runs a line in the login shell of the node
  * @param sudo whether commands need sudo to run as root
+ * @param first a shell that is already open
  */
-export function openLink(words: (line: string) => readonly string[], sudo: boolean): Link {
-  const idle: Shell[] = [];
+export function openLink(words: (line: string) => readonly string[], sudo: boolean, first?: Shell): Link {
+  const idle = first ? [first] : [];
   /** Each function wakes a command that waits for a shell. */
   const waiting = new Set<() => void>();
   let busy = 0;
   let isClosed = false;
-  const waitForShell = () =>
-    new Promise<void>((resolve) => {
-      const wake = () => {
-        clearTimeout(timer);
-        waiting.delete(wake);
-        resolve();
-      };
-      const timer = setTimeout(wake, WAIT_FOR_SHELL_MS);
-      waiting.add(wake);
-    });
   return {
+    isBusy: () => busy > 0 && !idle.length,
+    waitForShell: () =>
+      new Promise((resolve) => {
+        const wake = () => {
+          clearTimeout(timer);
+          waiting.delete(wake);
+          resolve();
+        };
+        const timer = setTimeout(wake, WAIT_FOR_SHELL_MS);
+        waiting.add(wake);
+      }),
     async run(request, ending = request.signal) {
-      if (busy && !idle.length) await waitForShell();
       for (;;) {
         const used = idle.pop();
         const shell = used ?? openShell(words, sudo);
@@ -84,6 +89,7 @@ export async function runOn(
   argv: readonly string[],
   options: RunOptions,
 ): Promise<ShellResult | undefined> {
+  if (link.isBusy()) await link.waitForShell();
   const { input, signal, maxBytes = MEBIBYTE } = options;
   const seconds = scaled(options.seconds);
   const silent = AbortSignal.timeout((seconds + scaled(GRACE_SECONDS)) * 1000);
@@ -155,16 +161,21 @@ export interface RemoteMachine {
 
 /**
  * Detects how to run commands as root. With a prefix instead of the real root directory (tests), root is not needed.
- * LC_ALL=C makes the messages of sudo parseable.
+ * LC_ALL=C makes the messages of sudo parseable. Arguments after the mark are a command, which then runs as root.
  */
 const ROOT_CHECK = [
   'if [ "$(id -u)" = 0 ] || [ -n "${BOOTSTRAP_NODE_ROOT-}" ]; then w=root t=',
   'else t=$(LC_ALL=C sudo -n -- sh -c : 2>&1) && w=sudo || w=no; fi',
   'printf "%s\\n" "$1" "$w" "$(id -un)" "$t"',
+  'shift; case $#$w in 0*) ;; *root) exec "$@" ;; *sudo) exec sudo -n -- "$@" ;; esac',
 ].join('; ');
 
 /** The first command to run on a node. */
-export const rootCheckCommand = (mark: string): string => shellLine(['sh', '-c', ROOT_CHECK, 'sh', mark], false);
+export const rootCheckCommand = (mark: string, next: readonly string[] = []): string =>
+  shellLine(['sh', '-c', ROOT_CHECK, 'sh', mark, ...next], false);
+
+/** Matches its output if commands can run as root. */
+export const rootCheckPassed = (mark: string): RegExp => new RegExp(`${mark}\\n(?:root|sudo)\\n`);
 
 /**
  * Parses its output: whether sudo is needed.

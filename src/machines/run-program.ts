@@ -1,5 +1,4 @@
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
-import { once } from 'node:events';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
@@ -77,17 +76,32 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
   return { status: ended.exitCode, ...output() };
 }
 
-/** Like `runProgram`, for the logins that nearly every command starts with: loading zx would take 20 ms of CPU time. */
-export async function runLogin(words: readonly string[], signal: AbortSignal): Promise<ProgramResult> {
+/** After this time, a forced command (sshd_config) may be waiting for the end of its input. */
+const OPEN_INPUT_MS = 3000;
+
+/**
+ * Runs ssh until it exits, or until its output shows that it has logged in. It then keeps running with its input open, unless that took long.
+ * @param signal terminates it until then
+ */
+export async function runLogin(words: readonly string[], loggedIn: RegExp, signal: AbortSignal) {
   // the shell reports a missing program
   const child = startProgram([SHELL, '-c', 'exec "$@"', SHELL, ...words]);
   const terminate = () => terminateGroup(child.pid);
   const output = collectOutput(child, MEBIBYTE, terminate);
-  child.stdin.end();
+  const timer = setTimeout(() => child.stdin.end(), OPEN_INPUT_MS);
   if (signal.aborted) terminate();
   signal.addEventListener('abort', terminate);
-  await once(child, 'close').finally(() => signal.removeEventListener('abort', terminate));
-  return { status: child.exitCode, ...output() };
+  try {
+    const isRunning = await new Promise<boolean>((resolve, reject) => {
+      child.stdout.on('data', () => loggedIn.test(String(output().stdout)) && resolve(true));
+      child.once('close', () => resolve(false)).once('error', reject);
+    });
+    return { status: child.exitCode, ...output(), running: isRunning ? child : undefined };
+  } finally {
+    clearTimeout(timer);
+    signal.removeEventListener('abort', terminate);
+    for (const stream of [child.stdout, child.stderr]) stream.removeAllListeners('data');
+  }
 }
 
 /** @returns a function that returns the output so far */

@@ -1,3 +1,4 @@
+import type { ChildProcessWithoutNullStreams } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import { posixQuoted } from '../util/posix-quote.ts';
@@ -69,7 +70,14 @@ export interface Shell {
  */
 export function openShell(words: (line: string) => readonly string[], sudo: boolean): Shell {
   const key = newMark();
-  const child = startProgram(words(shellLine(['sh', '-c', LOOP, 'sh', key], sudo)));
+  return attachShell(startProgram(words(shellLine(shellCommand(key), sudo))), key);
+}
+
+/** The command that is the shell on the node. @param key a `newMark` */
+export const shellCommand = (key: string): readonly string[] => ['sh', '-c', LOOP, 'sh', key];
+
+/** Uses a local process that runs `shellCommand` on a node. */
+export function attachShell(child: ChildProcessWithoutNullStreams, key: string): Shell {
   const { stdin, stdout, stderr } = child;
   let localStatus: number | null | undefined;
   let onEnd = () => {};

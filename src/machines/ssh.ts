@@ -7,9 +7,16 @@ import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
 import { withoutNodeName } from '../util/wait.ts';
-import { openLink, parseRootCheck, type RemoteMachine, rootCheckCommand, runOn } from './run-on-node.ts';
+import {
+  openLink,
+  parseRootCheck,
+  type RemoteMachine,
+  rootCheckCommand,
+  rootCheckPassed,
+  runOn,
+} from './run-on-node.ts';
 import { runLogin, spawnNow } from './run-program.ts';
-import { newMark, type ShellResult } from './shell.ts';
+import { attachShell, newMark, type Shell, type ShellResult, shellCommand } from './shell.ts';
 import {
   directSshCommand,
   exitSshCommand,
@@ -225,15 +232,19 @@ class SshConnection {
 
   async #login(closing: AbortSignal): Promise<void> {
     const [party, ssh] = [this.#party, this.#ssh];
-    const mark = newMark();
+    const [mark, key] = [newMark(), newMark()];
     const seconds = scaled(LOGIN_SECONDS);
     const late = AbortSignal.timeout(seconds * 1000);
     const signal = AbortSignal.any([late, closing]);
-    const ran = await runLogin(masterSshCommand(ssh, this.#paths, rootCheckCommand(mark)), signal);
+    // the process that logs in becomes the first shell
+    const command = masterSshCommand(ssh, this.#paths, rootCheckCommand(mark, shellCommand(key)));
+    const ran = await runLogin(command, rootCheckPassed(mark), signal);
+    const shell = ran.running && attachShell(ran.running, key);
+    if (closing.aborted) shell?.close();
     closing.throwIfAborted();
     const answer = parseRootCheck(ran.stdout.toString('utf8'), mark, party);
     if (answer) {
-      this.links = this.#links(answer.sudo);
+      this.links = this.#links(answer.sudo, shell);
       this.#watch = connect(this.#paths.control).on('error', () => {});
       this.#watch.resume().unref();
       return;
@@ -245,9 +256,9 @@ class SshConnection {
     throw unreachable(party, `${party.target} allows logging in, but not running commands: ${why}`);
   }
 
-  #links(sudo: boolean) {
+  #links(sudo: boolean, first?: Shell) {
     return {
-      shared: openLink((line) => sharedSshCommand(this.#paths, this.#ssh, line), sudo),
+      shared: openLink((line) => sharedSshCommand(this.#paths, this.#ssh, line), sudo, first),
       direct: openLink((line) => directSshCommand(this.#ssh, this.#paths, line), sudo),
     };
   }

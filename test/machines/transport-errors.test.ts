@@ -105,6 +105,12 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     expect(message).toMatch(/allows logging in, but not running commands: This account is currently not available\.$/);
   });
 
+  test('an account with a forced command that reads its input', { tags: ['slow'] }, async () => {
+    const sshd = await sshdFor({ config: ['ForceCommand cat; echo "Only file transfers are allowed."; exit 1'] });
+    const { message } = await told(ran(transportTo(sshd), ['true']));
+    expect(message).toMatch(/allows logging in, but not running commands: Only file transfers are allowed\.$/);
+  });
+
   test.each([
     [
       'wants a password',

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { HELP } from '../../generated/help.ts';
 import { hasAsset } from '../../util/assets.ts';
 import { endOnClosedStreams } from '../io.ts';
-import { cacheName, tuneV8, loadScript } from './load-program.ts';
+import { cacheName, loadScript, tuneV8 } from './load-program.ts';
 
 const argv = process.argv.slice(2);
 const help = readyHelp();
