@@ -180,7 +180,7 @@ function writtenPod(
   // a secret manifest must not be shown by listing its flags
   if (!old || change.sensitive) return { pod, kind: 'restart', why: ['its manifest changes'] };
   const [before, after] = [readManifest(old), readManifest(file.content)];
-  // the kubelet terminates a pod whose manifest it cannot parse (measured, kubelet-static-pods.md)
+  // the kubelet terminates a pod whose manifest it cannot parse (measured)
   if (!before) return { pod, kind: 'start', why: ['its manifest could not be read'] };
   return { pod, kind: 'restart', why: after ? manifestReasons(pod, before, after, changes) : ['its manifest changes'] };
 }

@@ -122,7 +122,7 @@ export interface DuplicatePod {
   readonly path: string;
   readonly pod: string;
   readonly ours: string;
-  /** The kubelet runs the pod of the file whose name sorts last (measured, kubelet-static-pods.md). */
+  /** The kubelet runs the pod of the file whose name sorts last (measured). */
   readonly wins: boolean;
 }
 

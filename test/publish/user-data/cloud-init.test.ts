@@ -333,7 +333,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
     const secrets = { kind: 'fetch', url: 'https://example.com/' } as const;
     const { document, upload } = await userData({ secrets, compress: 'none' });
     if (!upload) throw new Error('nothing to upload');
-    // the servers are in test/deliver/user-data/fetch.test.ts
+    // the servers are in fetch.test.ts
     const path = join(emptyDir(), 'uploaded');
     writeFileSync(path, upload.sealed.content);
     const text = document.content.toString().replace(upload.url, `file://${path}`);
