@@ -184,7 +184,7 @@ export interface ContainerLogsOptions {
   readonly after?: readonly ContainerLog[];
 }
 
-export interface ActivateOptions {
+interface ActivateOptions {
   readonly kubelet: KubeletAction;
   /** Do not restart the kubelet yet. The revision can be committed only after activating it again without this option. */
   readonly later?: boolean;

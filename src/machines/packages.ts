@@ -5,7 +5,7 @@ import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } 
 import { STOPPING_SECONDS } from './open-agent.ts';
 import type { Transport } from './transport.ts';
 
-export type Program = 'kubelet' | 'containerd';
+type Program = 'kubelet' | 'containerd';
 const PROGRAMS: readonly Program[] = ['containerd', 'kubelet'];
 
 /** Manages the packages of a node. Each call runs `templates/node/packages.sh` there. Throws BootstrapError. */
