@@ -124,6 +124,7 @@ export function buildCluster(
     etcd: buildEtcd(at(spec, ['etcd'])),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
+    extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
     registryMirrors: { ...checked<Readonly<Record<string, string>>>(at(spec, ['registryMirrors'])) },
     packages: buildPackages(at(spec, ['packages']), contents.packages),
     checksKubelets: [common, ...nodes].every(({ kubelet }) => kubelet.serverCertificates),

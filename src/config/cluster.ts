@@ -40,6 +40,8 @@ export interface Cluster {
   readonly encryption: readonly EncryptionSettings[];
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
+  /** Images that no manifest shows. */
+  readonly extraImages: readonly string[];
   /** Registry → repository from which containerd pulls its images instead. */
   readonly registryMirrors: Readonly<Record<string, string>>;
   /** Images and packages for machines without internet access; a file from `bundle create`. */

@@ -76,18 +76,22 @@ export function withFields(list: List, file: ClusterFileText, index: number, fie
 /** Fields of the spec that commands change; undefined changes nothing. */
 export interface SpecFields {
   readonly imageRepository?: string | undefined;
-  readonly registryMirrors?: Readonly<Record<string, string>> | undefined;
+  readonly extraImages?: readonly string[] | undefined;
+  /** Entries to set; the others are kept. */
+  readonly registryMirrors?: Readonly<Record<string, string>>;
   readonly kubernetesVersion?: string | undefined;
   /** Fields of `upgrade` to change; undefined removes the field. */
   readonly upgrade?: Readonly<Partial<Record<'from' | 'since' | 'finished', string | undefined>>>;
 }
 
 /** Changes fields of the spec in the text of the cluster file. */
-export function withSpec(file: ClusterFileText, { upgrade = {}, ...fields }: SpecFields): string {
+export function withSpec(file: ClusterFileText, { upgrade = {}, registryMirrors = {}, ...fields }: SpecFields): string {
   const given = Object.entries(fields).filter(([, value]) => value !== undefined);
   return edited(file, [
     ...given.map(([key, value]): Edit => [['spec', key], value]),
-    ...Object.entries(upgrade).map(([key, value]): Edit => [['spec', 'upgrade', key], value]),
+    ...Object.entries({ upgrade, registryMirrors }).flatMap(([field, entries]) =>
+      Object.entries(entries).map(([key, value]): Edit => [['spec', field, key], value]),
+    ),
   ]);
 }
 

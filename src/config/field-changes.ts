@@ -167,6 +167,7 @@ export const FIELD_CHANGES = {
       ],
     },
   },
+  'spec.extraImages': { restarts: [], note: 'copied to the nodes if a bundle contains them' },
   'spec.registryMirrors': { restarts: [], note: 'applies to images that are pulled afterwards' },
   'spec.imageRepository': { restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'] },
 

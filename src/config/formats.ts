@@ -1,5 +1,6 @@
 import { isAddress, parseCidrList, parseEndpoint } from '../kubernetes/addresses.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
+import { isImageReference } from '../kubernetes/image-references.ts';
 import { isDnsLabel, isDnsName, isHostname, isLabelValue, isObjectName, isQualifiedName } from '../kubernetes/names.ts';
 import { isQuantity } from '../kubernetes/quantity.ts';
 import { parseVersion } from '../kubernetes/version.ts';
@@ -14,11 +15,11 @@ const fitting =
     fits(text) ? undefined : `${quote(text)} is not ${what}`;
 const matching = (pattern: RegExp, what: string): FormatCheck => fitting((text) => pattern.test(text), what);
 
-function checkPath(text: string): string | undefined {
+function checkPath(text: string, checked = text): string | undefined {
   if (!text.startsWith('/')) return `${quote(text)} is not an absolute path`;
   if (text.split('/').some((part) => part === '..' || part === '.'))
     return `${quote(text)} must not contain "." or ".." segments`;
-  if (/[\p{Cc}:]/u.test(text)) return `${quote(text)} contains a colon or a control character`;
+  if (/[\p{Cc}:]/u.test(checked)) return `${quote(text)} contains a colon or a control character`;
   if (text.length > 4096) return 'is longer than 4096 characters';
   return undefined;
 }
@@ -100,6 +101,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?(:[0-9]{1,5})?(\/[a-z0-9]+([._-]+[a-z0-9]+)*)*$/,
     'an image repository such as registry.k8s.io or registry.example.com:5000/mirror',
   ),
+  image: fitting(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
   'image-tag': matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag'),
   registry: matching(/^[a-z0-9][a-z0-9.-]*(?::[0-9]{1,5})?$/, 'a registry such as docker.io'),
   interface: matching(/^[A-Za-z0-9][A-Za-z0-9._:@-]{0,14}$/, 'the name of a network interface'),
@@ -145,7 +147,9 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   // the scripts of the first boot pass it to curl or tar
   'bundle-url': matching(/^(?:https?:\/)?\/[\w.:[\]~%/+@-]+$/, 'an http(s) URL, or an absolute path on the machine'),
   'package-version': matching(/^[0-9][A-Za-z0-9.+~-]*$/, 'a package version or its beginning'),
-  path: checkPath,
+  path: (text) => checkPath(text),
+  // containerd's directory for a registry with a port
+  'file-path': (text) => checkPath(text, text.replace(/(?<=^\/etc\/containerd\/certs\.d\/[^/:]+):(?=\d+\/)/, '')),
   quantity: fitting((text) => isQuantity(text) && !text.startsWith('-'), 'a quantity such as 250m or 512Mi'),
   // the API server also accepts wildcards, but then it is unclear which resources are encrypted (docs/encryption.md)
   resource: fitting(

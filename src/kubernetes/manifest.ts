@@ -69,6 +69,16 @@ export function fullImageName(image: string): string {
 /** The registry in a complete name. */
 export const registryOf = (image: string): string => image.replace(/\/.*/, '');
 
+/** All containers below `value`. */
+export function containersIn(value: Json): readonly Json[] {
+  if (typeof value !== 'object' || value === null) return [];
+  return [
+    ...listAt(value, 'initContainers'),
+    ...listAt(value, 'containers'),
+    ...Object.values(value).flatMap(containersIn),
+  ];
+}
+
 /** The images of all containers and image volumes below `value`: in a pod, a workload, or a custom resource with a pod template. */
 export function imagesIn(value: Json | undefined): readonly string[] {
   if (isList(value)) return value.flatMap(imagesIn);

@@ -67,8 +67,8 @@ export interface NodeAgent {
   runtimePods(): Promise<RuntimePods>;
   /** Exit states of containers of these pods, latest first; empty without crictl. */
   ends(uids: readonly string[]): Promise<readonly ContainerEnd[]>;
-  /** Checks which of these images are missing. @param endpoint the socket of the runtime */
-  images(images: readonly string[], endpoint: string): Promise<NodeImages>;
+  /** Checks which of these images are missing. @param endpoint the socket of the runtime. @param mirrors that `apply` installs */
+  images(images: readonly string[], endpoint: string, mirrors?: Readonly<Record<string, string>>): Promise<NodeImages>;
   /** Makes the container runtime pull missing images. @param endpoint the socket of the runtime */
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
   /**

@@ -204,7 +204,10 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     },
     runtimePods: () => ask('runtime', (output) => parseRuntimePods(String(output))),
     ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
-    images: async (images, endpoint) => parseImages(await call('images', [endpoint], pathLines(node, images))),
+    async images(images, endpoint, mirrors = {}) {
+      const args = [endpoint, ...Object.entries(mirrors).map((entry) => entry.join('='))];
+      return parseImages(await call('images', args, pathLines(node, images)));
+    },
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
     async takeSnapshot({ read, size, sha256 }, onSent) {
       await sendInParts(read(), async (offset, part) => {

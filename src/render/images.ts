@@ -1,12 +1,14 @@
 import type { Cluster } from '../config/cluster.ts';
-import { minorFacts } from '../kubernetes/facts.ts';
+import { guessImages } from '../kubernetes/image-references.ts';
 import { fullImageName, imagesIn } from '../kubernetes/manifest.ts';
+import type { OfflineBundle } from '../offline/bundle.ts';
 import { grouped } from '../util/text.ts';
 import type { Addon } from './cluster/addons.ts';
 import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
 import type { RenderContext } from './context.ts';
 import { planCluster } from './draft-node.ts';
+import { pauseImage } from './machine-options.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
 
@@ -17,6 +19,8 @@ export interface UsedImage {
   readonly usedBy: string;
   /** The only node that needs it; undefined = any node. */
   readonly node?: string;
+  /** It only looks like an image, so it may not exist. */
+  readonly isGuessed?: boolean;
 }
 
 /** The images that the cluster file and `addons/` require, once for each use. */
@@ -36,16 +40,28 @@ export function usedImages(
     );
   });
   const objects = [...(hasApi(cluster) ? workloads(cluster, context) : []), ...addons.flatMap((each) => each.objects)];
-  return [
-    { image: `${cluster.imageRepository}/pause:${minorFacts(cluster.version.minor).pauseTag}`, usedBy: PAUSE },
+  const known = [
+    { image: pauseImage(cluster), usedBy: PAUSE },
     ...own,
     ...objects.flatMap((object) => imagesIn(object.data).map((image) => ({ image, usedBy: objectName(object) }))),
+    ...cluster.extraImages.map((image) => ({ image, usedBy: 'spec.extraImages' })),
   ];
+  const names = new Set(known.map(({ image }) => fullImageName(image)));
+  const guessed = addons
+    .flatMap((each) => each.objects)
+    .flatMap((object) =>
+      guessImages(object.data).map((image) => ({ image, usedBy: objectName(object), isGuessed: true })),
+    );
+  return [...known, ...guessed.filter(({ image }) => !names.has(fullImageName(image)))];
 }
 
-/** The full names of the images that each node needs. */
-export function imagesByNode(...cluster: Parameters<typeof usedImages>): (node: string) => readonly string[] {
-  const byNode = grouped(usedImages(...cluster).map(({ image, node }) => [node, fullImageName(image)]));
+/** The full names of the images that each node needs. Guessed ones count only if the bundle shows that they exist. */
+export function imagesByNode(
+  images: readonly UsedImage[],
+  bundle: Pick<OfflineBundle, 'images'> | undefined,
+): (node: string) => readonly string[] {
+  const existing = images.filter(({ image, isGuessed }) => !isGuessed || bundle?.images.has(fullImageName(image)));
+  const byNode = grouped(existing.map(({ image, node }) => [node, fullImageName(image)]));
   return (node) => [...new Set([...(byNode.get(undefined) ?? []), ...(byNode.get(node) ?? [])])];
 }
 

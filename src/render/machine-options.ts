@@ -23,10 +23,18 @@ export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSw
     ...(disablesSwap ? ['swap'] : []),
     ...(cgroupDriver(node) === 'cgroupfs' ? ['cgroupfs'] : []),
     ...(node.kubelet.criSocket.includes('containerd') ? [] : ['other-runtime']),
+    ...(Object.keys(cluster.registryMirrors).length ? ['mirrors'] : []),
+    ...(hasOwnPause(cluster) ? [`pause=${pauseImage(cluster)}`] : []),
     ...(packages?.permissiveSelinux ? ['permissive'] : []),
     ...(packages?.openFirewalld ? firewalld() : []),
   ];
 }
+
+export const pauseImage = ({ imageRepository, version }: Cluster): string =>
+  `${imageRepository}/pause:${minorFacts(version.minor).pauseTag}`;
+
+/** Whether containerd must not use its default, which is in registry.k8s.io. */
+export const hasOwnPause = ({ imageRepository }: Cluster): boolean => imageRepository !== 'registry.k8s.io';
 
 /** The cgroup driver that the kubelet is configured with. containerd 2 overrides it (KEP 4033). */
 export function cgroupDriver({ kubelet: { config, extraArgs } }: ClusterNode): string {

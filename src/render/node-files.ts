@@ -63,8 +63,9 @@ export function configurationFiles(
 
 /** https://github.com/containerd/containerd/blob/main/docs/hosts.md */
 function mirrorText(mirror: string): string {
-  const url = `https://${mirror.replace('/', '/v2/')}`;
-  return `[host."${url}"]\ncapabilities = ["pull", "resolve"]\noverride_path = true\n`;
+  // for a host without a path, containerd adds /v2 itself
+  const override = mirror.includes('/') ? 'override_path = true\n' : '';
+  return `[host."https://${mirror.replace('/', '/v2/')}"]\ncapabilities = ["pull", "resolve"]\n${override}`;
 }
 
 function adminKubeconfig(input: NodeInput, pki: Pki): string {

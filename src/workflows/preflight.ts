@@ -8,8 +8,10 @@ import {
   unavailableImages,
 } from '../health/preflight/checks.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
+import { fullImageName } from '../kubernetes/manifest.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openPackages } from '../machines/packages.ts';
+import type { MachineReport } from '../machines/preflight.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import { withChange } from '../operation/change.ts';
@@ -18,7 +20,7 @@ import { type Connections, refreshAll, withTransports } from '../operation/conne
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { nodeNamed } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
-import { imagesByNode } from '../render/images.ts';
+import { imagesByNode, usedImages } from '../render/images.ts';
 import { prepareArguments } from '../render/machine-options.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -83,20 +85,28 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
   const { cluster, context, addons } = loaded;
   const { signal } = run;
   return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
+    const pauseOn = new Map<string, readonly string[]>();
     const machines = [...transports].map(([name, transport]) => ({
       node: nodeNamed(cluster, name),
-      look: (questions: PreflightQuestions) => inspectMachine(transport, questions, { packageDir, signal }),
+      look: async (questions: PreflightQuestions) => {
+        const report = await inspectMachine(transport, questions, { packageDir, signal });
+        pauseOn.set(name, pauseOfRuntime(cluster, report));
+        return report;
+      },
       packages: openPackages(transport, { packageDir, signal }),
       agent: openAgent(transport, { packageDir, signal }),
     }));
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-    const images = imagesByNode(cluster, context, addons());
+    const images = imagesByNode(usedImages(cluster, context, addons()), bundle);
     const look = () =>
       run.step('checking the machines', async () => {
         const found = await runPreflight(cluster, machines, signal);
         const unavailable = async ({ node, agent }: (typeof machines)[number]) => {
           // an unreachable machine is already in `found`
-          const look = await agent.images(images(node.name), node.kubelet.criSocket).catch(() => undefined);
+          const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
+          const look = await agent
+            .images([...needed], node.kubelet.criSocket, cluster.registryMirrors)
+            .catch(() => undefined);
           return look ? unavailableImages(node.name, look, bundle) : [];
         };
         return [...found, ...(await mapConcurrent(machines, unavailable, MACHINES_AT_ONCE)).flat()];
@@ -115,6 +125,12 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
     await fixAsChange(run, request, fixable, () => run.step('fixing problems', () => Promise.all(machines.map(fixOn))));
     return look();
   });
+}
+
+/** The pause image in the configuration of containerd, unless `apply` provides it under that name or changes the configuration. */
+function pauseOfRuntime({ bundle, packages }: Cluster, { lines }: MachineReport): readonly string[] {
+  const pause = lines.get('containerd-images')?.[0]?.[1];
+  return pause && !bundle && !(packages && !lines.get('kubelet')?.[0]?.[2]) ? [fullImageName(pause)] : [];
 }
 
 /** Asks the user, and runs `fix` with the guards of every change. */

@@ -67,17 +67,16 @@ no packages for $(platform): see \`bootstrap bundle create --distribution\`"
 own_pause() {
   find_program ctr && ctr=$tool && [ -n "$(ctr_images ls -q 'labels.bootstrap==pinned' 2>/dev/null)" ] && find_containerd &&
     read_settings "$root$config" || return 0
-  pause=$(printf '%s\n' "$settings" | sed -n "s/^ *sandbox\(_image\)\{0,1\} = [\"']\(.*\)[\"']\$/\2/p" | head -n 1)
   images=$nl$(ctr_images ls -q)$nl
   case $images in *"$nl$pause$nl"*) return 0 ;; esac
   other=$(printf '%s' "$images" | grep '/pause[:@]' | head -n 1)
   [ -z "$pause$other" ] || try ctr_images tag "$other" "$pause"
 }
 
-# CONTAINERD VERSION KUBELET REPOSITORY; the repository's key on standard input. Runs in a container of a distribution: prints a tar with the
+# CONTAINERD VERSION KUBELET REPOSITORY REPO_FILE; the repository's key on standard input. Runs in a container of a distribution: prints a tar with the
 # packages of containerd (the package's name and version) and of the kubelet, and all packages that they need.
 do_collect() {
-  [ $# = 4 ] || exit 64
+  [ $# = 5 ] || exit 64
   key=$(cat)
   # it deletes downloaded packages
   rm -f /etc/apt/apt.conf.d/docker-clean
@@ -86,7 +85,7 @@ do_collect() {
     apt ca-certificates curl || fail "curl cannot be installed: $(why)"
     apt-get clean
   fi
-  (do_prepare_repository containerd "$2" "$1" '' </dev/null) || exit
+  (do_prepare_repository containerd "$2" "$1" '' "$5" </dev/null) || exit
   (printf '%s' "$key" | do_prepare_repository kubelet "$3" kubelet "$4") || exit
   dir=$bundle/packages/$(platform)
   mkdir -p -- "$dir" && cd "$dir" || exit 1

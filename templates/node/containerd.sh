@@ -22,7 +22,8 @@ find_containerd() {
   esac
 }
 
-# FILE: sets the effective settings: $cri (on, off), $runtime (of pods), its $systemd_cgroup (true, false) and $cni_dirs.
+# FILE: sets the effective settings: $cri (on, off), $runtime (of pods), its $systemd_cgroup (true, false), $cni_dirs, the image
+# $pause, and $hosts: whether it reads /etc/containerd/certs.d (yes, no), or has other settings for registries, which must be kept (other).
 read_settings() {
   if [ -f "$1" ]; then
     settings=$("$containerd" --config "$1" config dump 2>/dev/null) || return 1
@@ -38,6 +39,14 @@ read_settings() {
   # containerd 1 prints only the options that a table in the file sets
   systemd_cgroup=$(setting "runtimes.$runtime.options" SystemdCgroup | grep -x true || echo false)
   cni_dirs=$(setting cni 'bin_dirs*')
+  pause=$(printf '%s\n' "$settings" | sed -nE "s/^ *sandbox(_image)? = .(.*).$/\2/p" | head -n 1)
+  # containerd 2.2 takes its default, a list, for one directory (containerd#12636). Older settings for registries exclude config_path
+  case $(setting registry config_path | tr -d "\"'"),$settings in
+    /etc/containerd/certs.d:*cri.v1.images*) hosts=no ;;
+    /etc/containerd/certs.d[,:/]*) hosts=yes ;;
+    /* | *registry.mirrors.* | *registry.configs.*) hosts=other ;;
+    *) hosts=no ;;
+  esac
 }
 
 # TABLE KEY
@@ -53,15 +62,19 @@ cni_places() { printf '%s ' /opt/cni/bin /usr/lib/cni /usr/libexec/cni "$cni_dir
 
 # WANTED: whether the settings suit a kubelet; flannel and most other pod networks install their plugins to /opt/cni/bin.
 is_suitable() {
+  [ "${mirrors:-},$hosts" != yes,no ] && ! lacks_pause || return 1
   case $cri,$systemd_cgroup,$cni_dirs in "on,$1,"*/opt/cni/bin*) return 0 ;; esac
   return 1
 }
+
+# A pause image that the user has chosen is kept.
+lacks_pause() { case ${wanted_pause:+yes},$pause in yes,registry.k8s.io/* | yes,k8s.gcr.io/*) ;; *) false ;; esac; }
 
 # TABLE KEY VALUE: sets it in $new, below the table of the CRI plugin, and keeps everything else.
 set_toml() {
   # keep the permissions of the original in both files, because it may contain credentials
   cp -p "$new" "$new.old"
-  awk -v table="plugins.\"$plugin\".$1" -v key="$2" -v value="$3" '
+  awk -v table="plugins.\"$plugin\"${1:+.$1}" -v key="$2" -v value="$3" '
     function plain(text) { gsub(/[][ \t"\047]|#.*/, "", text); return text }
     BEGIN { old = key; sub(/s$/, "", old) }
     skips { skips = !/]/; next }
@@ -98,13 +111,13 @@ edit_settings() {
     *\[*) set_toml cni bin_dirs "[\"/opt/cni/bin\", ${cni_dirs#*\[}" ;;
     *) set_toml cni bin_dir '"/opt/cni/bin"' ;;
   esac
-  # where mirrors of registries are configured; containerd rejects it together with its older settings for them
-  case $settings in
-    *registry.mirrors* | *registry.configs* | *\ config_path\ =\ [\'\"]/*) ;;
+  case $plugin in
+    *grpc*) ! lacks_pause || set_toml '' sandbox_image "\"$wanted_pause\"" ;;
     *)
-      [ "$plugin" = io.containerd.grpc.v1.cri ] || plugin=io.containerd.cri.v1.images
-      set_toml registry config_path '"/etc/containerd/certs.d"' ;;
+      plugin=io.containerd.cri.v1.images
+      ! lacks_pause || set_toml pinned_images sandbox "\"$wanted_pause\"" ;;
   esac
+  [ "$hosts" != no ] || set_toml registry config_path '"/etc/containerd/certs.d"'
   read_settings "$new" && is_suitable "$1"
 }
 
@@ -118,7 +131,7 @@ configure_containerd() {
     mkdir -p "$root${config%/*}" 2>/dev/null
     edit_settings "$1" 2>/dev/null || {
       rm -f "$new" 2>/dev/null
-      echo "$config could not be adapted: there and in its imports, enable the CRI plugin, set SystemdCgroup = $1 for $runtime, add /opt/cni/bin to the directories for CNI plugins, then restart containerd" >&2
+      echo "$config could not be adapted: there and in its imports, enable the CRI plugin, set SystemdCgroup = $1 for $runtime, add /opt/cni/bin to the directories for CNI plugins${mirrors:+, set config_path = /etc/containerd/certs.d}${wanted_pause:+, set the sandbox image $wanted_pause}, then restart containerd" >&2
       return 1
     }
     [ ! -f "$root$config" ] || [ -f "$root$config.before-kubernetes" ] || cp -p "$root$config" "$root$config.before-kubernetes"

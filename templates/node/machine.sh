@@ -59,10 +59,11 @@ disable_swap() {
 
 # Makes a machine ready for pods, now and after each boot; without effect on one that is. `swap` disables swap, `cgroupfs` is
 # the kubelet's cgroup driver if it is not systemd, and with `other-runtime` containerd is not the kubelet's. 1 if something
-# failed; the reasons are on stderr.
-# [swap] [cgroupfs] [other-runtime] [permissive] [arguments of open_firewalld]
+# failed; the reasons are on stderr. With `mirrors`, containerd must read /etc/containerd/certs.d.
+# [swap] [cgroupfs] [other-runtime] [mirrors] [pause=IMAGE] [permissive] [arguments of open_firewalld]
 prepare_machine() {
   case " $* " in *' cgroupfs '*) wanted=false ;; *) wanted=true ;; esac
+  for word; do case $word in mirrors) mirrors=yes ;; pause=*) wanted_pause=${word#*=} ;; esac; done
   prepared=0
   umask 022
   load_modules || prepared=1

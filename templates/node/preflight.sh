@@ -144,6 +144,7 @@ of_containerd() {
     esac
   done
   say containerd "$config" "$access" "$cri" "$systemd_cgroup" "$finds" "$plugins" "$runtime"
+  [ "$cri" = off ] || say containerd-images "$hosts" "$pause"
 }
 
 # Whether a process listens on this port. The kernel lists ports in hexadecimal, and 0A is LISTEN.

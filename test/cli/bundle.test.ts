@@ -15,7 +15,8 @@ add() {
   mkdir -p "$blobs/sha256"; mv blob.$$ "$blobs/sha256/$sum"
   descriptor="{\\"digest\\":\\"sha256:$sum\\",\\"size\\":\${#1}}"
 }
-add "config of $from"; config=$descriptor
+case $from in *only-amd64*) built=amd64 ;; *) built=$arch ;; esac
+add "{\\"architecture\\":\\"$built\\",\\"name\\":\\"$from\\"}"; config=$descriptor
 add "layer of $from for $arch"
 add "{\\"config\\":$config,\\"layers\\":[$descriptor]}"
 mkdir -p "\${to#oci:}"
@@ -124,4 +125,20 @@ test('a file that is not a bundle is rejected', () => {
     64,
     expect.stringContaining('is not a file from `bootstrap bundle create`'),
   ]);
+});
+
+test('bundle create warns about images that cannot start: those of another architecture, and those that are always pulled', () => {
+  const { dir, create } = makeCluster();
+  mkdirSync(join(dir, 'addons'));
+  const containers = '[{name: a, image: "example.com/only-amd64:1"}, {name: b, image: example.com/newest}]';
+  writeFileSync(
+    join(dir, 'addons/app.yaml'),
+    `{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {containers: ${containers}}}`,
+  );
+  const { status, stderr } = create('--arch', 'amd64,arm64');
+  expect(status).toBe(0);
+  expect(stderr).toContain('example.com/only-amd64:1 exists only for amd64, so its pods cannot run on arm64');
+  expect(stderr).toContain('addons/app.yaml: example.com/newest is pulled at each start');
+  const bundle = openOfflineBundle(join(dir, 'offline.tar'));
+  expect(['amd64', 'arm64'].map((each) => bundle.has('example.com/only-amd64:1', each))).toEqual([true, false]);
 });

@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
@@ -80,4 +80,65 @@ test('images mirror copies the images with skopeo, then selects the registry in 
   expect(readFileSync(join(dir, 'nodes/cp1/etc/containerd/certs.d/example.com/hosts.toml'), 'utf8')).toBe(
     '[host."https://registry.example.com/v2/k8s/example.com"]\ncapabilities = ["pull", "resolve"]\noverride_path = true\n',
   );
+});
+
+const OPERATOR = `apiVersion: example.com/v1
+kind: Database
+metadata: {name: main, namespace: default}
+spec: {image: "apps.example.com:5443/db:5", backup: {image: "quay.io/team/gone:6"}}
+`;
+
+test('images that only a custom resource names are listed as guessed, and spec.extraImages adds others', () => {
+  const dir = makeCluster();
+  writeFileSync(join(dir, 'addons/db.yaml'), OPERATOR);
+  const list = (...args: string[]) => bootstrap(dir, 'images', 'list', ...args);
+  expect(list().stdout).toContain('apps.example.com:5443/db:5\n');
+  expect(list().stderr).toMatch(/^guessed from .*:\n {2}apps.example.com:5443\/db:5\n/);
+  const listed = JSON.parse(list('--set', 'spec.extraImages=[quay.io/team/gone:6]', '-o', 'json').stdout);
+  expect(listed).toContainEqual({
+    image: 'apps.example.com:5443/db:5',
+    usedBy: ['Database default/main'],
+    guessed: true,
+  });
+  expect(listed).toContainEqual({ image: 'quay.io/team/gone:6', usedBy: ['spec.extraImages'] });
+  expect(list('--set', 'spec.extraImages=[Not An Image]')).toMatchObject({
+    status: 65,
+    stderr: expect.stringContaining('spec.extraImages[0]'),
+  });
+});
+
+test("images mirror keeps the user's mirrors and the tags of pinned images, and skips a guess that does not exist", () => {
+  const dir = makeCluster();
+  const digest = `sha256:${'ab'.repeat(32)}`;
+  writeFileSync(join(dir, 'addons/db.yaml'), OPERATOR);
+  const own = `  extraImages: ["ghcr.io/team/pinned:7@${digest}", "nginx:1"]\n  registryMirrors:\n    docker.io: cache.example.com:5000 # ours\n`;
+  appendFileSync(join(dir, 'cluster.yaml'), own);
+  writeFileSync(join(dir, 'skopeo'), '#!/bin/sh\ncase "$*" in *gone*) exit 1 ;; esac\necho "$@" >> copied\n', {
+    mode: 0o755,
+  });
+  const { status, stderr } = bootstrapWith(
+    { PATH: `${dir}:${process.env['PATH']}` },
+    dir,
+    'images',
+    'mirror',
+    'harbor.example.com/k8s',
+  );
+  expect([status, stderr]).toEqual([0, expect.stringMatching(/warning: cannot copy quay.io\/team\/gone:6/)]);
+  const copied = readFileSync(join(dir, 'copied'), 'utf8');
+  expect(copied).toContain(
+    'docker://apps.example.com:5443/db:5 docker://harbor.example.com/k8s/apps.example.com-5443/db:5\n',
+  );
+  expect(copied).toContain(
+    `docker://ghcr.io/team/pinned@${digest} docker://harbor.example.com/k8s/ghcr.io/team/pinned:7\n`,
+  );
+  expect(copied).not.toContain('nginx');
+  expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain(own);
+  const ca = '[{path: "/etc/containerd/certs.d/cache.example.com:5000/ca.crt", content: ours}]';
+  expect(bootstrap(dir, 'init', '--set', `spec.files=${ca}`).status).toBe(0);
+  const installed = (path: string) => readFileSync(join(dir, 'nodes/cp1/etc/containerd/certs.d', path), 'utf8');
+  expect(installed('docker.io/hosts.toml')).toBe(
+    '[host."https://cache.example.com:5000"]\ncapabilities = ["pull", "resolve"]\n',
+  );
+  expect(installed('apps.example.com:5443/hosts.toml')).toContain('/v2/k8s/apps.example.com-5443"]');
+  expect(installed('cache.example.com:5000/ca.crt')).toBe('ours');
 });

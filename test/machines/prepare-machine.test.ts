@@ -36,6 +36,9 @@ runtime_type = "io.containerd.runc.v2"
 
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
 SystemdCgroup = true
+
+[plugins."io.containerd.grpc.v1.cri".registry]
+config_path = "/etc/containerd/certs.d"
 `;
   expect(box.read(CONFIG).replace(/^ *bin_dir/m, '      bin_dir')).toBe(
     debian.replace('"/usr/lib/cni"', '"/opt/cni/bin"') + runc,
@@ -128,3 +131,23 @@ describe('firewalld', () => {
     await expect(prepare(...ARGUMENTS)).rejects.toThrow('firewalld cannot trust 10.244.0.0/16');
   });
 });
+
+test.each(['1.6.20', '1.7.24', '2.1.9'] as const)(
+  'containerd %s reads the mirrors and takes the pause image from the registry of the cluster, even if its other settings were right',
+  async (version) => {
+    box.write('/usr/bin/containerd', fakeContainerd(version), 0o755);
+    await prepare();
+    box.write(CONFIG, box.read(CONFIG).replace(/ *config_path = "\/etc\/containerd\/certs.d"\n/, ''));
+    await prepare();
+    expect(box.read(CONFIG)).not.toContain('certs.d');
+    await prepare('mirrors', 'pause=harbor.example.com/k8s/pause:3.10');
+    expect(box.read(CONFIG)).toMatch(/registry\]\n *config_path = "\/etc\/containerd\/certs.d"\n/);
+    expect(box.read(CONFIG).match(/sandbox(_image)? = .*/g)).toEqual([
+      expect.stringContaining('"harbor.example.com/k8s/pause:3.10"'),
+    ]);
+    // the tag of a later Kubernetes version is no reason for a restart
+    const configured = box.read(CONFIG);
+    await prepare('mirrors', 'pause=harbor.example.com/k8s/pause:3.11');
+    expect(box.read(CONFIG)).toBe(configured);
+  },
+);

@@ -280,6 +280,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.nodes[0].name': 'cp9',
     'spec.kubernetesVersion': 'v1.37.4',
     'spec.imageRepository': 'mirror.example.com',
+    'spec.extraImages': ['quay.io/calico/node:v3.30.0'],
     'spec.registryMirrors': { 'docker.io': 'mirror.example.com/docker.io' },
   },
   external: {

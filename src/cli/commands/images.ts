@@ -1,16 +1,20 @@
 import { existsSync } from 'node:fs';
 import { withSpec } from '../../config/edit-lists.ts';
-import { fullImageName } from '../../kubernetes/manifest.ts';
+import { isImageReference } from '../../kubernetes/image-references.ts';
+import { fullImageName, imagesIn } from '../../kubernetes/manifest.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
+import { withApi } from '../../operation/connections.ts';
 import { loadChecked } from '../../operation/load-cluster.ts';
 import { usedImages } from '../../render/images.ts';
-import { count } from '../../util/text.ts';
+import type { Json } from '../../util/json.ts';
+import { count, grouped, listed } from '../../util/text.ts';
 import { copyImages, planMirror } from '../../workflows/offline/mirror-images.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { reportFaults } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
-import { withRun } from '../run.ts';
+import { openRendered, withRun } from '../run.ts';
 import { workspace } from '../workspace.ts';
 
 /** `images list`: prints one image per line, for scripts that copy them. */
@@ -18,38 +22,68 @@ export async function listImages(options: CommonOptions): Promise<number> {
   const io = processIo(options);
   const { cluster, context, addons, warnings } = await loadChecked(workspace(options), options, undefined, 'keep');
   reportFaults(warnings, io);
-  const users = new Map<string, Set<string>>();
-  for (const { image, usedBy } of usedImages(cluster, context, addons()))
-    users.set(image, (users.get(image) ?? new Set()).add(usedBy));
+  const users = grouped(usedImages(cluster, context, addons()).map((each) => [each.image, each]));
   const images = [...users.keys()].sort();
   const bundle = cluster.bundle && existsSync(cluster.bundle.file) ? openOfflineBundle(cluster.bundle.file) : undefined;
   const digestOf = (image: string) => {
     const digest = image.split('@')[1] ?? bundle?.images.get(fullImageName(image));
     return digest === undefined ? {} : { digest };
   };
+  const guessed = images.filter((image) => users.get(image)?.every(({ isGuessed }) => isGuessed));
   io.result(
-    images.map((image) => ({ image, ...digestOf(image), usedBy: [...(users.get(image) ?? [])] })),
+    images.map((image) => ({
+      image,
+      ...digestOf(image),
+      usedBy: [...new Set(users.get(image)?.map(({ usedBy }) => usedBy))],
+      ...(guessed.includes(image) && { guessed: true }),
+    })),
     () => images.join('\n'),
   );
+  if (guessed.length && !io.isData)
+    io.note(
+      ['guessed from arguments, environment variables, custom resources and ConfigMaps:', ...guessed].join('\n  '),
+    );
   return 0;
+}
+
+/** `images collect`: adds the images of a running cluster that `images list` lacks to `spec.extraImages`. */
+export async function collectImages(options: CommonOptions): Promise<number> {
+  const opened = await openRendered(options);
+  const { io, loaded, cluster } = opened;
+  const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
+    withApi(run, opened, (api) => api.list(PATHS.pods.all, { signal: run.signal })),
+  );
+  const known = new Set(usedImages(cluster, loaded.context, loaded.addons()).map(({ image }) => fullImageName(image)));
+  // static pods are in the cluster file, perhaps already with a newer version
+  const own = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
+  const running = new Set(own.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
+  const images = [...running].filter((image) => !known.has(image) && isImageReference(image)).sort();
+  return changeFile({ ...options, apply: false }, 'images collect', ({ current }) => ({
+    said: images.length ? `${count(images.length, 'image')} added to spec.extraImages` : 'no image is missing',
+    data: { images },
+    text: withSpec(current, { extraImages: images.length ? [...cluster.extraImages, ...images] : undefined }),
+    nodes: undefined,
+    next: 'bootstrap images list',
+  }));
 }
 
 /** `images mirror`: copies the images to a registry, then sets `spec.imageRepository` in the cluster file. */
 export function mirrorImages(options: CommonOptions, registry = ''): Promise<number> {
   const io = processIo(options);
-  return changeFile({ ...options, apply: false }, 'images mirror', async ({ current, space }) => {
-    const { copies, registryMirrors } = await planMirror(space, options, registry);
-    if (!options.dryRun) await withRun(io, { command: 'bootstrap images mirror' }, (run) => copyImages(run, copies));
-    const pause = copies.find(({ to }) => to.includes('/pause:'))?.to;
-    if (pause) io.note(`The container runtimes need ${pause}: set it as the sandbox image in their configuration.`);
+  return changeFile({ ...options, apply: false }, 'images mirror', async ({ current, space, cluster }) => {
+    const { copies: planned, registryMirrors, kept } = await planMirror(space, options, cluster, registry);
+    const command = 'bootstrap images mirror';
+    const copies = options.dryRun ? planned : await withRun(io, { command }, (run) => copyImages(run, planned));
+    if (kept.length)
+      io.note(`not copied: the images of ${listed(kept)}, which you pull from your own mirror (spec.registryMirrors)`);
+    io.note(
+      'On machines that already have containerd, run `bootstrap preflight --fix`: it makes containerd use this registry.',
+    );
     const images = count(copies.length, 'image');
     return {
       said: options.dryRun ? `would copy ${images} to ${registry}` : `${images} copied to ${registry}`,
-      data: { images: copies },
-      text: withSpec(current, {
-        imageRepository: registry,
-        registryMirrors: Object.keys(registryMirrors).length ? registryMirrors : undefined,
-      }),
+      data: { images: copies.map(({ from, to }) => ({ from, to })) },
+      text: withSpec(current, { imageRepository: registry, registryMirrors }),
       nodes: undefined,
     };
   });

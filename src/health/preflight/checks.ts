@@ -8,7 +8,14 @@ import type { MachineReport } from '../../machines/preflight.ts';
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import type { OfflineBundle } from '../../offline/bundle.ts';
 import { KUBELET_KUBECONFIG } from '../../render/layout.ts';
-import { cgroupDriver, FLEX_VOLUME_HINT, needsWritableUsr, refusesSwap } from '../../render/machine-options.ts';
+import {
+  cgroupDriver,
+  FLEX_VOLUME_HINT,
+  hasOwnPause,
+  needsWritableUsr,
+  pauseImage,
+  refusesSwap,
+} from '../../render/machine-options.ts';
 import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
 import { below } from '../../util/json.ts';
 import { grouped, listed } from '../../util/text.ts';
@@ -221,6 +228,23 @@ function checkContainerd(context: CheckContext): void {
       needsPlugins ? 'error' : 'warning',
       'containerd does not look for CNI plugins in /opt/cni/bin, where pod networks install them',
       'add /opt/cni/bin to bin_dirs (bin_dir before containerd 2.1)',
+    );
+  const [hosts = 'yes', pause = ''] = all('containerd-images')[0] ?? [];
+  const ignoresMirrors = 'containerd does not read /etc/containerd/certs.d, so spec.registryMirrors has no effect';
+  const configPath = 'set config_path = "/etc/containerd/certs.d" for the registries';
+  if (Object.keys(cluster.registryMirrors).length && hosts !== 'yes')
+    if (hosts === 'no') change('warning', ignoresMirrors, configPath);
+    else
+      say(
+        'warning',
+        ignoresMirrors,
+        `move the settings for registries from ${file} to that directory, and ${configPath}`,
+      );
+  if (hasOwnPause(cluster) && /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(pause))
+    change(
+      'warning',
+      `containerd pulls ${pause}, not from spec.imageRepository`,
+      `set the sandbox image to ${pauseImage(cluster)}`,
     );
   if (needsPlugins && plugins === 'elsewhere')
     error('its CNI plugins are in a directory that containerd does not read', 'copy them to /opt/cni/bin', 'settings');

@@ -5,7 +5,7 @@ import { fullImageName, imagesIn, readManifest } from '../../kubernetes/manifest
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Run } from '../../operation/run.ts';
-import { imagesByNode } from '../../render/images.ts';
+import { imagesByNode, usedImages } from '../../render/images.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../util/text.ts';
@@ -16,7 +16,7 @@ export const images: Task = (input, earlier) => {
   const { cluster, context, addons } = input.loaded;
   const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-  return planImages(input, imagesByNode(cluster, context, addons()), isNew, bundle);
+  return planImages(input, imagesByNode(usedImages(cluster, context, addons()), bundle), isNew, bundle);
 };
 
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
@@ -27,14 +27,18 @@ export const podImages: Task = (input) => {
 
 /** @param isNew machines that run no pods yet */
 async function planImages(
-  { changing, machines }: TaskInput,
+  { changing, machines, loaded }: TaskInput,
   needed: (node: string) => readonly string[],
   isNew: ReadonlySet<string>,
   bundle: OfflineBundle | undefined,
 ): Promise<PlannedTask> {
   const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
   const checkNode = async (node: ManagedNode) => {
-    const look = await node.agent.images(needed(node.name), node.node.kubelet.criSocket);
+    const look = await node.agent.images(
+      needed(node.name),
+      node.node.kubelet.criSocket,
+      loaded.cluster.registryMirrors,
+    );
     return { node, look, copied: look.missing.filter((image) => bundle?.has(image, look.architecture)) };
   };
   const looks = await mapConcurrent(bundle ? machines : starting.map(({ node }) => node), checkNode, MACHINES_AT_ONCE);

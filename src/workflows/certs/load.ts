@@ -115,6 +115,7 @@ const SETTINGS = fields(
   'etcd\\.backup',
   'files',
   'hostCACertDirs',
+  'extraImages',
   'imageRepository',
   'labels',
   'monitoring',

@@ -12,7 +12,7 @@ import {
 import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import type { Cluster } from '../../config/cluster.ts';
-import { fullImageName } from '../../kubernetes/manifest.ts';
+import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
@@ -21,8 +21,10 @@ import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { type Json, parseJson, textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { skopeoCopy } from './mirror-images.ts';
+import { listed } from '../../util/text.ts';
+import { skipIfGuessed, skopeoCopy } from './mirror-images.ts';
 
 export interface BundleRequest {
   readonly space: Workspace;
@@ -51,9 +53,25 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   const out = resolve(request.out);
   const dir = join(dirname(out), `.${basename(out)}.partial`);
   mkdirSync(join(dir, 'images'), { recursive: true });
-  const names = usedImages(loaded.cluster, loaded.context, loaded.addons()).map(({ image }) => fullImageName(image));
-  const images = [...new Set(names)].sort();
-  const roots = await mapConcurrent(images, (image) => imageIn(run, dir, image, architectures));
+  const used = usedImages(loaded.cluster, loaded.context, loaded.addons());
+  const isGuessed = new Map(used.map(({ image, isGuessed = false }) => [fullImageName(image), isGuessed]));
+  const found = await mapConcurrent([...isGuessed.keys()].sort(), (image) =>
+    imageIn(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
+  );
+  const roots = found.flat();
+  const images = roots.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
+  for (const { name, objects } of loaded.addons() ?? [])
+    for (const image of new Set(
+      objects.flatMap(({ data }) =>
+        containersIn(data)
+          .filter(isAlwaysPulled)
+          .map((each) => textAt(each, 'image')),
+      ),
+    ))
+      run.warn(
+        `addons/${name}: ${image} is pulled at each start, so it needs a registry`,
+        'set imagePullPolicy: IfNotPresent',
+      );
   writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
   writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
@@ -80,7 +98,12 @@ async function imageIn(run: Run, dir: string, image: string, architectures: read
       const { manifests }: { manifests: readonly Descriptor[] } = JSON.parse(
         readFileSync(join(own, 'index.json'), 'utf8'),
       );
-      return manifests.map((each) => ({ ...each, platform: { os: 'linux', architecture } }));
+      // if the image has only one architecture, skopeo copies that one
+      const actual = manifests.map((each) => architectureOf(dir, each) ?? architecture);
+      if (actual.includes(architecture))
+        return manifests.map((each) => ({ ...each, platform: { os: 'linux', architecture } }));
+      run.warn(`${image} exists only for ${listed(actual)}, so its pods cannot run on ${architecture}`);
+      return [];
     }),
   );
   const index = Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: manifests.flat() }));
@@ -88,6 +111,17 @@ async function imageIn(run: Run, dir: string, image: string, architectures: read
   writeFileSync(join(dir, blobPath(root)), index);
   run.note(image);
   return { ...root, annotations: { [IMAGE_NAME]: image } };
+}
+
+function architectureOf(dir: string, manifest: Descriptor): string | undefined {
+  const read = (digest: string) => parseJson(readFileSync(join(dir, blobPath({ ...manifest, digest })), 'utf8'));
+  return textAt(read(textAt(read(manifest.digest), 'config', 'digest')), 'architecture') || undefined;
+}
+
+/** Without a policy, the kubelet pulls images with the tag `latest` or without a tag. */
+function isAlwaysPulled(container: Json): boolean {
+  const policy = textAt(container, 'imagePullPolicy');
+  return policy ? policy === 'Always' : fullImageName(textAt(container, 'image')).endsWith(':latest');
 }
 
 /** Downloads packages in a container of the distribution, whose package manager knows what else they need. */
@@ -100,7 +134,8 @@ async function addPackages(
   const kubelet = packages?.kubelet.kind === 'repository' ? packages.kubelet : UPSTREAM;
   const containerd = packages && 'name' in packages.containerd ? packages.containerd.name : 'containerd';
   const repository = `${kubelet.url || UPSTREAM.url}/v1.${version.minor}`;
-  const args = ['collect', containerd, packages?.containerdVersion ?? '', version.text.slice(1), repository];
+  const repoFile = (packages?.containerd.kind === 'repository' && packages.containerd.dnfRepository) || '';
+  const args = ['collect', containerd, packages?.containerdVersion ?? '', version.text.slice(1), repository, repoFile];
   const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
   const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
   // a shell, because the packages can be larger than a buffer

@@ -1,3 +1,4 @@
+import type { Cluster } from '../../config/cluster.ts';
 import { fullImageName, registryOf } from '../../kubernetes/manifest.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
@@ -6,45 +7,90 @@ import { usedImages } from '../../render/images.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 
+interface ImageCopy {
+  readonly from: string;
+  readonly to: string;
+  readonly isGuessed: boolean;
+}
+
+interface MirrorPlan {
+  /** Without duplicates. */
+  readonly copies: readonly ImageCopy[];
+  /** `spec.registryMirrors` for images whose names are the same with every `spec.imageRepository`, as in static pods and addons. */
+  readonly registryMirrors: Readonly<Record<string, string>>;
+  /** Registries whose images are not copied, because the user has a mirror for them. */
+  readonly kept: readonly string[];
+}
+
 /** Compares the images that the cluster uses by default with those that it uses with `registry` as `spec.imageRepository`. */
-export async function planMirror(space: Workspace, options: ClusterOptions, registry: string) {
+export async function planMirror(
+  space: Workspace,
+  options: ClusterOptions,
+  cluster: Cluster,
+  registry: string,
+): Promise<MirrorPlan> {
   const imagesFrom = async (repository: string) => {
     const set = [...(options.set ?? []), `spec.imageRepository=${repository}`];
-    const { cluster, context, addons } = await loadChecked(space, { ...options, set }, undefined, 'keep');
-    return usedImages(cluster, context, addons()).map(({ image }) => fullImageName(image));
+    const loaded = await loadChecked(space, { ...options, set }, undefined, 'keep');
+    return usedImages(loaded.cluster, loaded.context, loaded.addons());
   };
   const originals = await imagesFrom('registry.k8s.io');
-  // in the same order
-  const wanted = await imagesFrom(registry);
-  const others = new Set<string>();
-  const copies = wanted.flatMap((image, i): readonly (readonly [to: string, from: string])[] => {
-    const from = originals[i] ?? image;
-    if (from !== image) return [[image, from]];
-    const host = registryOf(image);
+  const mirrors = new Map<string, string>();
+  const kept = new Set<string>();
+  // the certain ones come first, in the same order
+  const copies = (await imagesFrom(registry)).flatMap(({ image, isGuessed = false }, i): readonly ImageCopy[] => {
+    const from = fullImageName(isGuessed ? image : (originals[i]?.image ?? image));
+    // registries may delete images without a tag
+    const name = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
+    if (from !== fullImageName(image)) return [{ from, to: name, isGuessed }];
+    const host = registryOf(from);
     if (host === registryOf(registry)) return [];
-    others.add(host);
-    return [[`${registry}/${image}`, image]];
+    const own = cluster.registryMirrors[host];
+    if (own !== undefined && ![registry, cluster.imageRepository].some((each) => own === mirrorOf(each, host))) {
+      kept.add(host);
+      return [];
+    }
+    mirrors.set(host, mirrorOf(registry, host));
+    return [{ from, to: mirrorOf(registry, host) + name.slice(host.length), isGuessed }];
   });
-  return {
-    /** The images to copy, without duplicates. */
-    copies: [...new Map(copies)].map(([to, from]) => ({ from, to })),
-    /** `spec.registryMirrors` for images whose names are the same with every `spec.imageRepository`, as in static pods and addons. */
-    registryMirrors: Object.fromEntries([...others].map((host) => [host, `${registry}/${host}`])),
-  };
+  // a tag belongs to the image that is pulled by it; other digests are stored without it
+  const sources = new Map<string, ImageCopy>();
+  for (const copy of copies.toSorted((a, b) => Number(a.from.includes('@')) - Number(b.from.includes('@')))) {
+    const isTaken = copy.from.includes('@') && (sources.get(copy.to)?.from ?? copy.from) !== copy.from;
+    const to = isTaken ? copy.to.replace(/:[\w.-]+$/, '') + copy.from.replace(/^[^@]*/, '') : copy.to;
+    sources.set(to, { ...copy, to });
+  }
+  return { copies: [...sources.values()], registryMirrors: Object.fromEntries(mirrors), kept: [...kept] };
 }
+
+/** The path of a repository must not contain the colon of a port. */
+const mirrorOf = (registry: string, host: string): string => `${registry}/${host.replace(':', '-')}`;
 
 /**
  * Copies images between registries, for all architectures, with the credentials that `docker login` or `skopeo login` has stored.
- * @throws BootstrapError with the first image that cannot be copied
+ * @returns those that were copied
+ * @throws BootstrapError with the first image that cannot be copied, unless it is guessed
  */
-export async function copyImages(run: Run, copies: Awaited<ReturnType<typeof planMirror>>['copies']): Promise<void> {
-  await mapConcurrent(copies, ({ from, to }) =>
-    run.step(`copying ${from}`, async () => {
-      await skopeoCopy(run, from, `docker://${to}`, ['--all']);
-      run.note(`copied ${to}`);
-    }),
-  );
+export async function copyImages(run: Run, copies: readonly ImageCopy[]): Promise<readonly ImageCopy[]> {
+  const copy = async (each: ImageCopy) => {
+    await run.step(`copying ${each.from}`, () => skopeoCopy(run, each.from, `docker://${each.to}`, ['--all']));
+    run.note(`copied ${each.to}`);
+    return [each];
+  };
+  return (await mapConcurrent(copies, (each) => copy(each).catch(skipIfGuessed(run, each.isGuessed)))).flat();
 }
+
+/** Turns the error of a copy into a warning if the image is guessed. */
+export const skipIfGuessed =
+  ({ signal, warn }: Run, isGuessed: boolean) =>
+  (error: unknown): readonly never[] => {
+    if (!isGuessed || signal.aborted || !(error instanceof BootstrapError)) throw error;
+    warn(
+      error.message,
+      'it is left out, because it only looks like an image. If it is one, add it to spec.extraImages',
+    );
+    return [];
+  };
 
 /** Copies an image from its registry. @throws BootstrapError if that fails, or skopeo is missing */
 export async function skopeoCopy(run: Run, from: string, to: string, options: readonly string[]): Promise<void> {

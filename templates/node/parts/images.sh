@@ -18,10 +18,10 @@ do_pull() {
   printf 'end\n'
 }
 
-# ENDPOINT of the container runtime; images on standard input. Prints those that are not on this node, and their registries to which it
-# cannot connect.
+# ENDPOINT of the container runtime, then REGISTRY=MIRROR…; images on standard input. Prints those that are not on this node, and their
+# registries to which it cannot connect.
 do_images() {
-  [ $# = 1 ] || usage
+  [ $# -ge 1 ] || usage
   present= registries=' '
   if find_crictl; then
     endpoint=$1
@@ -36,20 +36,22 @@ do_images() {
     case $registries in *" $registry "*) ;; *) registries="$registries$registry " ;; esac
   done
   for registry in $registries; do
-    can_connect "$registry" || printf 'unreachable\t%s\n' "$registry" &
+    mirror=
+    for entry; do case $entry in "$registry="*) mirror=https://${entry#*=} ;; esac; done
+    can_connect "$registry" "$mirror" || printf 'unreachable\t%s\n' "$registry" &
   done
   wait
   printf 'architecture\t%s\nend\n' "$(uname -m)"
 }
 
-# REGISTRY: whether one of its mirrors in the configuration of containerd, or the registry itself, accepts connections. With a proxy,
+# REGISTRY MIRROR: whether this mirror, one in the configuration of containerd, or the registry itself accepts connections. With a proxy,
 # this cannot be known.
 can_connect() {
   find_program bash && find_program timeout || return 0
   ! find_tool systemctl || case $("$tool" show -p Environment containerd.service 2>/dev/null) in *[Pp][Rr][Oo][Xx][Yy]=*) return 0 ;; esac
   host=$1
   [ "$host" != docker.io ] || host="registry-1.docker.io"
-  for url in $(sed -n "s/^ *\[host\.[\"']\(.*\)[\"']\].*/\1/p" "$root/etc/containerd/certs.d/$1/hosts.toml" \
+  for url in $2 $(sed -n "s/^ *\[host\.[\"']\(.*\)[\"']\].*/\1/p" "$root/etc/containerd/certs.d/$1/hosts.toml" \
     "$root/etc/containerd/certs.d/_default/hosts.toml" 2>/dev/null) "https://$host"; do
     place=${url#*://}
     place=${place%%/*}
