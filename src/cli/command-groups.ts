@@ -228,15 +228,33 @@ export function nodesCommand(root: CliCommand): void {
     .argument('<name...>', NODE_NAMES)
     .runs(async () => (await import('./commands/nodes/maintain.ts')).uncordon)
     .examples('bootstrap nodes uncordon w1 w2');
-  nodes
-    .forCluster('reboot', 'restart machines one at a time: drain, reboot, wait until the node is healthy, uncordon')
-    .argument('<name...>', NODE_NAMES)
-    .option(...FORCE)
-    .option('--timeout <time>', 'how long each node may take to drain, and to become healthy again (default: 15m)')
-    .option('--gate <program>', 'program to run with the name of each node first; if it fails, stop')
-    .confirmed()
+  const maintains = (command: CliCommand) =>
+    command
+      .argument('[name...]', NODE_NAMES)
+      .option('--all', 'all nodes of the cluster file, control-plane nodes first')
+      .option(...FORCE)
+      .option('--timeout <time>', 'how long each node may take to drain, and to become healthy again (default: 15m)')
+      .option('--gate <program>', 'program to run with the name of each node first; if it fails, stop')
+      .confirmed();
+  maintains(
+    nodes.forCluster(
+      'reboot',
+      'restart machines one at a time: drain, reboot, wait until the node is healthy, uncordon',
+    ),
+  )
+    .option('--if-needed', 'only machines whose updates need a reboot')
     .runs(async () => (await import('./commands/nodes/maintain.ts')).reboot)
-    .examples('bootstrap nodes reboot w1', 'bootstrap nodes reboot cp1 cp2 cp3 --yes');
+    .examples('bootstrap nodes reboot w1', 'bootstrap nodes reboot --all --if-needed --yes');
+  maintains(
+    nodes.forCluster('update', "install the distribution's updates: drain, update, reboot if needed, check, uncordon"),
+  )
+    .option(
+      '--max-unavailable <number>',
+      'how many workers to update at the same time, such as 5 or 20% (default: 10%)',
+    )
+    .option('--dry-run', 'list the updates, install nothing; exits with 2 if there are any')
+    .runs(async () => (await import('./commands/nodes/maintain.ts')).update)
+    .examples('bootstrap nodes update --all --dry-run', 'bootstrap nodes update --all --yes');
 }
 
 const NODE = 'only on this node (repeatable)';

@@ -1,7 +1,7 @@
 import type { ClusterNode } from '../config/cluster.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
-import type { MachinePackages } from '../machines/packages.ts';
+import type { MachinePackages, MachineUpdates } from '../machines/packages.ts';
 import type { MachineReport, PreflightQuestions } from '../machines/preflight.ts';
 import type { ProbeResult, ProbeTarget } from '../machines/probe.ts';
 import type { Transport } from '../machines/transport.ts';
@@ -20,6 +20,7 @@ export interface ManagedNode {
   readonly agent: NodeAgent;
   /** Undefined without spec.packages and spec.bundle: then bootstrap installs no kubelet or container runtime. */
   readonly packages?: MachinePackages | undefined;
+  readonly updates: MachineUpdates;
   /** Inspects the machine before it becomes a node. */
   readonly look: (questions: PreflightQuestions) => Promise<MachineReport>;
   /** The health of its kubelet, at this loopback port. Never throws. */

@@ -8,6 +8,8 @@ export interface NodeFacts {
   readonly clock: number;
   /** Changes when the machine restarts. */
   readonly bootId: string;
+  /** The package manager says so, or a newer kernel is installed. */
+  readonly needsReboot: boolean;
   /**
    * `systemctl is-active`: active, inactive, failed, activating, …; `absent` without a unit, `unknown` without systemd. And
    * `systemctl is-enabled`.
@@ -137,6 +139,7 @@ export function parseFacts(output: string): NodeFacts {
     hostname,
     clock: Number(BigInt(nanoseconds) / 1_000_000n),
     bootId,
+    needsReboot: one('reboot') !== undefined,
     kubelet: { active, enabled },
     disk: { freeBytes: Number(freeBytes), writable: writable === 'yes' },
     etcdData: all('etcd-data').map(([place = '']) => place),

@@ -93,7 +93,7 @@ export interface ScriptOptions {
 }
 
 interface ScriptCall {
-  readonly name: 'packages.sh' | 'preflight.sh' | 'probe.sh';
+  readonly name: 'packages.sh' | 'preflight.sh' | 'probe.sh' | 'updates.sh';
   readonly verb: string;
   readonly args: readonly string[];
   readonly payload?: Buffer | undefined;

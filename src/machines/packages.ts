@@ -136,3 +136,25 @@ export function openPackages(transport: Transport, { packageDir, signal }: Scrip
     },
   };
 }
+
+/** The updates of a node's distribution (`templates/node/updates.sh`). `kept`: packages that keep their version. */
+export interface MachineUpdates {
+  /** Refreshes the package lists. @returns also the package sources that could not be read */
+  list(
+    kept: readonly string[],
+  ): Promise<{ readonly packages: readonly string[]; readonly warnings: readonly string[] }>;
+  /** Cannot be interrupted. */
+  install(kept: readonly string[]): Promise<unknown>;
+}
+
+export function openUpdates(transport: Transport, { packageDir, signal }: ScriptOptions): MachineUpdates {
+  const name = 'updates.sh';
+  return {
+    async list(args) {
+      const records = await runScript(transport, { packageDir, signal }, { name, verb: 'look', args, seconds: 900 });
+      const all = (word: string) => (records.get(word) ?? []).map(([text = '']) => text);
+      return { packages: all('update'), warnings: all('warning') };
+    },
+    install: (args) => runScript(transport, { packageDir }, { name, verb: 'install', args, seconds: 3600 }),
+  };
+}

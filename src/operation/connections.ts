@@ -7,7 +7,7 @@ import { type NodeClient, openNodeClient } from '../health/node-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openTransport } from '../machines/open-transport.ts';
-import { openPackages } from '../machines/packages.ts';
+import { openPackages, openUpdates } from '../machines/packages.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
 import { type ProbeTarget, probeFrom } from '../machines/probe.ts';
 import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
@@ -91,6 +91,7 @@ export async function withConnections<T>(
             transport,
             agent: openAgent(transport, scripts),
             packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, scripts),
+            updates: openUpdates(transport, scripts),
             look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
             kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
             monitor: transport.monitor.bind(transport),

@@ -29,6 +29,7 @@ export function bareNode(more: Partial<NodeFacts> = {}): FakeNode {
       hostname: 'cp',
       clock: NOW,
       bootId: 'a',
+      needsReboot: false,
       kubelet: { active: 'inactive', enabled: 'disabled' },
       disk: { freeBytes: 1e10, writable: true },
       etcdData: [],

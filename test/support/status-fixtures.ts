@@ -27,6 +27,7 @@ export function facts(node: string, change: Partial<NodeFacts> = {}): NodeFacts 
     hostname: node,
     clock: NOW,
     bootId: 'a',
+    needsReboot: false,
     kubelet: { active: 'active', enabled: 'enabled' },
     disk: { freeBytes: 20 * 1024 ** 3, writable: true },
     etcdData: ['/var/lib/etcd'],

@@ -148,6 +148,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
     bundle: wanted,
     digest: nodeFilesDigest(wanted),
     monitor: async () => {},
+    updates: { list: async () => ({ packages: [], warnings: [] }), install: async () => {} },
     look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
     probe: async () => undefined,
     // a kubelet that is not active does not respond

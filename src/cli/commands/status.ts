@@ -98,6 +98,7 @@ function nodeData(status: NodeStatus): Data {
     clock: clock && { skewMilliseconds: clock.milliseconds, uncertaintyMilliseconds: clock.uncertainty },
     disk: disk && { freeBytes: disk.freeBytes, writable: disk.writable },
     backup: backup && pick(backup, 'at', 'bytes', 'late', 'problem'),
+    needsReboot: status.needsReboot,
     lock: lock && pick(lock, 'who', 'since', 'secondsLeft'),
   };
 }

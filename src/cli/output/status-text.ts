@@ -35,12 +35,20 @@ export function statusText(status: Status, io: TextOptions): string {
     ),
     ...clockLines(status.nodes, verbose).flatMap((line) => lines(line, 'clocks')),
     ...lockLines(status.nodes).flatMap((line) => lines(line, 'locks')),
+    ...rebootLines(status.nodes, io).flatMap((line) => lines(line, 'reboots')),
     ...localEndpointLines(status).flatMap((line) => lines(line, 'endpoint')),
     ...endpointLines(status.endpoints, workers, io),
     ...(status.schedulable === false ? lines(withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags), 'pods') : []),
     ...status.unchecked.flatMap((line) => lines(line, 'not checked')),
     ...(status.problems.length ? problemLines(status.problems, io) : [none]),
   ].join('\n');
+}
+
+/** Not a problem: after automatic updates, `status` would fail for weeks. */
+function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions): readonly string[] {
+  const due = nodes.filter(({ needsReboot }) => needsReboot).map(({ node }) => node);
+  const text = `pending on ${listed(due, 9)}: \`bootstrap nodes reboot --all --if-needed\``;
+  return due.length ? [withClusterFlags(text, clusterFlags)] : [];
 }
 
 /** Reports that only this machine cannot connect to the API. */

@@ -116,7 +116,7 @@ export function rolloutTimes(options: RolloutOptions): RolloutTimes {
 }
 
 /** `5`, or `20%` of the workers to update. */
-function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
+export function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
   if (text === undefined) return undefined;
   const [, digits = '', percent] = /^([1-9]\d{0,3})(%?)$/.exec(text) ?? [];
   const value = Number(digits);

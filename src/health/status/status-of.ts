@@ -146,6 +146,7 @@ function nodeStatus(
       live: facts.lock.secondsLeft > 0,
     },
     kubeletVersion,
+    needsReboot: facts?.needsReboot,
     backup: facts?.backup && {
       at: facts.backup.taken === undefined ? undefined : isoSeconds(facts.backup.taken),
       bytes: facts.backup.bytes,

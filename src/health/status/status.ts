@@ -76,6 +76,7 @@ export interface NodeStatus {
   readonly kubeletVersion: string | undefined;
   /** Automatic etcd snapshots; undefined if there are none, or the node is unreachable. */
   readonly backup: BackupStatus | undefined;
+  readonly needsReboot: boolean | undefined;
 }
 
 interface BackupStatus {

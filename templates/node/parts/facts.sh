@@ -20,8 +20,19 @@ do_facts() {
   facts_index
   facts_etcd "$1" "$2"
   ! cannot_read_data "$root$2/etcd.yaml" || printf 'shut-out\t%s\t%s\n' "$whose" "${foreign%%"$nl"*}"
+  ! needs_reboot || printf 'reboot\tyes\n'
   facts_files
   printf 'end\n'
+}
+
+# Only Ubuntu and unattended-upgrades write that file.
+needs_reboot() {
+  [ ! -e "$root/run/reboot-required" ] || return 0
+  { read -r kernel <"$root/proc/sys/kernel/osrelease"; } 2>/dev/null || return 1
+  # Debian's names end with a flavour, such as amd64, and Red Hat's with a version
+  case ${kernel##*-} in *.*) flavour= ;; *) flavour=-${kernel##*-} ;; esac
+  set -- "$root"/boot/vmlinuz-[1-9]*"$flavour"
+  [ -e "$1" ] && [ "$(printf '%s\n' "$@" "$root/boot/vmlinuz-$kernel" | sort -V | tail -n 1)" != "$root/boot/vmlinuz-$kernel" ]
 }
 
 do_kubelet() {

@@ -61,6 +61,32 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       }
     });
 
+    test('status shows a pending reboot, and --if-needed restarts only that machine', async () => {
+      const world = given();
+      expect(ok('nodes', 'reboot', '--all', '--if-needed', '--yes').stdout).toBe('no machine was restarted\n');
+      const { root } = world.node('w1');
+      mkdirSync(join(root, 'boot'), { recursive: true });
+      mkdirSync(join(root, 'proc/sys/kernel'), { recursive: true });
+      for (const kernel of ['6.1.0-9-amd64', '6.1.0-10-amd64']) writeFileSync(join(root, `boot/vmlinuz-${kernel}`), '');
+      writeFileSync(join(root, 'proc/sys/kernel/osrelease'), '6.1.0-9-amd64\n');
+      expect(run(world.dir, ['status']).stdout).toMatch(
+        /^reboots +pending on w1: `bootstrap nodes reboot --all --if-needed`$/m,
+      );
+      const reboots = () =>
+        world
+          .node('w1')
+          .systemctl()
+          .filter((line) => line === 'reboot').length;
+      const before = reboots();
+      const running = begin(world.dir, ['nodes', 'reboot', '--all', '--if-needed', '--yes', '--timeout', '90s']);
+      await eventually('w1 has begun to restart', () => reboots() > before, 60);
+      writeFileSync(join(root, 'proc/sys/kernel/osrelease'), '6.1.0-10-amd64\n');
+      await restartWhenAsked(world, 'w1', running);
+      expect(await running.ended).toMatchObject({ status: 0, stdout: 'w1 restarted\n' });
+      expect(run(world.dir, ['status']).stdout).not.toContain('reboots');
+      expect(run(world.dir, ['nodes', 'reboot', '--yes'], { status: 64 }).stderr).toContain('no machine selected');
+    });
+
     test('as long as the others need a control-plane node, it is neither drained nor restarted', async () => {
       const world = given();
       const reboots = () =>

@@ -1,18 +1,16 @@
 import type { Cluster } from '../../../config/cluster.ts';
-import { nodeNamed } from '../../../operation/nodes.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { chosenNodes, nodeNamed } from '../../../operation/nodes.ts';
+import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import {
-  drainNodes,
-  type MaintenanceRequest,
-  rebootNodes,
-  uncordonNodes,
-} from '../../../workflows/nodes/maintain-nodes.ts';
-import { parseTime } from '../../output/format.ts';
+import { drainNodes, type MaintenanceRequest, uncordonNodes } from '../../../workflows/nodes/maintain-nodes.ts';
+import { type PendingUpdate, updateNodes } from '../../../workflows/nodes/update-nodes.ts';
+import { parseTime, table } from '../../output/format.ts';
 import {
   type ApplyOptions,
   confirm,
   consentFor,
+  maxUnavailable,
   requireConfirmation,
   withRollout,
 } from '../../rollout/rollout-request.ts';
@@ -42,23 +40,74 @@ export async function uncordon(options: ApplyOptions, ...names: readonly string[
   return 0;
 }
 
+interface UpdateOptions extends ApplyOptions {
+  readonly all?: boolean;
+  readonly ifNeeded?: boolean;
+}
+
 /** `nodes reboot`: restarts machines, one at a time. */
-export async function reboot(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
+export async function reboot(options: UpdateOptions, ...names: readonly string[]): Promise<number> {
+  const { io, restarted } = await maintain('reboot', options, names);
+  io.result({ nodes: restarted }, () =>
+    restarted.length ? `${restarted.join(', ')} restarted` : 'no machine was restarted',
+  );
+  return 0;
+}
+
+/** `nodes update`: installs the updates of the distribution, and restarts machines that need it. */
+export async function update(options: UpdateOptions, ...names: readonly string[]): Promise<number> {
+  const { io, pending, restarted } = await maintain('update', options, names);
+  const { dryRun = false } = options;
+  const nodes = pending.map(({ node, packages, reboots }) => ({
+    node,
+    packages,
+    reboot: dryRun ? reboots : restarted.includes(node),
+  }));
+  io.result({ nodes }, () => {
+    if (!pending.length) return 'nothing to do: the machines are up to date';
+    if (dryRun) return pendingText(pending);
+    return `${pending.map(({ node }) => node).join(', ')} updated${restarted.length ? `; ${restarted.join(', ')} restarted` : ''}`;
+  });
+  return dryRun && pending.length ? EXIT_STATUS.difference : 0;
+}
+
+async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names: readonly string[]) {
+  const { all = false, ifNeeded = false, dryRun = false } = options;
+  if (all === names.length > 0)
+    throw new BootstrapError('usage', all ? '--all cannot be used with names of nodes' : 'no machine selected', {
+      hint: 'name the nodes, or use --all',
+    });
+  const limit = maxUnavailable(options.maxUnavailable);
   const { opened, request } = await open(options, names, 15);
   const { io, space, cluster } = opened;
-  const here = request.nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
+  const nodes = [...chosenNodes(cluster, request.nodes)];
+  const here = nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
   if (here)
     throw new BootstrapError('usage', `${here.name} is this machine, so its restart would end this command`, {
       hint: `run \`bootstrap nodes drain ${here.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${here.name}\``,
     });
-  const consent = consentFor(space, cluster, new Set(request.nodes), options.yes);
-  requireConfirmation(io, consent);
-  if (causesOutage(cluster, request.nodes)) io.warn('the API is unavailable while a control-plane node restarts');
-  await confirm(io, `Drain and restart ${request.nodes.join(', ')}?`, consent);
-  await withRollout(opened, 'bootstrap nodes reboot', false, (run) => rebootNodes(run, request));
-  io.result({ nodes: request.nodes }, () => `${request.nodes.join(', ')} restarted`);
-  return 0;
+  const consent = consentFor(space, cluster, new Set(nodes), options.yes);
+  if (!dryRun) requireConfirmation(io, consent);
+  const installsUpdates = verb === 'update';
+  const confirmPending = async (pending: readonly PendingUpdate[]) => {
+    const due = pending.map(({ node }) => node);
+    if (installsUpdates)
+      io.note(`${pendingText(pending)}\nPackages cannot be rolled back. Machines restart if the updates need it.`);
+    if (causesOutage(cluster, due)) io.warn('the API is unavailable while a control-plane node restarts');
+    await confirm(io, `Drain and ${installsUpdates ? 'update' : 'restart'} ${due.join(', ')}?`, consent);
+  };
+  const what = { nodes, installsUpdates, alwaysReboots: !installsUpdates && !ifNeeded, maxUnavailable: limit, dryRun };
+  const result = await withRollout(opened, `bootstrap nodes ${verb}`, dryRun, (run) =>
+    updateNodes(run, { ...request, ...what, confirm: confirmPending }),
+  );
+  return { io, ...result };
 }
+
+const pendingText = (pending: readonly PendingUpdate[]): string =>
+  table(
+    ['NODE', 'REBOOT', 'UPDATES'],
+    pending.map(({ node, packages, reboots }) => [node, reboots ? 'pending' : '-', listed(packages, 6) || '-']),
+  );
 
 async function open(options: ApplyOptions, names: readonly string[], minutes = 5) {
   const { force = false, gate } = options;

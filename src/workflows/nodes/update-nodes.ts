@@ -1,0 +1,230 @@
+import { readObject, retryFor } from '../../clients/api-retry.ts';
+import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { desiredPods } from '../../health/pods/desired.ts';
+import { conditionOf } from '../../kubernetes/objects.ts';
+import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
+import { type Connections, readyApi } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
+import { nodePath } from '../../render/cluster/object.ts';
+import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
+import { type NodeChange, NotReady } from '../../rollout/disrupt-node.ts';
+import { nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
+import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
+import { workerChecks } from '../../rollout/workers/check-pods.ts';
+import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { textAt } from '../../util/json.ts';
+import { count, secondsText } from '../../util/text.ts';
+import { type CheckResult, checkResult } from '../../util/wait.ts';
+import { drain } from '../apply/removed-nodes.ts';
+import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
+
+export interface UpdateRequest extends MaintenanceRequest {
+  readonly installsUpdates: boolean;
+  /** Also restarts machines that do not need it. */
+  readonly alwaysReboots: boolean;
+  /** Default: a tenth of the workers, because evicted pods need other nodes to run on. */
+  readonly maxUnavailable: MaxUnavailable | undefined;
+  /** Shows the nodes that will be taken out of service, and asks the user. @throws if the answer is no */
+  readonly confirm: (pending: readonly PendingUpdate[]) => Promise<void>;
+}
+
+/** What a machine needs. */
+export interface PendingUpdate {
+  readonly node: string;
+  readonly packages: readonly string[];
+  /** After the packages are installed, it may need one anyway. */
+  readonly reboots: boolean;
+  /** An interrupted run has left it cordoned. */
+  readonly isCordoned: boolean;
+}
+
+export interface UpdateResult {
+  /** Only the machines that needed something. */
+  readonly pending: readonly PendingUpdate[];
+  readonly restarted: readonly string[];
+}
+
+/**
+ * Installs updates and restarts machines: control-plane nodes one at a time, then the workers. If it is interrupted, the same call
+ * resumes it.
+ * @throws BootstrapError `refused` before a node that the cluster needs; `failed` for the first node that does not become healthy
+ */
+export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateResult> {
+  return withMaintenance(run, request, request.nodes, async (maintenance) => {
+    const { connections, record } = maintenance;
+    const machines = [...connections.controlPlane, ...connections.workers];
+    const nodes = request.nodes.flatMap((name) => machines.filter((node) => node.name === name));
+    const cordoned = await nodesToUncordon(await readyApi(connections), run.signal);
+    const found = await run.step('checking the machines', () =>
+      mapConcurrent(nodes, (node) => findPending(run, request, node, cordoned), MACHINES_AT_ONCE),
+    );
+    const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
+    const restarted: string[] = [];
+    if (request.dryRun || !pending.length) return { pending, restarted };
+    await request.confirm(pending);
+    const steps = pending.flatMap((due) =>
+      nodes
+        .filter(({ name }) => name === due.node)
+        .map((node) => ({
+          node: node.name,
+          isWorker: !connections.controlPlane.includes(node),
+          take: async (): Promise<StepOutcome> => {
+            if (await updateNode({ run, request, maintenance, node }, due)) restarted.push(node.name);
+            return { kind: 'done' };
+          },
+        })),
+    );
+    // machines that only restart do so in the given order
+    const workers = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
+    const others = steps.filter((step) => !workers.includes(step));
+    await record(async () => {
+      await takeSteps(others, run.signal);
+      await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
+    }).catch((error: unknown) => {
+      if (!run.signal.aborted) throw error;
+      const hint = 'run the same command again to resume; until then, the node that was being changed stays cordoned';
+      throw new BootstrapError('failed', 'interrupted', { hint });
+    });
+    return { pending, restarted };
+  });
+}
+
+async function findPending(
+  run: Run,
+  request: UpdateRequest,
+  node: ManagedNode,
+  cordoned: ReadonlySet<string>,
+): Promise<PendingUpdate> {
+  const { name } = node;
+  const facts = await node.agent.facts(factsRequest(node));
+  const { packages = [], warnings = [] } = request.installsUpdates
+    ? await node.updates.list(keptPackages(request))
+    : {};
+  for (const warning of warnings)
+    run.warn(`${name}: ${warning}`, 'the updates of this package source are not installed');
+  const reboots = request.alwaysReboots || facts.needsReboot;
+  if (reboots || packages.length) rejectUnsettled(name, facts);
+  return { node: name, packages, reboots, isCordoned: cordoned.has(name.toLowerCase()) };
+}
+
+/** Their versions belong to the cluster file, or to the user. */
+function keptPackages({ cluster: { packages } }: UpdateRequest): readonly string[] {
+  const own = [packages?.kubelet, packages?.containerd].flatMap((origin) =>
+    origin && 'name' in origin ? origin.name : [],
+  );
+  return [...new Set(['kubelet', 'containerd', 'containerd.io', ...own])];
+}
+
+interface NodeUpdate {
+  readonly run: Run;
+  readonly request: UpdateRequest;
+  readonly maintenance: Maintenance;
+  readonly node: ManagedNode;
+}
+
+/** @returns whether the machine was restarted */
+async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpdate): Promise<boolean> {
+  const { run, request, maintenance, node } = update;
+  const { name, agent } = node;
+  const began = performance.now();
+  const install = async () => {
+    run.waiting(`${name}: installing ${count(packages.length, 'update')}`);
+    await node.updates.install(keptPackages(request));
+    run.note(`${count(packages.length, 'update')} installed`, name);
+  };
+  // without either, an earlier run was interrupted before the node was healthy
+  const isChecked = packages.length > 0 || !reboots;
+  if (isChecked)
+    await maintenance.disrupt(name, () => drainFor(update, 'updates', packages.length ? install : async () => {}));
+  const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
+  // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
+  if (willReboot) await maintenance.disrupt(name, () => drainFor(update, 'restart', () => reboot(update)), isChecked);
+  const took = secondsText((performance.now() - began) / 1000);
+  const cordon = (await uncordon(update)) ? '' : '; it stays cordoned, as before';
+  run.note(`${willReboot ? 'was restarted, and ' : ''}is healthy (${took})${cordon}`, name);
+  return willReboot;
+}
+
+const uncordon = async ({ maintenance, node }: NodeUpdate): Promise<boolean> =>
+  uncordonNode(await readyApi(maintenance.connections), node.name, new AbortController().signal);
+
+const reboot = (update: NodeUpdate): Promise<void> =>
+  update.node.agent.reboot().catch(async (error: unknown) => {
+    if (!update.run.signal.aborted) await uncordon(update).catch(() => undefined);
+    throw error;
+  });
+
+/** Drains the node. @returns the change, after which the node stays cordoned */
+async function drainFor(
+  update: NodeUpdate,
+  what: 'updates' | 'restart',
+  change: () => Promise<void>,
+): Promise<NodeChange> {
+  const {
+    run,
+    request: { seconds, force },
+    maintenance: { connections },
+    node,
+  } = update;
+  const { name } = node;
+  const before = await node.agent.facts(factsRequest(node));
+  rejectUnsettled(name, before);
+  await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+  run.note('is drained', name);
+  const isReady = await healthChecks(connections, node, before, what === 'restart');
+  return {
+    actions: [{ run: change, isReady, seconds, pauseMs: 2000 }],
+    commit: async () => ({ kind: 'done' }),
+    recover: async (error) => {
+      const noRollback = what === 'updates' ? 'packages cannot be rolled back; ' : '';
+      const hint = `${noRollback}\`bootstrap status\` shows the problem. Then run the same command again, or \`bootstrap nodes uncordon ${name}\`: until then, no new pods run there`;
+      if (error instanceof NotReady)
+        throw new BootstrapError('failed', `${name} is not healthy after its ${what}: ${error.message}`, { hint });
+      throw error instanceof BootstrapError && noRollback
+        ? new BootstrapError(error.code, error.message, { hint })
+        : error;
+    },
+  };
+}
+
+/** @throws BootstrapError `refused` if the node would not be the same after a restart */
+function rejectUnsettled(name: string, { kubelet, transaction }: NodeFacts): void {
+  if (!startsAtBoot(kubelet))
+    throw new BootstrapError('refused', `the kubelet of ${name} does not start at boot`, {
+      hint: `run \`systemctl enable kubelet\` on ${name}`,
+    });
+  if (transaction)
+    throw new BootstrapError('refused', `revision ${transaction.to} on ${name} is not confirmed yet`, {
+      hint: 'run `bootstrap apply` first',
+    });
+}
+
+/** Checks that the static pods of the machine run, and that the API shows the node as ready. */
+async function healthChecks(
+  connections: Connections,
+  node: ManagedNode,
+  before: NodeFacts,
+  mustRestart: boolean,
+): Promise<() => Promise<CheckResult>> {
+  const { observer, controlPlane } = connections;
+  const { name, agent, bundle } = node;
+  const wasActive = before.kubelet.active === 'active';
+  const onWorker = workerChecks(node, { settleMs: 0, isPlaced: false, wasActive, lastHeard: undefined });
+  const isControlPlane = controlPlane.includes(node);
+  const pods = desiredPods(bundle).map(({ component }) => component);
+  if (!isControlPlane) await onWorker.begin({ stops: [], changed: pods, heartbeat: false });
+  return async () => {
+    const { bootId } = await agent.facts(factsRequest(node));
+    if (mustRestart && bootId === before.bootId) return checkResult(['the machine has not restarted yet']);
+    // new checks each time: every pod restarts once, which is not a crash
+    const seen = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isBack();
+    if (seen.kind !== 'good') return { kind: 'pending', pending: seen.pending };
+    const api = await readyApi(connections);
+    const object = await readObject(api, nodePath(name.toLowerCase()), `the node ${name}`, retryFor(5));
+    const isReady = textAt(conditionOf(object, 'Ready'), 'status') === 'True';
+    const isNew = textAt(object, 'status', 'nodeInfo', 'bootID') === bootId;
+    return checkResult(isReady && isNew ? [] : ['the kubelet has not reported to the API that the node is ready']);
+  };
+}
