@@ -142,7 +142,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
     return { status, text: '' };
   };
   try {
-    const late = new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
+    const late = () => new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
     return await withTimeout(answer, milliseconds, late, signal);
   } catch (error) {
     sent.destroy();
@@ -156,11 +156,11 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   }
 }
 
-/** @throws `late` if it takes longer; the signal's reason if aborted */
+/** @throws the result of `late` if it takes longer; the signal's reason if aborted */
 async function withTimeout<T>(
   act: (timer: NodeJS.Timeout) => Promise<T>,
   milliseconds: number,
-  late: ProbeError,
+  late: () => ProbeError,
   signal: AbortSignal | undefined,
 ): Promise<T> {
   signal?.throwIfAborted();
@@ -169,7 +169,7 @@ async function withTimeout<T>(
     stop = reject;
   });
   const onAbort = () => stop(signal?.reason);
-  const timer = setTimeout(() => stop(late), milliseconds);
+  const timer = setTimeout(() => stop(late()), milliseconds);
   signal?.addEventListener('abort', onAbort);
   try {
     return await Promise.race([act(timer), stopped]);
@@ -205,15 +205,18 @@ export async function* linesOf(pieces: AsyncIterable<Buffer>): AsyncGenerator<st
 }
 
 /** @throws ProbeError if the body is too long */
-async function read(what: string, response: IncomingMessage): Promise<string> {
-  const parts: Buffer[] = [];
-  let length = 0;
-  for await (const part of response as AsyncIterable<Buffer>) {
-    length += part.length;
-    if (length > MAX_BYTES) throw new ProbeError(what, 'answer', `its response is longer than ${MAX_BYTES} bytes`);
-    parts.push(part);
-  }
-  return Buffer.concat(parts).toString('utf8');
+function read(what: string, response: IncomingMessage): Promise<string> {
+  // not `for await`, which is slow to set up, and most responses are short
+  return new Promise((resolve, reject) => {
+    const parts: Buffer[] = [];
+    let length = 0;
+    response.on('data', (part: Buffer) => {
+      length += part.length;
+      if (length <= MAX_BYTES) parts.push(part);
+      else reject(new ProbeError(what, 'answer', `its response is longer than ${MAX_BYTES} bytes`));
+    });
+    response.on('end', () => resolve(Buffer.concat(parts).toString('utf8'))).on('error', reject);
+  });
 }
 
 interface ClientTls {
@@ -304,7 +307,7 @@ export async function servedLeaf(what: string, options: LeafOptions): Promise<Ce
 export async function servedCertificate(what: string, options: LeafOptions): Promise<Certificate> {
   const { reach, name = '', client, signal } = options;
   const seconds = scaled(options.seconds ?? 5);
-  const late = new ProbeError(what, 'timeout', `no TLS handshake within ${seconds} s`);
+  const late = () => new ProbeError(what, 'timeout', `no TLS handshake within ${seconds} s`);
   const socket = connectTo(reach, tlsSettings(what, { server: undefined, ...(client && { client }) }, name));
   // errors after the handshake do not matter
   socket.on('error', () => undefined);

@@ -11,7 +11,7 @@ if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
   if (hasAsset(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
-    tuneV8();
+    if (!argv.includes('serve')) tuneV8();
     void program.main(argv);
   } else {
     process.stderr.write(

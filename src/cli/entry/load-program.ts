@@ -59,15 +59,22 @@ export function cacheName(): string {
 /** Modules that all commands with connections load later. */
 const PRELOADED = ['node:child_process', 'node:http', 'node:tls', 'node:perf_hooks'];
 
+const SHORT_RUN_FLAGS = [
+  // by default, an eighth of the CPU time of a command goes into optimizing code that has already finished
+  '--interrupt-budget=2000000',
+  // fewer garbage collections, with longer pauses
+  '--semi-space-growth-factor=16',
+  '--no-incremental-marking',
+];
+
 /**
- * Tunes the V8 of Node.js 20 for short runs; later versions have other flags. By default, it spends an eighth of the CPU time of a command on
- * optimizing code that has already finished, and it enlarges the heap in many small steps. Call this after `loadScript`: with changed
- * flags, V8 rejects code caches, also those of Node's own modules.
+ * Tunes the V8 of Node.js 20 for short runs; later versions have other flags. Call this after `loadScript`: with changed flags, V8 rejects
+ * code caches, also those of Node's own modules.
  */
 export function tuneV8(): void {
   if (!process.versions.v8.startsWith('11.3.')) return;
   for (const id of PRELOADED) process.getBuiltinModule(id);
-  process.getBuiltinModule('node:v8').setFlagsFromString('--interrupt-budget=2000000 --semi-space-growth-factor=16');
+  process.getBuiltinModule('node:v8').setFlagsFromString(SHORT_RUN_FLAGS.join(' '));
 }
 
 function readIfThere(file: string): Buffer | undefined {
