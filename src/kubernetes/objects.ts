@@ -3,7 +3,8 @@ import type { Json, JsonMap } from '../util/json.ts';
 
 /**
  * A model of `@kubernetes/client-node` as the API server sends it: times are strings, and reserved words such as `default` have no
- * underscore. All fields are optional, because Go omits empty values and sends even required lists as null.
+ * underscore. All fields are optional, because Go omits empty values and sends even required lists as null. The `$…` and
+ * `x-kubernetes-…` fields in the schemas of CustomResourceDefinitions are not mapped: do not read them by these types.
  */
 type Wire<T> = unknown extends T
   ? Json
@@ -56,7 +57,9 @@ export type ApiPath<T extends JsonMap = JsonMap> = string & { readonly [OBJECT_T
 
 function clusterScoped<T extends JsonMap>(group: string, plural: string) {
   const all: ApiPath<T> = `${group}/${plural}`;
-  return { all, named: (name: string): ApiPath<T> => `${all}/${encodeURIComponent(name)}` };
+  /** For `get`: the collection as one object, not read in pages. */
+  const list: ApiPath<List<T>> = `${group}/${plural}`;
+  return { all, list, named: (name: string): ApiPath<T> => `${all}/${encodeURIComponent(name)}` };
 }
 
 function namespaced<T extends JsonMap>(group: string, plural: string) {
@@ -93,6 +96,7 @@ export const PATHS = {
   csrs: clusterScoped<CertificateSigningRequest>('/apis/certificates.k8s.io/v1', 'certificatesigningrequests'),
   tokenReviews: clusterScoped<TokenReview>('/apis/authentication.k8s.io/v1', 'tokenreviews'),
   endpointSlices: namespaced<Wire<models.V1EndpointSlice>>('/apis/discovery.k8s.io/v1', 'endpointslices'),
+  roleBindings: namespaced<Wire<models.V1RoleBinding>>('/apis/rbac.authorization.k8s.io/v1', 'rolebindings'),
   leases: namespaced<Wire<models.V1Lease>>('/apis/coordination.k8s.io/v1', 'leases'),
   networkPolicies: namespaced<NetworkPolicy>('/apis/networking.k8s.io/v1', 'networkpolicies'),
 } as const;

@@ -1,10 +1,11 @@
-import { type ApiClient, isSuccess, messageOf } from '../clients/api-client.ts';
+import { type ApiClient, bodyOf, isSuccess, messageOf } from '../clients/api-client.ts';
 import { GENERATIONS_PATH } from '../health/generations.ts';
 import { factsRequest, readReachable } from '../health/managed-node.ts';
 import { firstAnswer, type NodeClient } from '../health/node-client.ts';
+import type { ConfigMap } from '../kubernetes/objects.ts';
 import { runProgram } from '../machines/run-program.ts';
 import { errorText } from '../util/errors.ts';
-import { isMap, type Json, type JsonMap, mapOf, parseJson, textAt, textsAt } from '../util/json.ts';
+import { isMap, type JsonMap, mapOf, parseJson, textAt } from '../util/json.ts';
 import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
 import { grouped, oneLine } from '../util/text.ts';
@@ -105,10 +106,10 @@ async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Pro
     };
     const answer = await api.request('PATCH', GENERATIONS_PATH, { ...request, body: { data } });
     if (!isSuccess(answer)) throw new Error(messageOf(answer));
-    return answer.body;
+    return bodyOf<ConfigMap>(answer);
   };
   const object = await patch({ [PREFIX + entry.begun.replaceAll(':', '.')]: JSON.stringify(entry) });
-  const names = Object.keys(textsAt(object, 'data')).filter((name) => name.startsWith(PREFIX));
+  const names = Object.keys(object?.data ?? {}).filter((name) => name.startsWith(PREFIX));
   const old = names.sort().slice(0, -MAX_ENTRIES);
   if (old.length) await patch(mapOf(old.map((name) => [name, null])));
 }
@@ -122,8 +123,8 @@ async function commitIn({ dir }: Pick<Workspace, 'dir'>): Promise<Pick<HistoryEn
 }
 
 /** The recorded changes of a cluster, oldest first. @param object the ConfigMap `kube-system/bootstrap` */
-export function historyIn(object: Json | undefined): readonly HistoryEntry[] {
-  const fields = Object.entries(textsAt(object, 'data')).filter(([name]) => name.startsWith(PREFIX));
+export function historyIn(object: ConfigMap | undefined): readonly HistoryEntry[] {
+  const fields = Object.entries(object?.data ?? {}).filter(([name]) => name.startsWith(PREFIX));
   return fields
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .flatMap(([, text]) => {

@@ -15,6 +15,7 @@ import { nameOnNode } from '../health/manifest.ts';
 import { type ApiView, addressesIn, lookThroughApi } from '../health/through-api.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
+import { PATHS } from '../kubernetes/objects.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { certificatesIn } from '../pki/certificate.ts';
 import { GENERATIONS, readGenerations } from '../pki/generation.ts';
@@ -149,7 +150,7 @@ function readingOnly(api: ApiClient): ReadingApi {
 
 /** @throws BootstrapError if the API rejects the credentials or denies access */
 async function requireAccess(api: ReadingApi, shown: string, signal: AbortSignal): Promise<void> {
-  const answer = await api.request('GET', '/api/v1/nodes', { query: { limit: 1 }, signal }).catch((error: unknown) => {
+  const answer = await api.request('GET', PATHS.nodes.all, { query: { limit: 1 }, signal }).catch((error: unknown) => {
     if (!(error instanceof ProbeError)) throw error;
     const hint =
       error.code === 'unreachable'

@@ -2,6 +2,7 @@ import type { ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
+import type { ConfigMap } from '../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { anyApi, type Connections, withConnections } from '../operation/connections.ts';
@@ -12,7 +13,6 @@ import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { withNames } from '../render/etcd-user.ts';
 import { hasApi } from '../render/view/common.ts';
-import { type Json, textAt } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /** The result of a check, and the nodes that it applies to. */
@@ -70,8 +70,8 @@ function proxyObject({ cluster, context }: AuditInput['loaded'], { identities }:
   return objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'kube-proxy');
 }
 
-const configIn = (object: Json | undefined): ProxyConfig =>
-  object && (readManifest(textAt(object, 'data', 'config.conf')) ?? null);
+const configIn = (object: ConfigMap | undefined): ProxyConfig =>
+  object && (readManifest(object.data?.['config.conf'] ?? '') ?? null);
 
 async function liveProxy(connections: Connections, object: ClusterObject): Promise<ProxyConfig> {
   const api = await anyApi(connections);

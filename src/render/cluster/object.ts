@@ -79,7 +79,3 @@ export function objectPath({ apiVersion, kind, namespace, name, resource }: Omit
   // colons are valid in paths, and common in the names of RBAC objects
   return `${group}${inside}/${known.plural}/${encodeURIComponent(name).replaceAll('%3A', ':')}`;
 }
-
-export function nodePath(name: string): string {
-  return `/api/v1/nodes/${encodeURIComponent(name)}`;
-}

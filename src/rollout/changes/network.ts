@@ -6,10 +6,13 @@ import { isFor } from '../../health/endpoints/report.ts';
 import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
+import type { ApiPath, Node } from '../../kubernetes/objects.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { keptEndpoints, sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
-import { below, type Json, listAt, textAt } from '../../util/json.ts';
+import type { JsonMap } from '../../util/json.ts';
+import { below, type Json } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { HeldPlace, Running } from './running.ts';
@@ -40,17 +43,17 @@ export async function networkRefusals(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   networking: Networking,
 ): Promise<readonly Rejection[]> {
-  const read = (path: string, name: string) => readObject(api, path, name, retryFor(10));
+  const read = <T extends JsonMap>(path: ApiPath<T>, name: string) => readObject(api, path, name, retryFor(10));
   const [service, configMap] = await Promise.all([
-    read('/api/v1/namespaces/default/services/kubernetes', 'Service default/kubernetes'),
-    read('/api/v1/namespaces/kube-system/configmaps/kubeadm-config', 'ConfigMap kube-system/kubeadm-config'),
+    read(PATHS.services.named('default', 'kubernetes'), 'Service default/kubernetes'),
+    read(PATHS.configMaps.named('kube-system', 'kubeadm-config'), 'ConfigMap kube-system/kubeadm-config'),
   ]);
-  const text = below(configMap, 'data', 'ClusterConfiguration');
-  const before = below(typeof text === 'string' ? readManifest(Buffer.from(text)) : undefined, 'networking');
+  const text = configMap?.data?.['ClusterConfiguration'];
+  const before = below(text === undefined ? undefined : readManifest(text), 'networking');
   const isOther = below(before, 'podSubnet') !== networking.podSubnets.join();
   return [
-    ...serviceRefusals(below(service, 'spec', 'clusterIP'), networking),
-    ...(isOther && networking.podSubnets.length ? podRefusals(await api.list('/api/v1/nodes'), networking) : []),
+    ...serviceRefusals(service?.spec?.clusterIP, networking),
+    ...(isOther && networking.podSubnets.length ? podRefusals(await api.list(PATHS.nodes.all), networking) : []),
     ...domainRefusals(below(before, 'dnsDomain'), networking),
   ];
 }
@@ -61,9 +64,9 @@ function apiAddress([range = '']: readonly string[]): string | undefined {
   return 'error' in cidr ? undefined : nthAddress(cidr, 1);
 }
 
-function serviceRefusals(address: Json | undefined, { serviceSubnets }: Networking): readonly Rejection[] {
+function serviceRefusals(address: string | undefined, { serviceSubnets }: Networking): readonly Rejection[] {
   const wanted = apiAddress(serviceSubnets);
-  if (typeof address !== 'string' || address === wanted) return [];
+  if (address === undefined || address === wanted) return [];
   const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
   return [{ field: 'spec.networking.serviceSubnet', what }];
 }
@@ -72,11 +75,10 @@ function serviceRefusals(address: Json | undefined, { serviceSubnets }: Networki
  * The n-th pod range of a node must be within the n-th range of the cluster (pkg/controller/nodeipam/ipam/range_allocator.go,
  * occupyCIDRs).
  */
-function podRefusals(nodes: readonly Json[], { podSubnets }: Networking): readonly Rejection[] {
+function podRefusals(nodes: readonly Node[], { podSubnets }: Networking): readonly Rejection[] {
   const outside = nodes.flatMap((node) => {
-    const ranges = listAt(node, 'spec', 'podCIDRs');
-    const range = ranges.find((each, i) => !isWithin(String(each), podSubnets[i] ?? ''));
-    return range === undefined ? [] : [`${textAt(node, 'metadata', 'name')} has ${range}`];
+    const range = node.spec?.podCIDRs?.find((each, i) => !isWithin(each, podSubnets[i] ?? ''));
+    return range === undefined ? [] : [`${nameOf(node)} has ${range}`];
   });
   if (!outside.length) return [];
   return [{ field: 'spec.networking.podSubnet', what: `${listed(outside, 2)}, outside of ${podSubnets.join()}` }];
@@ -157,14 +159,14 @@ export async function balancerRefusals(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   served: readonly string[],
 ): Promise<readonly Rejection[]> {
-  const path = '/api/v1/namespaces/kube-system/configmaps/kube-proxy';
+  const path = PATHS.configMaps.named('kube-system', 'kube-proxy');
   const proxy = await readObject(api, path, PROXY_CONFIG, retryFor(10));
-  const server = serverIn(textAt(proxy, 'data', 'kubeconfig.conf'));
+  const server = serverIn(proxy?.data?.['kubeconfig.conf'] ?? '');
   // kube-proxy does not use this HAProxy, or uses it already
   if (!server || server.port === PORTS.ownBalancer) return [];
   const [nodes, pods] = await Promise.all([
-    api.list('/api/v1/nodes'),
-    api.list('/api/v1/namespaces/kube-system/pods', { query: { labelSelector: 'component in (haproxy,keepalived)' } }),
+    api.list(PATHS.nodes.all),
+    api.list(PATHS.pods.in('kube-system'), { query: { labelSelector: 'component in (haproxy,keepalived)' } }),
   ]);
   const isServed = new Set(served.map((name) => name.toLowerCase()));
   const has = (pod: string, node: string) => pods.some((each) => nameOf(each) === `${pod}-${node}`);

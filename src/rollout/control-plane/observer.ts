@@ -30,13 +30,13 @@ import {
   reasonsNotToStop,
 } from '../../health/quorum.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import type { Release } from '../../kubernetes/version.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
-import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { Watch } from '../../util/wait.ts';
 import { SETTLE_MS, type StepContext, type StepExpectations } from '../step.ts';
@@ -408,8 +408,8 @@ async function readLease({ name }: ManagedNode, asked: readonly NodeClient[], { 
 }
 
 async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> {
-  const nodes = await api.list('/api/v1/nodes');
-  return new Map(nodes.map((node) => [nameOf(node), textAt(node, 'status', 'nodeInfo', 'kubeletVersion')]));
+  const nodes = await api.list(PATHS.nodes.all);
+  return new Map(nodes.map((node) => [nameOf(node), node.status?.nodeInfo?.kubeletVersion ?? '']));
 }
 
 const unwell = ({ ok, seen }: Health): CheckFailure => (ok ? undefined : seen);

@@ -3,6 +3,7 @@ import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor }
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO } from '../../health/endpoints/clients.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../health/generations.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -25,7 +26,6 @@ import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { describeFault } from '../../util/errors.ts';
-import { listAt, textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { requirePodNetworkCheck } from './pod-network.ts';
 import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
@@ -89,7 +89,7 @@ export const formerKubeVip: Task = async ({ api, loaded: { cluster }, chosen, co
 };
 
 /** Every cluster has it, including those of kubeadm. */
-const CLUSTER_INFO_PATH = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
+const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
 
 /** Whether this is the first `apply`, or the first one has ended before it created the API objects. */
 async function isNewCluster({ controlPlane, connections }: TaskInput): Promise<boolean> {
@@ -191,7 +191,7 @@ export async function deliverAddons(
   });
 }
 
-const PATH = '/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings/kube-vip';
+const PATH = PATHS.roleBindings.named('kube-system', 'kube-vip');
 const BINDING = 'RoleBinding kube-system/kube-vip';
 
 /**
@@ -201,7 +201,7 @@ const BINDING = 'RoleBinding kube-system/kube-vip';
 export async function formerRights(api: ObjectApi): Promise<readonly ObjectChange[]> {
   const binding = await readObject(api, PATH, BINDING, retryFor(10));
   // other installers create their own kube-vip objects
-  const isOurs = listAt(binding, 'subjects').some((each) => textAt(each, 'name').startsWith(KUBE_VIP_USERS));
+  const isOurs = binding?.subjects?.some(({ name }) => name?.startsWith(KUBE_VIP_USERS));
   return isOurs ? [{ kind: 'delete', object: BINDING, fields: [] }] : [];
 }
 

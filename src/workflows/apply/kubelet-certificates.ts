@@ -5,7 +5,8 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { nodeAddresses } from '../../kubernetes/objects.ts';
+import type { Node } from '../../kubernetes/objects.ts';
+import { nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { anyApi, type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -21,7 +22,6 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type JsonMap, numberAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import type { DesiredState } from './endpoints.ts';
@@ -83,7 +83,7 @@ export async function findMissingServingCertificates(
 ): Promise<MissingServingCertificates> {
   const api = await anyApi(connections);
   if (!api) return new Map(connections.controlPlane.map(({ name }) => [name, 'no apiserver responds']));
-  const nodes = await api.list('/api/v1/nodes', { signal });
+  const nodes = await api.list(PATHS.nodes.all, { signal });
   const found = await mapConcurrent(nodes, async (node) => {
     const place = kubeletPlace(node);
     let why: string | undefined = 'it has no address';
@@ -98,9 +98,9 @@ export async function findMissingServingCertificates(
 }
 
 /** The address that kube-apiservers use (--kubelet-preferred-address-types). */
-function kubeletPlace(node: JsonMap): HostPort {
+function kubeletPlace(node: Node): HostPort {
   const [host = ''] = nodeAddresses(node, 'InternalIP', 'ExternalIP', 'Hostname');
-  return { host, port: numberAt(node, 'status', 'daemonEndpoints', 'kubeletEndpoint', 'Port') || PORTS.kubelet };
+  return { host, port: node.status?.daemonEndpoints?.kubeletEndpoint?.Port || PORTS.kubelet };
 }
 
 async function refusalOf(way: () => Promise<Reach>, ca: string, { host }: HostPort, signal: AbortSignal) {

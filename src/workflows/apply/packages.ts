@@ -4,6 +4,7 @@ import type { ManagedNode } from '../../health/managed-node.ts';
 import { leaseRenewal } from '../../health/node-client.ts';
 import { processOf } from '../../health/process.ts';
 import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
 import { isVersion, minorText, releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { InstalledPrograms } from '../../machines/packages.ts';
@@ -22,7 +23,7 @@ import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { jsonText, textAt } from '../../util/json.ts';
+import { jsonText } from '../../util/json.ts';
 import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
 import { checkResult, withoutNodeName } from '../../util/wait.ts';
 import { drain } from './removed-nodes.ts';
@@ -264,11 +265,11 @@ function machinesOf({ controlPlane, workers }: Connections, changes: readonly Pa
 /** A kubelet must not be newer than any kube-apiserver. @returns the nodes that must wait, with the reason */
 async function heldBack(api: ApiClient, due: readonly Machine[]): Promise<ReadonlyMap<string, string>> {
   const query = { labelSelector: 'component=kube-apiserver' };
-  const apis = (await api.list('/api/v1/namespaces/kube-system/pods', { query })).flatMap((pod) => {
+  const apis = (await api.list(PATHS.pods.in('kube-system'), { query })).flatMap((pod) => {
     const process = processOf(jsonText(pod), 'kube-apiserver');
     if (typeof process === 'string') return [];
     const minor = behaviourOf({ processes: new Map([['kube-apiserver', process]]) });
-    return [{ node: textAt(pod, 'spec', 'nodeName'), minor }];
+    return [{ node: nodeNameOf(pod), minor }];
   });
   const held = new Map<string, string>();
   for (const { node, change } of due) {

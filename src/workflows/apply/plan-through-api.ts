@@ -5,6 +5,7 @@ import { loadUnifiedDiff, type UnifiedDiff } from '../../config/unified-diff.ts'
 import { ETCD_MANIFEST } from '../../health/managed-node.ts';
 import { etcdDataDir } from '../../health/process.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/through-api.ts';
+import { nodeNameOf } from '../../kubernetes/objects.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import { foundFile, manifestEffect, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
 import { effectWord } from '../../node-files/revision-index.ts';
@@ -26,7 +27,6 @@ import { diffObjects } from '../../rollout/objects/diff-objects.ts';
 import { stateOf } from '../../rollout/plan/file-changes.ts';
 import { emptyPlan, planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
-import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { formerRights, objectsOf } from './api-objects.ts';
 import { listRemovedNodes, removalPart } from './removed-nodes.ts';
@@ -85,8 +85,8 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
 /** Control-plane nodes that bootstrap has set up and that are no longer in the cluster file. */
 function leftControlPlane(cluster: Cluster, { view }: ReaderContext): ReadonlySet<string> {
   const wanted = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
-  const ours = [...view.pods.values()].filter((pod) => textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST));
-  return new Set(ours.map((pod) => textAt(pod, 'spec', 'nodeName')).filter((name) => name && !wanted.has(name)));
+  const ours = [...view.pods.values()].filter((pod) => pod.metadata?.annotations?.[INPUTS_DIGEST]);
+  return new Set(ours.map(nodeNameOf).filter((name) => name && !wanted.has(name)));
 }
 
 const NO_POD = 'files that no control-plane pod shows, such as kubelet configurations';
@@ -128,9 +128,7 @@ async function rejectChanges(
     unseen: [],
     // the API responds, so etcd has a quorum
     etcd: { answering: names, healthy: names },
-    kubelets: new Map(
-      [...view.nodes].map(([name, node]) => [name, textAt(node, 'status', 'nodeInfo', 'kubeletVersion')]),
-    ),
+    kubelets: new Map([...view.nodes].map(([name, node]) => [name, node.status?.nodeInfo?.kubeletVersion ?? ''])),
     readyApis: new Set(there.filter(({ isReady }) => isReady).map(({ node }) => node)),
   };
   const leaves = findEmulationEnd(change);

@@ -6,9 +6,9 @@ import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
 import { withoutPodNetwork } from '../../health/network/probe.ts';
 import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/network/problems.ts';
 import { hasSchedulableNode, isSchedulable } from '../../health/schedulable.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { isMap, listAt } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../../util/wait.ts';
@@ -26,8 +26,8 @@ export async function requirePodNetworkCheck(api: ObjectApi, retry: RetryOptions
 }
 
 async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
-  const nodes = await readObject(api, '/api/v1/nodes', 'the nodes', retry);
-  return withoutPodNetwork(listAt(nodes, 'items').filter(isMap)).length > 0;
+  const nodes = await readObject(api, PATHS.nodes.list, 'the nodes', retry);
+  return withoutPodNetwork(nodes?.items ?? []).length > 0;
 }
 
 /** Waits until the pods of a new cluster can run, and finds out whether there is a node for them. */
@@ -42,7 +42,7 @@ export const podNetwork: Task = (input) => ({
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
 async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
   if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
-  const list = async () => (await readyApi(connections, 0)).list('/api/v1/nodes', { signal: connections.signal });
+  const list = async () => (await readyApi(connections, 0)).list(PATHS.nodes.all, { signal: connections.signal });
   return list().then(
     (nodes) => !hasSchedulableNode(nodes),
     () => false,

@@ -5,17 +5,17 @@ import { etcdSetting, processOf } from '../../health/process.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { nodeAddresses } from '../../kubernetes/objects.ts';
+import type { Node } from '../../kubernetes/objects.ts';
+import { nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { openAgent } from '../../machines/open-agent.ts';
 import { readyApi, withTransports } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
-import { CONTROL_PLANE_LABEL, nodePath } from '../../render/cluster/object.ts';
+import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
 import { removeEtcdMember } from '../../rollout/control-plane/change-members.ts';
 import { drainNode, removeNodeObject } from '../../rollout/drain.ts';
 import type { PlanPart } from '../../rollout/plan/types.ts';
-import { type JsonMap, textsAt } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
 import type { Task, TaskContext, TaskInput } from './task.ts';
@@ -60,7 +60,7 @@ export async function listRemovedNodes(
   former: ReadonlySet<string>,
 ): Promise<readonly string[]> {
   if (!former.size) return [];
-  const nodes = (await api.list('/api/v1/nodes')).map(nameOf);
+  const nodes = (await api.list(PATHS.nodes.all)).map(nameOf);
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
@@ -75,7 +75,7 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
   }
   for (const member of controlPlane?.members.leaving ?? []) await removeMember(context, input, member);
   for (const node of nodes) {
-    const object = await api.get(nodePath(node.toLowerCase())).catch(() => undefined);
+    const object = await api.get(PATHS.nodes.named(node.toLowerCase())).catch(() => undefined);
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
     if (!willReset)
@@ -150,11 +150,11 @@ export function drain(
 /** A warning about what a removed machine may still do, and how to reset it. @param object its Node, if the API had one */
 export function cleanupWarning(
   node: string,
-  object: JsonMap | undefined,
+  object: Node | undefined,
   hasKeepalived: boolean,
 ): readonly [what: string, hint: string] {
   const [address] = nodeAddresses(object, 'InternalIP');
-  const mayTake = hasKeepalived && CONTROL_PLANE_LABEL in textsAt(object, 'metadata', 'labels');
+  const mayTake = hasKeepalived && CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
   const also = mayTake ? ', and its keepalived may take the API address from the other nodes at any time' : '';
   return [
     `if a kubelet still runs on ${node}, it registers the node again when it restarts${also}`,

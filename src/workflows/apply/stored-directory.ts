@@ -6,12 +6,13 @@ import type { Cluster } from '../../config/cluster.ts';
 import { GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
 import { toJson } from '../../config/tree.ts';
 import { firstAnswer } from '../../health/node-client.ts';
+import type { ApiPath, ConfigMap } from '../../kubernetes/objects.ts';
 import { apisOf } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { objectPath } from '../../render/cluster/object.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { isList, isMap, type Json, textAt } from '../../util/json.ts';
+import { isList, isMap, type Json } from '../../util/json.ts';
 import { log } from '../../util/log.ts';
 import { holdsKey } from '../../util/secret.ts';
 import { packFiles, type TarFile, unpackFiles } from '../../util/tar.ts';
@@ -19,7 +20,7 @@ import { always, type Task } from './task.ts';
 
 /** A Secret, because the cluster file can contain passwords. */
 const OBJECT = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
-const PATH = objectPath(OBJECT);
+const PATH: ApiPath<ConfigMap> = objectPath(OBJECT);
 const KEY = 'directory.tar.gz';
 const CLUSTER_FILE = 'cluster.yaml';
 
@@ -83,7 +84,7 @@ export async function restoreFiles(
   { dir, show }: Pick<Workspace, 'dir' | 'show'>,
   dryRun: boolean,
 ): Promise<{ readonly text: string | undefined; readonly written: readonly string[] }> {
-  const stored = textAt(await api.get(PATH), 'data', KEY);
+  const stored = (await api.get(PATH))?.data?.[KEY] ?? '';
   if (!stored) return { text: undefined, written: [] };
   const written: string[] = [];
   const files = await unpackFiles(gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: 64 * MOST_BYTES }));

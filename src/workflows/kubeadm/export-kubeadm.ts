@@ -3,6 +3,7 @@ import { USR_CA_CERT_DIRS } from '../../config/ca-directories.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at } from '../../config/tree.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
 import { withChange } from '../../operation/change.ts';
 import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -11,7 +12,7 @@ import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { mountsOf } from '../../render/check/mounts.ts';
-import { type ClusterObject, nodePath } from '../../render/cluster/object.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
 import type { PlannedPod } from '../../render/context.ts';
 import { planCluster } from '../../render/draft-node.ts';
 import { authorityOf, keyPairOf, personKubeconfig, serverIn } from '../../render/kubeconfig.ts';
@@ -65,7 +66,7 @@ function kubeadmObjects({ loaded, rendered, connections }: TaskInput): PlannedTa
     const api = await readyApi(connections);
     for (const { name, kubelet } of allNodes(loaded.cluster)) {
       const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
-      await patchObject(api, nodePath(name), { metadata: { annotations } }, retryFor(30, run.signal));
+      await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));
     }
     const configs = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
     const objects = configs.map((each) => completeConfig(each, loaded));

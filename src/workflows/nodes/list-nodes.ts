@@ -1,12 +1,12 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { nodeAddresses } from '../../kubernetes/objects.ts';
+import type { Node } from '../../kubernetes/objects.ts';
+import { isReady, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { errorText } from '../../util/errors.ts';
-import { below, type JsonMap, listAt, textAt } from '../../util/json.ts';
 
 /** A node according to the cluster file, the API and etcd. */
 export interface ListedNode {
@@ -32,7 +32,7 @@ export function listNodes(
     const [{ etcd }, found] = await Promise.all([
       connections.observer.cluster(),
       readyApi(connections)
-        .then((api) => api.list('/api/v1/nodes', { signal: run.signal }))
+        .then((api) => api.list(PATHS.nodes.all, { signal: run.signal }))
         .catch(errorText),
     ]);
     const objects = new Map(typeof found === 'string' ? [] : found.map((object) => [nameOf(object), object]));
@@ -57,12 +57,10 @@ export function listNodes(
   });
 }
 
-function stateOf(object: JsonMap): ListedNode['api'] {
-  const ready = listAt(object, 'status', 'conditions').find((condition) => textAt(condition, 'type') === 'Ready');
-  const isCordoned = below(object, 'spec', 'unschedulable') === true;
+function stateOf(object: Node): ListedNode['api'] {
   return {
-    version: textAt(object, 'status', 'nodeInfo', 'kubeletVersion'),
-    state: `${textAt(ready, 'status') === 'True' ? 'Ready' : 'NotReady'}${isCordoned ? ', cordoned' : ''}`,
+    version: object.status?.nodeInfo?.kubeletVersion ?? '',
+    state: `${isReady(object) ? 'Ready' : 'NotReady'}${object.spec?.unschedulable ? ', cordoned' : ''}`,
     address: nodeAddresses(object, 'InternalIP')[0] ?? '',
   };
 }

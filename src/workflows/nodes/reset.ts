@@ -7,6 +7,7 @@ import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
 import { shutdownDelay } from '../../health/process.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
@@ -148,7 +149,7 @@ async function inspect(
 /** Empty if the API does not respond. */
 async function unmanagedNodes(connections: Connections, managed: ReadonlySet<string>): Promise<readonly string[]> {
   const api = connections.controlPlane.length ? await anyApi(connections) : undefined;
-  const nodes = await api?.list('/api/v1/nodes', { signal: connections.signal }).catch(() => undefined);
+  const nodes = await api?.list(PATHS.nodes.all, { signal: connections.signal }).catch(() => undefined);
   return (nodes ?? []).map(nameOf).filter((name) => !managed.has(name));
 }
 

@@ -1,11 +1,10 @@
 import { readObject, retryFor } from '../../clients/api-retry.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
-import { conditionOf } from '../../kubernetes/objects.ts';
+import { isReady, PATHS } from '../../kubernetes/objects.ts';
 import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
-import { nodePath } from '../../render/cluster/object.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
 import { type NodeChange, NotReady } from '../../rollout/disrupt-node.ts';
 import { nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
@@ -14,7 +13,6 @@ import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { textAt } from '../../util/json.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { drain } from '../apply/removed-nodes.ts';
@@ -222,9 +220,10 @@ async function healthChecks(
     const seen = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isBack();
     if (seen.kind !== 'good') return { kind: 'pending', pending: seen.pending };
     const api = await readyApi(connections);
-    const object = await readObject(api, nodePath(name.toLowerCase()), `the node ${name}`, retryFor(5));
-    const isReady = textAt(conditionOf(object, 'Ready'), 'status') === 'True';
-    const isNew = textAt(object, 'status', 'nodeInfo', 'bootID') === bootId;
-    return checkResult(isReady && isNew ? [] : ['the kubelet has not reported to the API that the node is ready']);
+    const object = await readObject(api, PATHS.nodes.named(name.toLowerCase()), `the node ${name}`, retryFor(5));
+    const isNew = (object?.status?.nodeInfo?.bootID ?? '') === bootId;
+    return checkResult(
+      isReady(object) && isNew ? [] : ['the kubelet has not reported to the API that the node is ready'],
+    );
   };
 }
