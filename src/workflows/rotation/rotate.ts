@@ -78,10 +78,10 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   const { run, connections } = context;
   let { journal } = context;
   const { phase } = currentRecord(journal);
-  const text = phaseText(phase, journal.subjects);
+  const isUndone = isRollback(journal) && phase === 'prepare';
+  const text = isUndone ? 'only the old one is trusted again' : phaseText(phase, journal.subjects);
   if (nextAction(journal) === 'place') {
-    const goal = isRollback(journal) && phase === 'prepare' ? 'only the old one is trusted again' : text;
-    run.onEvent({ kind: 'phase', phase, text: goal, isProven: false });
+    run.onEvent({ kind: 'phase', phase, text, isProven: false });
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markPlaced(journal, new Date()));
   } else await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
