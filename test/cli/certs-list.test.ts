@@ -189,6 +189,10 @@ describe('certs check', () => {
     );
   });
 
+  test('counts a third of the lifetime as soon if that is shorter than 30 days', () => {
+    expect(check('--set', 'spec.pki.certValidity=24h').stdout).toMatch(/within 8h/);
+  });
+
   test('exits with 2 if a certificate or CA expires soon, and shows how to renew it', () => {
     const { status, stdout } = check('--expires-within', '400d', '--node', 'cp2');
     expect(status).toBe(2);

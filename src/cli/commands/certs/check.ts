@@ -52,7 +52,7 @@ function inWords({ state, facts, row, where }: CertificateFinding, now: number):
   }
 }
 
-function allValidText({ rows, now, expiresWithin = '30d' }: Overview): string {
+function allValidText({ rows, now, expiresWithin }: Overview): string {
   const [first] = rows
     .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
@@ -115,7 +115,7 @@ function findingsInDirectory(row: CertificateRow, found: Overview): readonly Cer
 
 function fixFor(
   row: CertificateRow,
-  { rows, clusterFlags: more, expiresWithin = '30d' }: Overview,
+  { rows, clusterFlags: more, expiresWithin }: Overview,
 ): Partial<CertificateFinding> {
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };

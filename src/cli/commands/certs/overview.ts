@@ -7,6 +7,7 @@ import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { factsIn } from '../../../pki/facts.ts';
 import { type Inventory, type LeafEntry, leafName, leafNode, selectLeaves } from '../../../pki/inventory.ts';
+import { renewalWindow } from '../../../pki/life.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
 import { openPkiStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { CERTIFICATE } from '../../../publish/serve/published.ts';
@@ -32,7 +33,7 @@ export interface OverviewOptions extends ReaderOptions {
 export interface Overview extends Pick<CertificateInventory, 'rows' | 'keys'>, Pick<Io, 'clusterFlags'> {
   readonly cluster: Cluster;
   readonly now: Date;
-  readonly expiresWithin: string | undefined;
+  readonly expiresWithin: string;
   readonly live: LiveView | undefined;
 }
 
@@ -60,7 +61,15 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
     .map((row) => (isReader ? row : withCopy(row, cluster, space)));
   const signs = store.read('ca.key') !== undefined;
   const found = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
-  const common = { clusterFlags: io.clusterFlags, cluster, rows: found.rows, keys: found.keys, now, expiresWithin };
+  const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
+  const common = {
+    clusterFlags: io.clusterFlags,
+    cluster,
+    rows: found.rows,
+    keys: found.keys,
+    now,
+    expiresWithin: soon,
+  };
   if (!options.live && !isReader) return { ...common, live: undefined };
   if (!isReader) await unlock(io, space);
 
@@ -127,6 +136,12 @@ export function chosenLeaves(
   nodes?: readonly string[],
 ) {
   return selectLeaves(inventory, names, nodes?.length ? chosenNodes(cluster, nodes) : undefined);
+}
+
+/** Milliseconds as the value of an option: `30d`, `8h`. */
+function timeOption(ms: number): string {
+  if (ms % 864e5 === 0) return `${ms / 864e5}d`;
+  return ms % 36e5 === 0 ? `${ms / 36e5}h` : `${Math.ceil(ms / 6e4)}m`;
 }
 
 /** `--expires-within` in milliseconds. @throws BootstrapError `usage` if new certificates would expire within it too */
