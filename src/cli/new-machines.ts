@@ -30,7 +30,7 @@ export async function awaitNewMachines({ io, cluster }: OpenedCluster, options: 
       acceptsNew: options.acceptNewHostKeys === true,
       signal: run.signal,
       onRecorded: (node, key) => run.note(`added the host key of ${key} to known_hosts`, node),
-      onPending: (pending) => run.onEvent({ kind: 'proof', node: 'ssh', pending }),
+      onPending: (pending) => run.onEvent({ kind: 'readiness', node: 'ssh', pending }),
     }),
   );
   io.progress('');

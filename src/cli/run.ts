@@ -135,7 +135,7 @@ function showProgress(io: Io): Run['onEvent'] {
         io.progress('');
         return reportFaults(event.faults, io);
       case 'phase':
-        return say(`${event.isProven ? `${green('✓')} ${event.phase}` : bold(event.phase)}: ${event.text}`);
+        return say(`${event.isVerified ? `${green('✓')} ${event.phase}` : bold(event.phase)}: ${event.text}`);
       case 'object':
         // a new cluster has dozens
         return (event.what === 'created' ? briefly : say)(`${event.object} ${event.what}`);
@@ -157,9 +157,9 @@ function showProgress(io: Io): Run['onEvent'] {
         return line(event.node, MEMBER[event.state]);
       case 'activated':
         return line(event.node, `${count(event.files, 'file')} installed${KUBELET[event.kubelet] ?? ''}`);
-      case 'proof':
+      case 'readiness':
         return wait(event.node, 'waiting for', event.pending);
-      case 'unproven':
+      case 'unchecked':
         for (const what of event.what) line(event.node, `${yellow('not checked:')} ${what}`);
         return;
       case 'committed':

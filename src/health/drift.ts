@@ -53,8 +53,8 @@ export interface Drift {
 }
 
 /** Paths of manifests that the kubelet runs but bootstrap did not install. */
-export function straysOf(bundle: NodeFiles, facts: PlanFacts): readonly string[] {
-  const known = new Set([...bundle.files, ...facts.index].map((file) => file.path));
+export function straysOf(fileSet: NodeFiles, facts: PlanFacts): readonly string[] {
+  const known = new Set([...fileSet.files, ...facts.index].map((file) => file.path));
   return facts.manifests
     .map((name) => `${MANIFESTS}/${name}`)
     .filter((path) => !known.has(path))

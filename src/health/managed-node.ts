@@ -15,7 +15,7 @@ import type { Health } from './component-health.ts';
 export interface ManagedNode {
   readonly name: string;
   readonly node: ClusterNode;
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   readonly digest: string;
   readonly agent: NodeAgent;
   /** Undefined without spec.packages and spec.bundle: then bootstrap installs no kubelet or container runtime. */
@@ -38,8 +38,8 @@ export interface WorkerNode extends ManagedNode {
   readonly reachesApi: (place: HostPort) => Promise<string | undefined>;
 }
 
-export function factsRequest({ bundle, node }: Pick<ManagedNode, 'bundle' | 'node'>): FactsRequest {
-  return { paths: bundle.files.map(({ path }) => path), etcdDataDir: node.etcd.dataDir, manifestsDir: MANIFESTS };
+export function factsRequest({ fileSet, node }: Pick<ManagedNode, 'fileSet' | 'node'>): FactsRequest {
+  return { paths: fileSet.files.map(({ path }) => path), etcdDataDir: node.etcd.dataDir, manifestsDir: MANIFESTS };
 }
 
 /** Reads several nodes in parallel. @returns the results in the order of the nodes, and the nodes that are unreachable */

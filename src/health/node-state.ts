@@ -88,7 +88,7 @@ export interface CertificateSeen extends Pick<Certificate, 'notBefore' | 'notAft
 }
 
 export interface NodeParts {
-  /** Files to check, in addition to those of its bundle and its current revision. */
+  /** Files to check, in addition to those of its file set and its current revision. */
   readonly paths?: readonly string[];
   /** Files whose contents to read, depending on the facts; must not contain secrets. */
   readonly contents?: (facts: NodeFacts) => readonly string[];
@@ -107,7 +107,7 @@ interface Processes {
 
 /** Reads the state of a node. @throws BootstrapError if it cannot be read */
 export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
-  const { agent, bundle, name } = node;
+  const { agent, fileSet, name } = node;
   const request = factsRequest(node);
   const readFacts = async () => {
     const sent = Date.now();
@@ -141,7 +141,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     runtime,
     certificates: certificatesSeen(new Map([...used, [KUBELET_OWN, Buffer.from(kubeletIdentity)]])),
     drift: driftOf(facts),
-    strays: straysOf(bundle, facts),
+    strays: straysOf(fileSet, facts),
     ...processes?.state,
     ...(processes && runtime && (await explainUnhealthyPods(node, processes, manifests, runtime))),
   };
@@ -201,7 +201,7 @@ export function unreachableNode(node: string, error: unknown): NodeState {
 }
 
 /**
- * The certificates in files of a node, by path, including CA bundles. Other files are ignored, also damaged ones, which are
+ * The certificates in files of a node, by path, including CA file sets. Other files are ignored, also damaged ones, which are
  * reported as changed files.
  */
 export function certificatesSeen(files: ReadonlyMap<string, Buffer>): readonly CertificateSeen[] {
@@ -220,12 +220,12 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
 }
 
 async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient, api }: Processes) {
-  const { agent, bundle, name } = node;
+  const { agent, fileSet, name } = node;
   const [kubelet, ofPods, pods, served, object] = await Promise.all([
-    node.kubeletHealth(kubeletHealthPort(bundle) ?? PORTS.kubeletHealth),
+    node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
-    nodeClient && api && readComponentPods(api, bundle),
-    nodeClient ? servedToClients(bundle, nodeClient) : [],
+    nodeClient && api && readComponentPods(api, fileSet),
+    nodeClient ? servedToClients(fileSet, nodeClient) : [],
     api?.get(PATHS.nodes.named(name)).catch(() => undefined),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
@@ -265,13 +265,13 @@ async function explainUnhealthyPods(
   };
 }
 
-async function readComponentPods(api: ApiClient, bundle: NodeFiles): Promise<NodeState['pods']> {
-  const wanted = desiredPods(bundle).flatMap(({ component: name, ...pod }) => {
+async function readComponentPods(api: ApiClient, fileSet: NodeFiles): Promise<NodeState['pods']> {
+  const wanted = desiredPods(fileSet).flatMap(({ component: name, ...pod }) => {
     const component = POD_COMPONENTS.find((one) => one === name);
     return component ? [{ ...pod, component }] : [];
   });
   const names = wanted.map(({ name }) => name);
-  const found = await mirrorPods(api, names, { node: bundle.node, pods: wanted }).catch(() => undefined);
+  const found = await mirrorPods(api, names, { node: fileSet.node, pods: wanted }).catch(() => undefined);
   const pods = wanted.flatMap(({ component, name }) => {
     const pod = found?.get(name);
     return pod ? [[component, pod] as const] : [];

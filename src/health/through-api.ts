@@ -61,8 +61,8 @@ function kubeletThroughApi({ nodes }: ApiView, node: string): Health {
 }
 
 /** The state of a node according to the API; manifests are reconstructed from its mirror pods. */
-export function nodeThroughApi(view: ApiView, bundle: NodeFiles): NodeState {
-  const { node } = bundle;
+export function nodeThroughApi(view: ApiView, fileSet: NodeFiles): NodeState {
+  const { node } = fileSet;
   const name = node.toLowerCase();
   const mirrors = POD_COMPONENTS.flatMap((component) => {
     const pod = view.pods.get(nameOnNode(component, node));
@@ -74,7 +74,7 @@ export function nodeThroughApi(view: ApiView, bundle: NodeFiles): NodeState {
     ...NOTHING_SEEN,
     node,
     contact: { kind: 'api', isKnown: view.nodes.has(name) },
-    contents: manifestsThroughApi(view, bundle),
+    contents: manifestsThroughApi(view, fileSet),
     pods,
     health: {
       kubelet: kubeletThroughApi(view, node),

@@ -18,7 +18,7 @@ export interface NodeAgent {
   unlock(): Promise<void>;
   /** Renews the lock. Throws `locked` if it was lost. */
   keepLock(): Promise<void>;
-  /** Copies a bundle to the node as its next revision, without activating it. Returns its number. */
+  /** Copies a file set to the node as its next revision, without activating it. Returns its number. */
   stage(files: NodeFiles, digest: string, by: string): Promise<number>;
   /** Installs the files of a revision. Repeat the call to resume after an interruption. */
   activate(revision: number, options: ActivateOptions): Promise<Record<'placed' | 'removed', readonly string[]>>;

@@ -160,12 +160,12 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     },
     unlock: () => change('unlock'),
     keepLock: () => change('keep'),
-    async stage(bundle, digest, by) {
+    async stage(fileSet, digest, by) {
       const tar = await packFiles([
-        { path: 'index', content: Buffer.from(revisionIndex(bundle, script.complete)) },
+        { path: 'index', content: Buffer.from(revisionIndex(fileSet, script.complete)) },
         { path: SCRIPT_FILE, content: script.complete },
         // the node copies these secrets from its current files
-        ...bundle.files.flatMap(({ path, content, sha256 }) => (sha256 ? [] : [{ path: `files${path}`, content }])),
+        ...fileSet.files.flatMap(({ path, content, sha256 }) => (sha256 ? [] : [{ path: `files${path}`, content }])),
       ]);
       return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },

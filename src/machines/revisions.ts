@@ -7,7 +7,7 @@ import type { NodeAgent } from './agent.ts';
 export const REVISIONS = '/var/lib/bootstrap/revisions';
 
 /**
- * Reads a revision from a node as a bundle. Contents that only root may read stay on the node, except for manifests: they can be
+ * Reads a revision from a node as a file set. Contents that only root may read stay on the node, except for manifests: they can be
  * compared by their SHA-256.
  * @returns undefined if the node has no such revision
  */

@@ -75,9 +75,9 @@ export function makeNodeFiles(
 }
 
 /** SHA-256 (hex) over path, mode, owner and content of all files. */
-export function nodeFilesDigest(bundle: NodeFiles): string {
+export function nodeFilesDigest(fileSet: NodeFiles): string {
   const hash = createHash('sha256');
-  for (const file of bundle.files) {
+  for (const file of fileSet.files) {
     hash.update(`${file.path}\0${file.mode.toString(8)}\0${file.owner}\0${file.content.length}\0`);
     hash.update(file.sha256 ?? file.content);
   }

@@ -22,10 +22,10 @@ export interface IndexEntry {
  * @param script undefined for the first revision of a node created with user-data
  * @throws BootstrapError `refused` for a path that the format cannot represent
  */
-export function revisionIndex(bundle: NodeFiles, script?: Buffer): string {
+export function revisionIndex(fileSet: NodeFiles, script?: Buffer): string {
   const lines = [
-    ...bundle.directories.map(({ path, mode, owner }) => ['d', '-', mode.toString(8), owner, '-', path]),
-    ...inPlacingOrder(bundle.files).map(({ path, content, sha256: known, mode, owner, effect }) => [
+    ...fileSet.directories.map(({ path, mode, owner }) => ['d', '-', mode.toString(8), owner, '-', path]),
+    ...inPlacingOrder(fileSet.files).map(({ path, content, sha256: known, mode, owner, effect }) => [
       'f',
       known ?? sha256(content),
       mode.toString(8),
@@ -35,7 +35,7 @@ export function revisionIndex(bundle: NodeFiles, script?: Buffer): string {
     ]),
     ...(script ? [['s', sha256(script), '700', '-', '-', SCRIPT_FILE]] : []),
   ];
-  for (const line of lines) if (line[0] !== 's') checkLine(bundle.node, line);
+  for (const line of lines) if (line[0] !== 's') checkLine(fileSet.node, line);
   return `${lines.map((line) => line.join('\t')).join('\n')}\nend\n`;
 }
 

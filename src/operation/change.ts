@@ -37,7 +37,7 @@ export interface Change {
 }
 
 interface ChangeInput extends ConnectionsInput {
-  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
+  readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities' | 'trust'>;
   /** The nodes to lock. Default: the connected control-plane nodes. */
   readonly locks?: (connections: Connections) => readonly ManagedNode[];
   /** Nodes whose records are not compared with the directory, because the command does that itself. */

@@ -57,7 +57,7 @@ export interface RenderDirectoryOptions {
 
 /** The rendered files, or with `dryRun` what would be written. */
 export interface RenderedDirectory {
-  readonly bundles: readonly NodeFiles[];
+  readonly fileSets: readonly NodeFiles[];
   /** The same files as in `nodes/`: without secrets if the keys of the directory are encrypted. */
   readonly placed: readonly NodeFiles[];
   /** What `bootstrap serve` should publish. */
@@ -148,12 +148,12 @@ export async function renderClusterDirectory(
 
   const chosen = options.nodes ?? new Set(allNodes(cluster).map((node) => node.name));
   const sealed = isEncrypted(onDisk.directory);
-  const placed = sealed ? renderResult.bundles.map(withoutSecrets) : renderResult.bundles;
-  const complete = planDirectory(root, placed, chosen, sealed ? secretPaths(renderResult.bundles) : undefined);
-  const ofChosen = placed.filter((bundle) => chosen.has(bundle.node));
-  const { bundles: toWrite, nodes } = context.onlyCertificates
+  const placed = sealed ? renderResult.fileSets.map(withoutSecrets) : renderResult.fileSets;
+  const complete = planDirectory(root, placed, chosen, sealed ? secretPaths(renderResult.fileSets) : undefined);
+  const ofChosen = placed.filter((fileSet) => chosen.has(fileSet.node));
+  const { fileSets: toWrite, nodes } = context.onlyCertificates
     ? planCertificates(root, ofChosen, complete)
-    : { bundles: ofChosen, nodes: complete };
+    : { fileSets: ofChosen, nodes: complete };
   const kubeconfigs = clusterKubeconfigs(cluster, identities, context, sealed ? space.dir : undefined);
   const written = changedFiles(
     kubeconfigs.map(({ name, content }) => ({ path: join(space.dir, name), content, mode: 0o600 })),
@@ -170,7 +170,7 @@ export async function renderClusterDirectory(
   const former = removedNodeNames(space, cluster);
   return {
     former,
-    bundles: renderResult.bundles,
+    fileSets: renderResult.fileSets,
     placed,
     served: renderResult.served,
     pki: ensured.changes,
@@ -190,22 +190,22 @@ export async function renderClusterDirectory(
 
 /**
  * Limits the changes in `nodes/` to the certificates and keys that are already there, and to the digests of pods that must restart for them.
- * @param complete the changes for all files of these bundles
+ * @param complete the changes for all files of these file sets
  */
 function planCertificates(root: string, desired: readonly NodeFiles[], complete: DirectoryPlan) {
   const changes = new Map(complete.changes.map((change) => [change.path, change]));
-  const bundles = desired.map((bundle): NodeFiles => {
-    const present = bundle.files.flatMap((file) => {
-      const change = changes.get(bundle.node + file.path);
+  const fileSets = desired.map((fileSet): NodeFiles => {
+    const present = fileSet.files.flatMap((file) => {
+      const change = changes.get(fileSet.node + file.path);
       if (!change) return [file];
       return change.before ? [{ ...file, content: change.before }] : [];
     });
-    const { files } = withCertificates({ ...bundle, files: present }, bundle);
-    return { ...bundle, files: files.filter((file) => !present.includes(file)) };
+    const { files } = withCertificates({ ...fileSet, files: present }, fileSet);
+    return { ...fileSet, files: files.filter((file) => !present.includes(file)) };
   });
-  const plan = planDirectory(root, bundles, new Set(bundles.map(({ node }) => node)));
+  const plan = planDirectory(root, fileSets, new Set(fileSets.map(({ node }) => node)));
   const renewed = plan.changes.filter(({ kind }) => kind === 'change');
-  return { bundles, nodes: { ...complete, changes: renewed, foreign: plan.foreign } };
+  return { fileSets, nodes: { ...complete, changes: renewed, foreign: plan.foreign } };
 }
 
 /**
@@ -231,13 +231,13 @@ export function countedKeys(onKey: RenderDirectoryOptions['onKey']): typeof gene
 export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string[] =>
   nodes.map(({ name }) => `control-plane node ${name}`);
 
-const withoutSecrets = (bundle: NodeFiles): NodeFiles => ({
-  ...bundle,
-  files: bundle.files.filter(({ sensitive }) => !sensitive),
+const withoutSecrets = (fileSet: NodeFiles): NodeFiles => ({
+  ...fileSet,
+  files: fileSet.files.filter(({ sensitive }) => !sensitive),
 });
 
-const secretPaths = (bundles: readonly NodeFiles[]): ReadonlySet<string> =>
-  new Set(bundles.flatMap(({ files }) => files.flatMap(({ path, sensitive }) => (sensitive ? [path] : []))));
+const secretPaths = (fileSets: readonly NodeFiles[]): ReadonlySet<string> =>
+  new Set(fileSets.flatMap(({ files }) => files.flatMap(({ path, sensitive }) => (sensitive ? [path] : []))));
 
 /** Why the trusted CAs and keys have changed since the last run. */
 function whatHasChanged(store: PkiStore): string {

@@ -51,7 +51,7 @@ export interface ConnectionsInput {
   readonly space: Workspace;
   readonly cluster: Cluster;
   /** The desired files, and the certificates that bootstrap authenticates with. */
-  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities'>;
+  readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities'>;
   /** Nodes that must be reachable; default none. Others are skipped if they are not. */
   readonly needed?: ReadonlySet<string>;
   /** Machines to connect to; default: the control-plane nodes. */
@@ -69,7 +69,7 @@ export async function withConnections<T>(
 ): Promise<T> {
   const { signal } = run;
   const { space, cluster, needed = new Set() } = input;
-  const { bundles, identities } = input.rendered;
+  const { fileSets, identities } = input.rendered;
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const { machines = new Set(names) } = input;
   const scripts = { packageDir: space.packageDir, signal };
@@ -81,13 +81,13 @@ export async function withConnections<T>(
       const reached = (nodes: readonly ClusterNode[]) =>
         nodes.flatMap((node) => {
           const transport = transports.get(node.name);
-          const bundle = bundles.find((each) => each.node === node.name);
-          if (!transport || !bundle || unreachable.has(node.name)) return [];
+          const fileSet = fileSets.find((each) => each.node === node.name);
+          if (!transport || !fileSet || unreachable.has(node.name)) return [];
           const found = {
             name: node.name,
             node,
-            bundle,
-            digest: nodeFilesDigest(bundle),
+            fileSet,
+            digest: nodeFilesDigest(fileSet),
             transport,
             agent: openAgent(transport, scripts),
             packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, scripts),
@@ -181,11 +181,11 @@ export async function withTransports<T>(
   }
 }
 
-/** The same connections with other desired bundles. */
-export function withDesiredFiles(connections: Connections, bundles: readonly NodeFiles[]): Connections {
+/** The same connections with other desired file sets. */
+export function withDesiredFiles(connections: Connections, fileSets: readonly NodeFiles[]): Connections {
   const given = <T extends ManagedNode>(node: T): T => {
-    const bundle = bundles.find((each) => each.node === node.name) ?? node.bundle;
-    return { ...node, bundle, digest: nodeFilesDigest(bundle) };
+    const fileSet = fileSets.find((each) => each.node === node.name) ?? node.fileSet;
+    return { ...node, fileSet, digest: nodeFilesDigest(fileSet) };
   };
   return { ...connections, controlPlane: connections.controlPlane.map(given), workers: connections.workers.map(given) };
 }

@@ -44,7 +44,7 @@ export interface ReaderContext {
   readonly place: HostPort;
   readonly view: ApiView;
   /** The desired files, with empty secrets. */
-  readonly bundles: readonly NodeFiles[];
+  readonly fileSets: readonly NodeFiles[];
   readonly identities: Pki;
   readonly store: PkiStore;
   readonly trust: DirectoryTrust;
@@ -73,7 +73,7 @@ export interface ReaderInput {
 export async function withReader<T>(
   run: Run,
   { space, loaded, kubeconfig }: ReaderInput,
-  work: (site: ReaderContext) => Promise<T>,
+  work: (context: ReaderContext) => Promise<T>,
 ): Promise<T> {
   const shown = space.show(kubeconfig);
   const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER);
@@ -95,7 +95,7 @@ export async function withReader<T>(
     };
     const store = withoutKeys({ ...stored, read });
     const [view, trust, outdated] = await run.step(`asking ${api.what}`, async () => {
-      await requireAccess(api, shown, run.signal);
+      await rejectDenied(api, shown, run.signal);
       const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
       // a copy without `pki/generations` cannot be compared
       const found = own.generations.length ? findStaleDirectory(own, [await readApiRecord(api)]) : undefined;
@@ -149,7 +149,7 @@ function readingOnly(api: ApiClient): ReadingApi {
 }
 
 /** @throws BootstrapError if the API rejects the credentials or denies access */
-async function requireAccess(api: ReadingApi, shown: string, signal: AbortSignal): Promise<void> {
+async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal): Promise<void> {
   const answer = await api.request('GET', PATHS.nodes.all, { query: { limit: 1 }, signal }).catch((error: unknown) => {
     if (!(error instanceof ProbeError)) throw error;
     const hint =
@@ -209,10 +209,10 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
  * be calculated. It is taken from the last rendered files if the pod's other files have not changed.
  */
 function renderOpen({ cluster, context }: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
-  const { bundles } = renderCluster(cluster, identities, context);
+  const { fileSets } = renderCluster(cluster, identities, context);
   const unseen = new Set<string>();
   const known = (node: string, pod: string): string | undefined => {
-    const files = bundles.find((bundle) => bundle.node === node)?.files ?? [];
+    const files = fileSets.find((fileSet) => fileSet.node === node)?.files ?? [];
     const starts = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
     const isOpen = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
     if (starts.every(isOpen)) return undefined;
@@ -227,7 +227,7 @@ function renderOpen({ cluster, context }: CheckedCluster, identities: Pki, { pod
   };
   const compared = renderCluster(cluster, identities, context, known);
   return {
-    bundles: compared.bundles,
+    fileSets: compared.fileSets,
     unseen: unseen.size ? [`whether files that ${listed([...unseen], 9)} read at startup would change`] : [],
   };
 }

@@ -14,7 +14,7 @@ type RunEvent =
   | { readonly kind: 'warning'; readonly text: string; readonly hint?: string }
   | { readonly kind: 'faults'; readonly faults: readonly Diagnostic[] }
   /** A phase of a rotation has started, or was finished and verified. */
-  | { readonly kind: 'phase'; readonly phase: string; readonly text: string; readonly isProven: boolean }
+  | { readonly kind: 'phase'; readonly phase: string; readonly text: string; readonly isVerified: boolean }
   /** What the workflow is waiting for; '' if nothing. */
   | { readonly kind: 'waiting'; readonly text: string };
 
@@ -35,7 +35,7 @@ export interface Run {
 
 export type RolloutTimes = Pick<
   WorkerContext,
-  'proofSeconds' | 'bootSeconds' | 'confirmSeconds' | 'gate' | 'maxUnavailable'
+  'readySeconds' | 'bootSeconds' | 'confirmSeconds' | 'gate' | 'maxUnavailable'
 >;
 
 /** @param command e.g. `bootstrap apply` */

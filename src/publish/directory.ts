@@ -94,7 +94,7 @@ function walk(root: string, below = ''): readonly string[] {
 /**
  * Plans the changes of {@link writeDirectory}.
  * @param root the directory with one subdirectory per node
- * @param all the bundles of the complete cluster; directories of other nodes belong to removed nodes
+ * @param all the file sets of the complete cluster; directories of other nodes belong to removed nodes
  * @param chosen the nodes to write; others are not changed
  * @param banned files that must be deleted from the directories of all nodes, even if they are unmanaged: `/etc/kubernetes/…`
  */
@@ -110,12 +110,12 @@ export function planDirectory(
   const wanted = new Set<string>();
   const foreign: string[] = [];
   let unchanged = 0;
-  for (const bundle of all) {
-    const isNew = !existsSync(join(root, bundle.node));
-    for (const file of bundle.files) {
-      const path = bundle.node + file.path;
+  for (const fileSet of all) {
+    const isNew = !existsSync(join(root, fileSet.node));
+    for (const file of fileSet.files) {
+      const path = fileSet.node + file.path;
       wanted.add(path);
-      if (!chosen.has(bundle.node)) continue;
+      if (!chosen.has(fileSet.node)) continue;
       const before = isNew ? undefined : contentOf(join(root, path));
       if (before?.equals(file.content) && (lstatSync(join(root, path)).mode & 0o7777) === file.mode) {
         unchanged++;
@@ -128,7 +128,7 @@ export function planDirectory(
       changes.push({ kind, path, sensitive: file.sensitive, ...(before && { before }), after: file.content, edited });
     }
   }
-  const members = new Set(all.map((bundle) => bundle.node));
+  const members = new Set(all.map((fileSet) => fileSet.node));
   const strays: string[] = [];
   for (const path of present) {
     const node = path.split('/')[0] ?? '';
@@ -150,21 +150,21 @@ export function planDirectory(
 }
 
 /**
- * Writes the bundles to the directory: each file atomically, and manifests after the files they need. Deletes rendered files that
+ * Writes the file sets to the directory: each file atomically, and manifests after the files they need. Deletes rendered files that
  * are no longer desired; unmanaged files are kept. The caller must hold the lock of the directory.
  * Only the index is flushed to disk (fsync). After a power failure, the next run uses it to render damaged files again.
- * @param bundles of the chosen nodes
+ * @param fileSets of the chosen nodes
  * @throws BootstrapError if a file cannot be written; a later run resumes from there
  */
-export async function writeDirectory(root: string, bundles: readonly NodeFiles[], plan: DirectoryPlan): Promise<void> {
+export async function writeDirectory(root: string, fileSets: readonly NodeFiles[], plan: DirectoryPlan): Promise<void> {
   await makeDirectory(root, 0o700);
-  const modes = new Map(bundles.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
+  const modes = new Map(fileSets.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
   const writes: AtomicFile[] = plan.changes.flatMap(({ path, after }) =>
     after ? [{ path: join(root, path), content: after, mode: modes.get(path) ?? 0o600 }] : [],
   );
   const changed = new Set(plan.changes.map(({ path }) => path.split('/')[0]));
   const umask = process.umask();
-  for (const bundle of bundles) if (changed.has(bundle.node)) makeDirectories(root, bundle, umask);
+  for (const fileSet of fileSets) if (changed.has(fileSet.node)) makeDirectories(root, fileSet, umask);
   // before they are written, so that the next run recognizes the files of an interrupted one
   const created = plan.changes
     .filter(({ kind }) => kind === 'create')
@@ -176,8 +176,8 @@ export async function writeDirectory(root: string, bundles: readonly NodeFiles[]
   );
   await removeFiles(plan.changes.flatMap(({ kind, path }) => (kind === 'remove' ? [join(root, path)] : [])));
   for (const node of changed)
-    if (!bundles.some((bundle) => bundle.node === node)) removeEmptyDirectories(join(root, node ?? ''));
-  await writeIndex(root, nextIndex(readIndex(root), bundles, plan));
+    if (!fileSets.some((fileSet) => fileSet.node === node)) removeEmptyDirectories(join(root, node ?? ''));
+  await writeIndex(root, nextIndex(readIndex(root), fileSets, plan));
 }
 
 async function writeIndex(root: string, index: Index): Promise<void> {
@@ -188,8 +188,8 @@ async function writeIndex(root: string, index: Index): Promise<void> {
 
 const isManifest = (path: string) => path.includes('/etc/kubernetes/manifests/');
 
-function makeDirectories(root: string, bundle: NodeFiles, umask: number): void {
-  const modes = new Map(bundle.directories.map(({ path, mode }) => [path, mode]));
+function makeDirectories(root: string, fileSet: NodeFiles, umask: number): void {
+  const modes = new Map(fileSet.directories.map(({ path, mode }) => [path, mode]));
   // parents first; the root corresponds to `/`, which gets its mode if the user copies it to the machine
   const needed = new Map([['/', 0o755]]);
   const need = (path: string): void => {
@@ -197,9 +197,9 @@ function makeDirectories(root: string, bundle: NodeFiles, umask: number): void {
     need(dirname(path));
     needed.set(path, modes.get(path) ?? 0o755);
   };
-  for (const path of [...modes.keys(), ...bundle.files.map((file) => dirname(file.path))]) need(path);
+  for (const path of [...modes.keys(), ...fileSet.files.map((file) => dirname(file.path))]) need(path);
   for (const [path, mode] of needed) {
-    const dir = join(root, bundle.node, path);
+    const dir = join(root, fileSet.node, path);
     let isNew: boolean;
     try {
       isNew = mkdirSync(dir, { recursive: true, mode }) !== undefined;
@@ -219,10 +219,11 @@ function removeEmptyDirectories(dir: string): void {
   if (!readdirSync(dir).length) rmdirSync(dir);
 }
 
-/** Keeps the entries of other nodes. Uses the bundles, not the changes, to be complete after an interrupted run. */
-function nextIndex(index: Index, bundles: readonly NodeFiles[], plan: DirectoryPlan): Index {
+/** Keeps the entries of other nodes. Uses the file sets, not the changes, to be complete after an interrupted run. */
+function nextIndex(index: Index, fileSets: readonly NodeFiles[], plan: DirectoryPlan): Index {
   const next: Record<string, string> = { ...index };
   for (const { kind, path } of plan.changes) if (kind === 'remove') delete next[path];
-  for (const bundle of bundles) for (const file of bundle.files) next[bundle.node + file.path] = sha256(file.content);
+  for (const fileSet of fileSets)
+    for (const file of fileSet.files) next[fileSet.node + file.path] = sha256(file.content);
   return next;
 }

@@ -31,7 +31,7 @@ type Flags = ReadonlyMap<string, readonly string[]>;
 
 /** The data that the checks use. */
 interface Subject {
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   /** `text` returns the content of a file that a flag refers to; '' if unknown. */
   readonly pods: ReadonlyMap<PodComponent, { readonly flags: Flags; readonly text: (flag: string) => string }>;
   readonly kubelet: ReturnType<typeof kubeletIn>;
@@ -45,8 +45,12 @@ export type ProxyConfig = Json | undefined;
  * Runs all checks of the benchmark that apply to a node, with its desired files or with those read from the node.
  * @param wanted the desired files, which also determine the role of the node
  */
-export function auditNodeFiles(bundle: NodeFiles, proxy: ProxyConfig, wanted: NodeFiles = bundle): readonly Audited[] {
-  const contents = new Map(bundle.files.map((file) => [file.path, file.content]));
+export function auditNodeFiles(
+  fileSet: NodeFiles,
+  proxy: ProxyConfig,
+  wanted: NodeFiles = fileSet,
+): readonly Audited[] {
+  const contents = new Map(fileSet.files.map((file) => [file.path, file.content]));
   const pods = POD_COMPONENTS.flatMap((component) => {
     const data = readManifest(contents.get(manifestPath(component)) ?? '');
     if (!data) return [];
@@ -57,7 +61,7 @@ export function auditNodeFiles(bundle: NodeFiles, proxy: ProxyConfig, wanted: No
     const text = (flag: string) => contents.get(onHost(mounts, flags.get(flag)?.at(-1) ?? ''))?.toString() ?? '';
     return [[component, { flags, text }] as const];
   });
-  const subject: Subject = { bundle, pods: new Map(pods), kubelet: kubeletIn(bundle), proxy };
+  const subject: Subject = { fileSet, pods: new Map(pods), kubelet: kubeletIn(fileSet), proxy };
   const isControlPlane = wanted.files.some(({ path }) => COMPONENT_MANIFESTS.includes(path));
   return CIS_CHECKS.filter(({ on }) => isControlPlane || ['node', 'kubelet', 'kube-proxy'].includes(on)).map(
     (check) => ({ check, ...verdictOn(check, subject) }),
@@ -115,7 +119,7 @@ interface Given {
 }
 
 /** The settings of a process, from flags or its configuration; undefined if it does not run here. */
-function givenFor(check: CisCheck, { bundle, pods, kubelet, proxy }: Subject): Given | undefined {
+function givenFor(check: CisCheck, { fileSet, pods, kubelet, proxy }: Subject): Given | undefined {
   const { on, op, flag = '', field, value = '' } = check;
   const names = flag.split(',');
   if (on === 'kube-proxy') {
@@ -123,7 +127,7 @@ function givenFor(check: CisCheck, { bundle, pods, kubelet, proxy }: Subject): G
     return proxy === undefined ? undefined : auditField(check, proxy, field ?? '');
   }
   // checks with this value are about certificates, which contain the node name
-  const own = value === '$node' ? { ...check, value: bundle.node } : check;
+  const own = value === '$node' ? { ...check, value: fileSet.node } : check;
   if (on === 'kubelet') return kubelet && auditKubelet(own, kubelet, names);
   const pod = pods.get(on as PodComponent);
   if (!pod) return undefined;
@@ -278,7 +282,7 @@ function holds({ op, value = '' }: CisCheck, given: readonly string[] | undefine
   return (op.startsWith('unset-or-') && last === undefined) || operation.holds(last, value, items);
 }
 
-function verdictOnFiles(check: CisCheck, path: string, { bundle, pods, kubelet }: Subject): AuditResult {
+function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet }: Subject): AuditResult {
   const named: Readonly<Record<string, string | undefined>> = {
     '$data-dir': pods.get('etcd')?.flags.get('data-dir')?.at(-1) ?? '',
     '$client-ca-file':
@@ -286,8 +290,8 @@ function verdictOnFiles(check: CisCheck, path: string, { bundle, pods, kubelet }
   };
   const patterns = path.split(',').map((each) => patternOf(named[each] ?? each));
   // checks of many paths are about files: directories need execute permissions
-  const directories = check.op === 'mode<=' && path.includes('*') ? [] : bundle.directories;
-  const places = [...bundle.files, ...directories].filter((each) => patterns.some((one) => one.test(each.path)));
+  const directories = check.op === 'mode<=' && path.includes('*') ? [] : fileSet.directories;
+  const places = [...fileSet.files, ...directories].filter((each) => patterns.some((one) => one.test(each.path)));
   if (!places.length && path.includes('*')) return { verdict: 'review', found: 'none of the checked files match' };
   if (!places.length) return { verdict: 'none', found: 'no such file exists' };
   const { op, value = '', manual } = check;

@@ -48,12 +48,12 @@ export function userDeclaration(pods: readonly PlannedPod[]): string | undefined
   return user === 'root' ? undefined : `u etcd ${user} "etcd of Kubernetes"\n`;
 }
 
-/** The bundle with the user's name instead of its number, as the machine reports it. */
-export function withNames(bundle: NodeFiles): NodeFiles {
-  const declared = bundle.files.find(({ path }) => path === ETCD_USER_FILE)?.content.toString() ?? '';
+/** The file set with the user's name instead of its number, as the machine reports it. */
+export function withNames(fileSet: NodeFiles): NodeFiles {
+  const declared = fileSet.files.find(({ path }) => path === ETCD_USER_FILE)?.content.toString() ?? '';
   const [, user] = /^u etcd (\d+)/.exec(declared) ?? [];
-  const named = bundle.directories.map((each) =>
+  const named = fileSet.directories.map((each) =>
     each.owner === `${user}:${user}` ? { ...each, owner: 'etcd:etcd' } : each,
   );
-  return { ...bundle, directories: named };
+  return { ...fileSet, directories: named };
 }

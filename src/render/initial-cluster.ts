@@ -19,28 +19,28 @@ export const ONLY_AT_FIRST: ReadonlySet<string> = new Set([
 const PATH = manifestPath('etcd');
 
 /** Keeps the node's current etcd manifest if it only differs in flags that its member ignores. */
-export function keepingFirstFlags(bundle: NodeFiles, now: Buffer | undefined): NodeFiles {
+export function keepingFirstFlags(fileSet: NodeFiles, now: Buffer | undefined): NodeFiles {
   const there = now && readManifest(now);
-  if (!there) return bundle;
+  if (!there) return fileSet;
   const essence = (pod: JsonMap) => unstampedPod(withFlags(pod, new Map()));
-  return withEtcd(bundle, (file, pod) => (sameJson(essence(pod), essence(there)) ? now : file.content));
+  return withEtcd(fileSet, (file, pod) => (sameJson(essence(pod), essence(there)) ? now : file.content));
 }
 
-/** The bundle for a node whose member joins a running cluster. @param members `cp1=https://10.0.0.11:2380` for each */
-export function joining(bundle: NodeFiles, members: readonly string[]): NodeFiles {
+/** The file set for a node whose member joins a running cluster. @param members `cp1=https://10.0.0.11:2380` for each */
+export function joining(fileSet: NodeFiles, members: readonly string[]): NodeFiles {
   const flags = new Map([
     ['initial-cluster', members.join(',')],
     ['initial-cluster-state', 'existing'],
   ]);
-  return withEtcd(bundle, (_, pod) => Buffer.from(emitYaml(restampPod(withFlags(pod, flags)))));
+  return withEtcd(fileSet, (_, pod) => Buffer.from(emitYaml(restampPod(withFlags(pod, flags)))));
 }
 
-function withEtcd(bundle: NodeFiles, content: (file: NodeFile, pod: JsonMap) => Buffer): NodeFiles {
-  const files = bundle.files.map((file) => {
+function withEtcd(fileSet: NodeFiles, content: (file: NodeFile, pod: JsonMap) => Buffer): NodeFiles {
+  const files = fileSet.files.map((file) => {
     const pod = file.path === PATH ? readManifest(file.content) : undefined;
     return pod ? { ...file, content: content(file, pod) } : file;
   });
-  return { ...bundle, files };
+  return { ...fileSet, files };
 }
 
 /** Replaces the flags of etcd that are only used at the first start. */

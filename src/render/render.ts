@@ -6,14 +6,14 @@ import { BootstrapError, type Diagnostic, uniqueFaults } from '../util/errors.ts
 import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
 import { planCluster } from './draft-node.ts';
+import { type KnownInputs, nodeOutput } from './file-set.ts';
 import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
-import { type KnownInputs, nodeOutput } from './node-bundle.ts';
 import { hasApi } from './view/common.ts';
 
 export interface Rendered {
   /** One for each node: control-plane nodes first, then workers, in the order of the cluster file. */
-  readonly bundles: readonly NodeFiles[];
+  readonly fileSets: readonly NodeFiles[];
   /** Only for nodes that get pods by URL, in the same order. */
   readonly served: readonly ServedNode[];
   readonly warnings: readonly Diagnostic[];
@@ -63,8 +63,8 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   }
   const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
   return {
-    bundles: nodes.map(({ bundle }) => bundle),
-    served: nodes.flatMap(({ bundle: { node }, served: pods }) => (pods.length ? [{ node, pods }] : [])),
+    fileSets: nodes.map(({ fileSet }) => fileSet),
+    served: nodes.flatMap(({ fileSet: { node }, served: pods }) => (pods.length ? [{ node, pods }] : [])),
     warnings: faults,
   };
 }

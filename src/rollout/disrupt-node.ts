@@ -132,7 +132,7 @@ export async function runAction(
   const ended = new AbortController();
   // a check of a node that has lost power would first wait for several timeouts
   const silence = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'proof', node, pending });
+  const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
   const options = { seconds, signal, pauseMs, watch, onPending };
   const pending = await waitFor(() => Promise.race([check(), silence]), options).finally(() => ended.abort());
   return action.mayTimeOut && !hasFailed ? [] : pending;

@@ -170,7 +170,7 @@ export async function uncordonNode(
 }
 
 /** @throws BootstrapError `usage` if the cluster has no node with this name */
-export async function requireNode(api: ApiClient, node: string, signal: AbortSignal): Promise<void> {
+export async function rejectUnknownNode(api: ApiClient, node: string, signal: AbortSignal): Promise<void> {
   const names = (await api.list(PATHS.nodes.all, { signal })).map(nameOf);
   if (names.includes(node.toLowerCase())) return;
   const hint = didYouMean(node, names) ?? '`bootstrap nodes list` shows all nodes';

@@ -11,9 +11,9 @@ export type ApplyEvent =
   | { readonly kind: 'member'; readonly node: string; readonly state: 'learner' | 'voter' | 'removed' }
   | { readonly kind: 'activated'; readonly node: string; readonly files: number; readonly kubelet: string }
   /** Readiness checks that still fail after a step. */
-  | { readonly kind: 'proof'; readonly node: string; readonly pending: readonly string[] }
+  | { readonly kind: 'readiness'; readonly node: string; readonly pending: readonly string[] }
   /** What could not be checked and is assumed to work. */
-  | { readonly kind: 'unproven'; readonly node: string; readonly what: readonly string[] }
+  | { readonly kind: 'unchecked'; readonly node: string; readonly what: readonly string[] }
   | { readonly kind: 'committed'; readonly node: string; readonly revision: number; readonly seconds: number }
   | { readonly kind: 'reverting'; readonly node: string; readonly why: readonly string[] }
   | { readonly kind: 'reverted'; readonly node: string; readonly well: boolean }

@@ -17,14 +17,14 @@ import { RUNNING_PATHS, runningWith } from './changes/running.ts';
 import { stateOf } from './plan/file-changes.ts';
 
 /**
- * The current files of a node, with the certificates and keys of its desired bundle. All other files are kept, whichever release or
+ * The current files of a node, with the certificates and keys of its desired file set. All other files are kept, whichever release or
  * cluster file they are from, and so are manual changes.
  * @returns undefined if nothing was ever applied to the node
  * @throws BootstrapError `refused` if the machine is a different node
  */
 export async function renewedFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
   const kept = await currentFiles(node);
-  return kept && withCertificates(kept, node.bundle, userPaths(node));
+  return kept && withCertificates(kept, node.fileSet, userPaths(node));
 }
 
 /** The files from `spec.files`. */
@@ -37,7 +37,7 @@ export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<stri
  * @throws BootstrapError `refused` if the machine is a different node
  */
 export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
-  const { agent, bundle } = node;
+  const { agent, fileSet } = node;
   const { current, files, transaction } = await agent.facts(factsRequest(node));
   const revision = current === undefined ? undefined : await revisionFiles(agent, current);
   if (!revision) return undefined;
@@ -55,7 +55,7 @@ export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undef
       : { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
   const kept = makeNodeFiles(node.name, revision.directories, found);
-  const other = otherNode(runningWith(kept), runningWith(bundle));
+  const other = otherNode(runningWith(kept), runningWith(fileSet));
   if (other)
     throw new BootstrapError('refused', `the machine of ${other.to} is the node ${other.from}`, {
       hint: `correct the addresses or the ssh settings of ${other.to} in the cluster file`,
@@ -64,7 +64,7 @@ export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undef
 }
 
 /**
- * A bundle with the certificates and keys of another one. Pods that read one of them only at startup get another digest, so that they
+ * A file set with the certificates and keys of another one. Pods that read one of them only at startup get another digest, so that they
  * restart.
  * @param own files of the user, which are kept
  */

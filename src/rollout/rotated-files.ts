@@ -38,7 +38,7 @@ const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
 };
 
 /**
- * The files of a node in a phase of a rotation: its current files, with the certificates, keys and encryption of the desired bundle.
+ * The files of a node in a phase of a rotation: its current files, with the certificates, keys and encryption of the desired file set.
  * Everything else is kept, whichever release or cluster file it is from.
  * @param own files of the user, which are kept
  */
@@ -50,15 +50,15 @@ export function rotatedFiles(
 ): NodeFiles {
   const rotated = subjects
     .flatMap((subject) => OPTIONAL_FILES[subject] ?? [])
-    .reduce((bundle, optional) => withOptional(bundle, desired, optional), withCertificates(kept, desired, own));
-  // only the desired bundle lists the pods that read each file
+    .reduce((fileSet, optional) => withOptional(fileSet, desired, optional), withCertificates(kept, desired, own));
+  // only the desired file set lists the pods that read each file
   return hasSameFiles(rotated, desired) ? keepingFirstFlags(desired, fileAt(rotated, ETCD_MANIFEST)?.content) : rotated;
 }
 
-/** The paths of the CAs, keys and encryption settings that differ between two bundles of a node. */
+/** The paths of the CAs, keys and encryption settings that differ between two file sets of a node. */
 export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
-  const digestIn = (bundle: NodeFiles, path: string) => {
-    const file = fileAt(bundle, path);
+  const digestIn = (fileSet: NodeFiles, path: string) => {
+    const file = fileAt(fileSet, path);
     return file && stateOf(file).sha256;
   };
   const paths = new Set([...a.files, ...b.files].map(({ path }) => path).filter(isTrust));
@@ -70,21 +70,21 @@ const isTrust = (path: string): boolean =>
 
 const fileAt = ({ files }: NodeFiles, wanted: string) => files.find(({ path }) => path === wanted);
 
-function withOptional(bundle: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {
+function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {
   const isOptional = ({ path }: NodeFile) => optional.paths.includes(originalOf(path));
-  const isAddedOrRemoved = optional.paths.some((path) => !fileAt(bundle, path) !== !fileAt(desired, path));
+  const isAddedOrRemoved = optional.paths.some((path) => !fileAt(fileSet, path) !== !fileAt(desired, path));
   // the copies for a component (spec.leastPrivilege) stay where its manifest expects them
   const replaced = (file: NodeFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
-  const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : bundle.files.filter(isOptional).map(replaced);
-  const files = [...bundle.files.filter((file) => !isOptional(file)), ...wanted];
+  const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : fileSet.files.filter(isOptional).map(replaced);
+  const files = [...fileSet.files.filter((file) => !isOptional(file)), ...wanted];
   const directories = desired.directories.filter(
     ({ path }) =>
-      wanted.some((file) => isWithin(file.path, path)) && !bundle.directories.some((each) => each.path === path),
+      wanted.some((file) => isWithin(file.path, path)) && !fileSet.directories.some((each) => each.path === path),
   );
   const updated = files.map((file) =>
     file.path === manifestPath(optional.pod) ? withPodParts(file, files, desired, optional) : file,
   );
-  return makeNodeFiles(bundle.node, [...bundle.directories, ...directories], updated);
+  return makeNodeFiles(fileSet.node, [...fileSet.directories, ...directories], updated);
 }
 
 /** A manifest with the flags and volumes that the desired one has for these files. */

@@ -39,7 +39,7 @@ export interface Step {
   readonly isLearner?: boolean;
 }
 
-/** What the readiness checks must know about a step, in addition to the bundle. */
+/** What the readiness checks must know about a step, in addition to the file set. */
 export interface StepExpectations {
   /** Mirror pods that must disappear. */
   readonly stops: readonly string[];
@@ -57,11 +57,11 @@ export interface NodeChecks {
   /** Records the state of the node before the change. */
   begin(step: StepExpectations): Promise<void>;
   /** Whether the node runs its new revision correctly. */
-  isProven(): Promise<CheckResult>;
-  /** Reports changes in the API that `isProven` depends on. */
+  isReady(): Promise<CheckResult>;
+  /** Reports changes in the API that `isReady` depends on. */
   readonly watch?: Watch | undefined;
   /** What could not be checked on this node and is assumed to work. */
-  unproven?(): readonly string[];
+  unchecked?(): readonly string[];
   /** Reasons for the failure other than the last lines of the logs; '' if there are none. */
   complaints?(pending: readonly string[]): Promise<string>;
   /**
@@ -71,7 +71,7 @@ export interface NodeChecks {
    */
   mustKeep?(pending: readonly string[]): Promise<string | undefined>;
   /** Whether the node works as before, after a rollback. */
-  isBack(): Promise<CheckResult>;
+  isReadyAsBefore(): Promise<CheckResult>;
 }
 
 /** The options that a step on a single node needs. */
@@ -80,7 +80,7 @@ export interface StepContext {
   /** Aborted when the user interrupts the run. */
   readonly signal: AbortSignal;
   /** Timeout in seconds for the node to become ready. */
-  readonly proofSeconds: number;
+  readonly readySeconds: number;
   /** Seconds after which the node automatically rolls back a revision that was not confirmed; 0 = never. */
   readonly confirmSeconds: number;
   /** The user's program that is run before each node (`--gate`). */
@@ -97,8 +97,8 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
   return {
     actions: turnsOf(step).map((turn) => activation(context, checks, step, turn)),
     commit: async () => {
-      const what = checks.unproven?.() ?? [];
-      if (what.length) onEvent({ kind: 'unproven', node: node.name, what });
+      const what = checks.unchecked?.() ?? [];
+      if (what.length) onEvent({ kind: 'unchecked', node: node.name, what });
       try {
         await commitStep(context, step, began);
         return { kind: 'done' };
@@ -126,8 +126,8 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
 }
 
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
-const stopSeconds = ({ node: { bundle }, plan: { pods } }: Pick<Step, 'node' | 'plan'>): number =>
-  Math.ceil(Math.max(shutdownDelay(manifestsOf(bundle)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
+const stopSeconds = ({ node: { fileSet }, plan: { pods } }: Pick<Step, 'node' | 'plan'>): number =>
+  Math.ceil(Math.max(shutdownDelay(manifestsOf(fileSet)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
 
 /** The error for a node that became unreachable during its step. */
 function lost({ node: { name }, revision }: Step, cause: BootstrapError, confirmSeconds: number): BootstrapError {
@@ -167,7 +167,7 @@ export async function replacesExistingFiles(
 
 /** @throws BootstrapError `refused` if the node has changed since it was planned */
 export function rejectChangedNode({ node, plan }: Pick<Step, 'node' | 'plan'>, facts: NodeFacts): void {
-  if (observedDigest(facts, node.bundle) === plan.observed) return;
+  if (observedDigest(facts, node.fileSet) === plan.observed) return;
   const message = `the files of ${node.name} have changed since it was planned`;
   const hint = 'check the node and run the command again: it creates a new plan';
   throw new BootstrapError('refused', message, { hint });
@@ -196,18 +196,18 @@ function turnsOf({ plan, hasBefore }: Step): readonly Turn[] {
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */
 export function activation(
-  { onEvent, proofSeconds, confirmSeconds }: StepContext,
+  { onEvent, readySeconds, confirmSeconds }: StepContext,
   checks: NodeChecks,
   step: Step,
   turn: Turn,
 ): Action {
   const { node, plan, revision, isLearner } = step;
-  const { name, bundle, agent } = node;
+  const { name, fileSet, agent } = node;
   const later = turn === 'pods';
   const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
   // the plan does not list what an earlier run has already activated
   const begun = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
-  const declared = bundle.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
+  const declared = fileSet.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
   const changed = plan.unfinished ? declared : begun;
   return {
     before: () => checks.begin({ stops, changed, heartbeat: !later && plan.kubelet !== 'none' }),
@@ -222,8 +222,8 @@ export function activation(
       onEvent({ kind: 'activated', node: name, files, kubelet: later ? 'none' : plan.kubelet });
     },
     isRepeatable: true,
-    isReady: () => checks.isProven(),
-    seconds: (later ? proofSeconds / 2 : proofSeconds) + (turn === 'kubelet' ? 0 : stopSeconds(step)),
+    isReady: () => checks.isReady(),
+    seconds: (later ? readySeconds / 2 : readySeconds) + (turn === 'kubelet' ? 0 : stopSeconds(step)),
     mayTimeOut: later,
     watch: checks.watch,
     monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal),
@@ -249,7 +249,7 @@ async function rollBackNode(
     const why = await checks.mustKeep?.(pending);
     if (why !== undefined) return [...words, `${name} was not rolled back: ${why}`];
     onEvent({ kind: 'reverting', node: name, why: pending });
-    await revertStep(node, pending.join('; '));
+    await rollBackStep(node, pending.join('; '));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
@@ -275,11 +275,11 @@ export function unhealthyAfterRollback(node: string, signal: AbortSignal): strin
 
 /** Waits until a node is healthy after its rollback. */
 export async function isHealthyAfterRollback(
-  checks: Pick<NodeChecks, 'isBack'>,
+  checks: Pick<NodeChecks, 'isReadyAsBefore'>,
   signal: AbortSignal,
 ): Promise<boolean> {
   try {
-    return !(await waitFor(() => checks.isBack(), { seconds: ROLLBACK_SECONDS, pauseMs: 500, signal })).length;
+    return !(await waitFor(() => checks.isReadyAsBefore(), { seconds: ROLLBACK_SECONDS, pauseMs: 500, signal })).length;
   } catch {
     // its state is unknown, which is reported as not healthy
     return false;
@@ -318,7 +318,7 @@ export async function keepStep(
 }
 
 /** Rolls back the unconfirmed revision of a node. Retries if the node is unreachable. */
-export const revertStep = ({ name, agent }: ManagedNode, why: string): Promise<void> =>
+export const rollBackStep = ({ name, agent }: ManagedNode, why: string): Promise<void> =>
   withRetries(name, () => agent.revert(why));
 
 /** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
@@ -343,9 +343,9 @@ async function withRetries(node: string, act: () => Promise<void>): Promise<void
 
 /** The last log lines of the components listed in `pending`, except for those without any logs. */
 export async function lastLogLines(node: ManagedNode, pending: readonly string[]): Promise<string> {
-  const { agent, bundle } = node;
+  const { agent, fileSet } = node;
   const isBlamed = (pod: string) => pending.some((line) => line.startsWith(`${pod}:`));
-  const pods = desiredPods(bundle).filter(({ component }) => isBlamed(component));
+  const pods = desiredPods(fileSet).filter(({ component }) => isBlamed(component));
   const runtime = pods.length ? await runtimeOf(node) : undefined;
   const blamed = [
     ...(isBlamed('kubelet') ? ['kubelet'] : []),

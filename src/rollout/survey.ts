@@ -46,7 +46,7 @@ export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, obse
         const { etcdData, manifests } = seen.facts;
         // without its address, a member cannot be recognized as dead
         const isGone = etcdData.length > 0 && !manifests.includes(posix.basename(ETCD_MANIFEST));
-        const instead = isGone ? manifestsOf(node.bundle).filter(({ path }) => path === ETCD_MANIFEST) : [];
+        const instead = isGone ? manifestsOf(node.fileSet).filter(({ path }) => path === ETCD_MANIFEST) : [];
         observer.learn(node, [...fileTexts(COMPONENT_MANIFESTS, seen.contents), ...instead]);
         return [node.name, seen] as const;
       }),
@@ -73,17 +73,17 @@ export interface SurveyedNode {
 
 /** Reads everything that the plan of a node needs. @throws BootstrapError if it cannot be read */
 export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
-  const { bundle } = node;
+  const { fileSet } = node;
   const { contact, contents, kubeletIdentity } = await readNode(node, {
     contents: (facts) => [
       ...RUNNING_PATHS,
-      ...pathsToRead(bundle, facts),
+      ...pathsToRead(fileSet, facts),
       ...revisionTrustPaths(facts.revisions.map(({ number }) => number)),
     ],
     identity: true,
   });
   const { facts } = contact;
-  const expired = expiredOn({ bundle, facts, contents, kubeletIdentity });
+  const expired = expiredOn({ fileSet, facts, contents, kubeletIdentity });
   return { facts, expired, running: runningBy(contents), contents };
 }
 
@@ -99,14 +99,14 @@ const UNSEEN: NodeSituation['facts'] = {
 
 /** Compares the current state of a control-plane node with the desired one, with the contents for the diffs. */
 export function planNodeChanges(
-  { bundle }: Pick<ManagedNode, 'bundle'>,
+  { fileSet }: Pick<ManagedNode, 'fileSet'>,
   { facts, expired, contents: all }: Pick<SurveyedNode, 'facts' | 'expired' | 'contents'>,
   now: number,
   diff: UnifiedDiff,
 ): NodePlan {
-  const shown = new Set(pathsToRead(bundle, facts));
+  const shown = new Set(pathsToRead(fileSet, facts));
   const contents = new Map([...all].filter(([path]) => shown.has(path)));
-  return planNode({ bundle, facts, contents, now, diff, expired });
+  return planNode({ fileSet, facts, contents, now, diff, expired });
 }
 
 /**
@@ -115,12 +115,12 @@ export function planNodeChanges(
  */
 export function findBlockers(
   facts: NodeFacts,
-  { bundle, packages }: Pick<ManagedNode, 'bundle' | 'packages'>,
+  { fileSet, packages }: Pick<ManagedNode, 'fileSet' | 'packages'>,
   now: number,
 ): readonly string[] {
   if (isUnprovisioned(facts)) return [];
   const { kubelet, disk, clock } = facts;
-  const bringsUnit = bundle.files.some(({ path }) => path === KUBELET_UNIT);
+  const bringsUnit = fileSet.files.some(({ path }) => path === KUBELET_UNIT);
   const skew = Math.round((clock - now) / 1000);
   const far = Math.abs(skew) > CLOCK_LIMIT_MS / 1000;
   return [

@@ -21,25 +21,25 @@ export interface AuditFinding extends Audited {
   /** The result for the rendered files, if the node has different ones. */
   readonly wanted: Omit<Audited, 'check'> | undefined;
   /** The check will pass once the desired files are applied. */
-  readonly isMended: boolean;
+  readonly isFixedByApply: boolean;
 }
 
 interface AuditInput {
   readonly loaded: Pick<CheckedCluster, 'cluster' | 'context'>;
-  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities'>;
+  readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities'>;
   readonly chosen: ReadonlySet<string>;
 }
 
 /** The input of the checks. */
 interface Seen {
-  readonly bundles: readonly NodeFiles[];
+  readonly fileSets: readonly NodeFiles[];
   readonly proxy: ProxyConfig;
 }
 
 /** Runs every check on the rendered files, in the order of the benchmark. */
 export function auditRendered({ loaded, rendered, chosen }: AuditInput): readonly AuditFinding[] {
-  const bundles = rendered.bundles.filter(({ node }) => chosen.has(node)).map(withNames);
-  const wanted = { bundles, proxy: configIn(proxyObject(loaded, rendered)?.data) };
+  const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
+  const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
   return findingsOf(wanted, wanted);
 }
 
@@ -53,12 +53,12 @@ export function auditNodes(
     run.step('reading the nodes', async () => {
       const nodes = [...connections.controlPlane, ...connections.workers];
       const object = proxyObject(loaded, rendered);
-      const [proxy, ...bundles] = await Promise.all([
+      const [proxy, ...fileSets] = await Promise.all([
         object && liveProxy(connections, object),
         ...nodes.map(readNodeFiles),
       ]);
-      const wanted = { bundles: nodes.map(({ bundle }) => withNames(bundle)), proxy: configIn(object?.data) };
-      return findingsOf({ bundles, proxy }, wanted);
+      const wanted = { fileSets: nodes.map(({ fileSet }) => withNames(fileSet)), proxy: configIn(object?.data) };
+      return findingsOf({ fileSets, proxy }, wanted);
     }),
   );
 }
@@ -83,9 +83,9 @@ const PATHS = CIS_CHECKS.flatMap(({ path }) => path?.split(',') ?? [])
   .filter((path) => !path.startsWith('$'))
   .map((path) => path.replace(/\/[^/]*\*.*/, '/**'));
 
-/** The current files of a node as a bundle. Secrets are not read: if their hash matches, the content is known. */
+/** The current files of a node as a file set. Secrets are not read: if their hash matches, the content is known. */
 async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
-  const { files, directories } = node.bundle;
+  const { files, directories } = node.fileSet;
   const known = new Map(files.map((file) => [file.path, file]));
   const isKnown = (path: string, hash: string) => {
     const file = known.get(path);
@@ -112,30 +112,30 @@ async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
 }
 
 /** The files of a node after an `apply`, which keeps unmanaged files. */
-function given(bundle: NodeFiles, { directories, files }: NodeFiles): NodeFiles {
+function given(fileSet: NodeFiles, { directories, files }: NodeFiles): NodeFiles {
   const both = <T extends { readonly path: string }>(some: readonly T[], over: readonly T[]) => [
     ...new Map([...some, ...over].map((each) => [each.path, each])).values(),
   ];
-  return makeNodeFiles(bundle.node, both(bundle.directories, directories), both(bundle.files, files));
+  return makeNodeFiles(fileSet.node, both(fileSet.directories, directories), both(fileSet.files, files));
 }
 
 function findingsOf(seen: Seen, wanted: Seen): readonly AuditFinding[] {
   const groups = new Map<string, AuditFinding>();
-  for (const [i, shall] of wanted.bundles.entries()) {
-    const bundle = seen.bundles[i] ?? shall;
+  for (const [i, shall] of wanted.fileSets.entries()) {
+    const fileSet = seen.fileSets[i] ?? shall;
     const others = new Map(auditNodeFiles(shall, wanted.proxy).map(({ check, ...other }) => [check, other]));
-    const after = bundle === shall ? [] : auditNodeFiles(given(bundle, shall), wanted.proxy);
+    const after = fileSet === shall ? [] : auditNodeFiles(given(fileSet, shall), wanted.proxy);
     const mended = new Set(after.filter((each) => each.verdict === 'pass').map(({ check }) => check));
-    for (const audited of auditNodeFiles(bundle, seen.proxy, shall)) {
+    for (const audited of auditNodeFiles(fileSet, seen.proxy, shall)) {
       const { check, found } = audited;
       const other = others.get(check);
       // a missing file cannot pass
       const isMissing = audited.verdict === 'none' && other?.verdict !== 'none';
       const verdict = isMissing ? (check.manual ? 'warn' : 'fail') : audited.verdict;
-      const isMended = mended.has(check);
-      const finding = { check, verdict, found, wanted: other?.found === found ? undefined : other, isMended };
-      const key = [check.id, verdict, found, finding.wanted?.found, isMended].join('\n');
-      groups.set(key, { ...finding, nodes: [...(groups.get(key)?.nodes ?? []), bundle.node] });
+      const isFixedByApply = mended.has(check);
+      const finding = { check, verdict, found, wanted: other?.found === found ? undefined : other, isFixedByApply };
+      const key = [check.id, verdict, found, finding.wanted?.found, isFixedByApply].join('\n');
+      groups.set(key, { ...finding, nodes: [...(groups.get(key)?.nodes ?? []), fileSet.node] });
     }
   }
   const order = new Map(CIS_CHECKS.map((check, i) => [check, i]));

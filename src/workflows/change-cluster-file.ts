@@ -108,7 +108,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
   };
   try {
     const check: ApplyClusterRequest['check'] = (plan, rendered) => {
-      if (plan.leaves && !change.leavesMinor) throw otherMinor(change);
+      if (plan.emulationEnd && !change.leavesMinor) throw otherMinor(change);
       request.check?.(plan, rendered);
     };
     const applied = await applyCluster(run, { ...request, onConfirmed, check });

@@ -91,8 +91,8 @@ export function stillStored(
 const rootOf = ({ common }: Cluster): string => argValue(common.apiServer.extraArgs, 'etcd-prefix') ?? '/registry';
 
 /** Whether the kube-apiservers use the user's own EncryptionConfiguration, whose keys bootstrap does not have. */
-export const encryptsItself = ({ bundles }: Pick<RenderedDirectory, 'bundles'>): boolean =>
-  bundles.some((bundle) => ownEncryption(runningWith(bundle)) !== undefined);
+export const encryptsItself = ({ fileSets }: Pick<RenderedDirectory, 'fileSets'>): boolean =>
+  fileSets.some((fileSet) => ownEncryption(runningWith(fileSet)) !== undefined);
 
 /** What a kube-apiserver with one of these provider lists could not decrypt. It would not even become ready. */
 export function unreadBy(
@@ -117,12 +117,12 @@ function having(writings: readonly ResourceEncryption[], is: (resource: string, 
  */
 export async function unreadable(
   cluster: Cluster,
-  { bundles, identities }: Pick<RenderedDirectory, 'bundles' | 'identities'>,
+  { fileSets, identities }: Pick<RenderedDirectory, 'fileSets' | 'identities'>,
   { read }: SnapshotFile,
   present: readonly ProviderLists[],
 ): Promise<readonly ResourceEncryption[]> {
   // the user's own file defines what they can decrypt
-  if (encryptsItself({ bundles })) return [];
+  if (encryptsItself({ fileSets })) return [];
   const known = [...present.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
   const written = await snapshotWrittenWith(read, rootOf(cluster), known);
   const stored = [...written].map(([provider, resources]) => ({ provider, resources: [...resources] }));

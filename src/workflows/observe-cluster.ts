@@ -33,7 +33,7 @@ interface ObserveClusterInput extends RenderedCluster {
 export function observeCluster(
   run: Run,
   { space, loaded, rendered, chosen }: ObserveClusterInput,
-): Promise<ClusterObservation & Pick<RenderedDirectory, 'bundles'>> {
+): Promise<ClusterObservation & Pick<RenderedDirectory, 'fileSets'>> {
   const { cluster } = loaded;
   const machines = machinesFor(cluster, chosen);
   return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
@@ -51,7 +51,7 @@ export function observeCluster(
     const [etcd, endpoints, looks, podNetwork, uncertified, held, seen] = await Promise.all([
       etcdOf(cluster, machines, connections),
       api && reachable && endpointsOf({ cluster, rendered, signal: run.signal }, reachable, api),
-      api && looksOf(cluster, connections, rendered, run.signal),
+      api && probesOf(cluster, connections, rendered, run.signal),
       api &&
         observePodNetwork({ cluster, api, signal: run.signal }, [...controlPlane, ...workers]).catch(networkUnchecked),
       api && missingCertificates(cluster, connections, rendered.identities, run.signal).catch(() => undefined),
@@ -72,7 +72,7 @@ export function observeCluster(
       endpoints,
       ...(looks && { looks }),
       ...(uncertified?.size && { uncertified: { nodes: uncertified, hint: SERVING_CERTIFICATE_HINT } }),
-      bundles: (held?.rendered ?? rendered).bundles,
+      fileSets: (held?.rendered ?? rendered).fileSets,
       podNetwork,
     };
   });
@@ -99,9 +99,9 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
 export function observeThroughApi(
   run: Run,
   { space, loaded, chosen, kubeconfig }: Omit<ObserveClusterInput, 'rendered'> & { readonly kubeconfig: string },
-): Promise<ClusterObservation & Pick<RenderedDirectory, 'bundles'>> {
+): Promise<ClusterObservation & Pick<RenderedDirectory, 'fileSets'>> {
   const { cluster } = loaded;
-  return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, bundles, outdated, unseen }) => {
+  return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, fileSets, outdated, unseen }) => {
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
     const [served, looks] = await run.step('looking at the endpoint', () =>
       Promise.all([
@@ -111,11 +111,11 @@ export function observeThroughApi(
           : [],
       ]),
     );
-    const states = bundles.map((bundle) => ({
-      ...nodeThroughApi(view, bundle),
-      isWorker: !members.includes(bundle.node),
+    const states = fileSets.map((fileSet) => ({
+      ...nodeThroughApi(view, fileSet),
+      isWorker: !members.includes(fileSet.node),
       certificates: served.flatMap(({ node, certificate }) =>
-        node === bundle.node ? [{ ...certificate, path: API_SERVER_CERTIFICATE }] : [],
+        node === fileSet.node ? [{ ...certificate, path: API_SERVER_CERTIFICATE }] : [],
       ),
     }));
     const isUp = ({ pods, health }: NodeState) => pods?.get('etcd')?.ready === true && health.kubelet?.ok === true;
@@ -134,7 +134,7 @@ export function observeThroughApi(
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',
         `${PODS_USE}: only the nodes can check that`,
       ],
-      bundles,
+      fileSets,
     };
   });
 }
@@ -147,7 +147,7 @@ function networkUnchecked(error: unknown): PodNetwork {
 const PODS_USE = 'whether pods can use cluster DNS, Services and the pod network';
 
 /** Checks the endpoint, unless no kube-apiserver is ready. */
-async function looksOf(
+async function probesOf(
   { endpoint, controlPlaneNodes: nodes }: Cluster,
   { nodeClients }: Connections,
   { identities }: RenderedDirectory,

@@ -39,10 +39,10 @@ export async function judgeErrors(
     ({ kind, time }) => kind === 'leaf' && (time === 'ending' || time === 'expired'),
   );
   const pki = availablePki(inventory, store);
-  const { bundles } = renderCluster(cluster, pki, context);
+  const { fileSets } = renderCluster(cluster, pki, context);
   for (const error of errors) {
     const without = await renderWithout(error, space, options, loaded, pki);
-    const isAccepted = (without && isRendered(space, bundles, without)) ?? isRenewalDue;
+    const isAccepted = (without && isRendered(space, fileSets, without)) ?? isRenewalDue;
     if (!isAccepted) return { rejection: clusterFileError(space.show(space.clusterFile), errors), isRenewalDue };
   }
   return { rejection: undefined, isRenewalDue };
@@ -59,7 +59,7 @@ async function renderWithout(
   if (!at?.path.startsWith('spec.')) return undefined;
   try {
     const { cluster } = await loadUnchecked(space, { ...options, set: [...(options.set ?? []), `${at.path}=null`] });
-    return renderCluster(cluster, pki, context).bundles;
+    return renderCluster(cluster, pki, context).fileSets;
   } catch (error) {
     if (error instanceof BootstrapError) return undefined;
     throw error;
@@ -72,10 +72,10 @@ async function renderWithout(
  */
 function isRendered(
   { dir }: Workspace,
-  bundles: readonly NodeFiles[],
+  fileSets: readonly NodeFiles[],
   without: readonly NodeFiles[],
 ): boolean | undefined {
-  const found = bundles.flatMap(({ node, files }) => {
+  const found = fileSets.flatMap(({ node, files }) => {
     const others = without.find((each) => each.node === node)?.files ?? [];
     return files.flatMap(({ path, content }) => {
       const anyway = linesOf(others.find((file) => file.path === path)?.content.toString());

@@ -100,16 +100,16 @@ async function findTargets(run: Run, request: RollbackRequest, all: Connections)
     const resumed = interrupted.get(node.name);
     const revision = request.to ?? (resumed?.newest === newest ? resumed.revision : before(facts));
     const kept = facts.revisions.find(({ number }) => number === revision);
-    const bundle = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
-    if (!kept || !bundle || revision === undefined) throw noRevision(node.name, request.to, facts, trust);
+    const fileSet = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
+    if (!kept || !fileSet || revision === undefined) throw noRevision(node.name, request.to, facts, trust);
     const files = await node.agent.read(revisionTrustPaths([revision]));
     if (revisionsWithRemovedTrust(files, [revision], trust.trust).length)
-      throw givenUpSince(node.name, revision, trust);
+      throw removedTrustError(node.name, revision, trust);
     const present = rendered.identities.encryption?.providers ?? new Map();
     const plain = storedUnencrypted(revisionProviders(files, revision), present);
     if (plain.length) throw notEncrypted(node.name, revision, plain);
     targets.set(node.name, { revision, newest });
-    return { ...node, bundle, digest: kept.digest };
+    return { ...node, fileSet, digest: kept.digest };
   }
 
   /** Skips a worker that was not selected with `--node` if it has no revision to roll back to. */
@@ -153,7 +153,7 @@ function before({ revisions, current, transaction }: NodeFacts): number | undefi
     ?.number;
 }
 
-function givenUpSince(node: string, revision: number, { generations }: DirectoryTrust): BootstrapError {
+function removedTrustError(node: string, revision: number, { generations }: DirectoryTrust): BootstrapError {
   const last = generations.at(-1);
   const message = `${node} cannot be rolled back to revision ${revision}: it trusts a CA or key that was removed later${last ? ` (${generationText(last)})` : ''}`;
   const hint =

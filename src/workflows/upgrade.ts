@@ -159,7 +159,7 @@ const keepingEmulation = controlPlaneTask({
 });
 
 const finishedUpgrade: Task = ({ loaded }) => ({
-  check: requireTried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
+  check: rejectUntried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
 });
 
 /** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
@@ -194,14 +194,14 @@ export async function applyWithEmulation(
 
 /** Applies `--finish`. */
 export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<Applied> {
-  const check = requireTried(change.loaded.cluster, 'run `bootstrap apply` first');
+  const check = rejectUntried(change.loaded.cluster, 'run `bootstrap apply` first');
   return applyChange(run, { ...request, check }, change);
 }
 
 /** Rejects the end of the emulation while the new minor version does not run on all control-plane nodes. */
-const requireTried =
+const rejectUntried =
   ({ version }: Cluster, hint: string) =>
-  ({ leaves }: Plan): void => {
+  ({ emulationEnd: leaves }: Plan): void => {
     if (!leaves?.untried.length) return;
     const message = `${listed(leaves.untried)} ${leaves.untried.length > 1 ? 'do' : 'does'} not run ${version.text} yet`;
     throw new BootstrapError('refused', message, { hint });

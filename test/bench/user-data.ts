@@ -33,12 +33,12 @@ async function sizesOf(algorithm: string, serviceAccount: string): Promise<Sizes
   const spec = specOf(algorithm, serviceAccount);
   const cluster = clusterOf(file(spec));
   const [node] = cluster.controlPlaneNodes;
-  const [bundle] = await realBundles(spec);
-  if (!node || !bundle) throw new Error('the spec has no nodes');
+  const [fileSet] = await realBundles(spec);
+  if (!node || !fileSet) throw new Error('the spec has no nodes');
   return async (provider, format) => {
     const wish = { provider, format, compress: 'auto', secrets: { kind: 'inline' }, own: undefined } as const;
     try {
-      const { document } = await userDataOf(cluster, node, bundle, wish, SCRIPTS);
+      const { document } = await userDataOf(cluster, node, fileSet, wish, SCRIPTS);
       return { bytes: document.counted, fits: true };
     } catch (error) {
       const bytes = /^cp1: (\d+) bytes/.exec(error instanceof BootstrapError ? error.message : '')?.[1];

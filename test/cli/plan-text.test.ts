@@ -45,14 +45,14 @@ function onRecord(name: string, text: string): void {
 }
 
 const bundlesOf = async (more: object = {}, controlPlane = 3): Promise<readonly NodeFiles[]> =>
-  (await render(specOf(controlPlane, more))).bundles;
-const bundles = await bundlesOf();
-const nodes = bundles.map((bundle) => nodeWith(bundle));
+  (await render(specOf(controlPlane, more))).fileSets;
+const fileSets = await bundlesOf();
+const nodes = fileSets.map((fileSet) => nodeWith(fileSet));
 const changed = (change: (node: FakeNode, i: number) => FakeNode) => nodes.map(change);
 describe('the text of a plan', () => {
   test('shows what could not be checked', () => {
     const plan = planOf(
-      bundles,
+      fileSets,
       changed((node) => edited(node, `${MANIFESTS}/etcd.yaml`, undefined)),
       { unknown: ['no apiserver answers'] },
     );
@@ -61,8 +61,8 @@ describe('the text of a plan', () => {
 
   test('of a first boot shows the number of files', () => {
     const plan = planOf(
-      bundles,
-      bundles.map(() => bareNode()),
+      fileSets,
+      fileSets.map(() => bareNode()),
     );
     onRecord('first-boot', textOf(plan));
     expect(textOf(plan, { verbose: true })).toContain('+ /etc/kubernetes/pki/etcd/peer.crt');
@@ -71,7 +71,7 @@ describe('the text of a plan', () => {
   test('of a single control-plane node shows what makes the API unavailable', async () => {
     const one = await bundlesOf({}, 1);
     const flag = await bundlesOf({ etcd: { local: { extraArgs: { 'quota-backend-bytes': 8589934592 } } } }, 1);
-    const had = one.map((bundle) => nodeWith(bundle));
+    const had = one.map((fileSet) => nodeWith(fileSet));
     onRecord('single-first-boot', textOf(planOf(one, [bareNode()])));
     onRecord('single-etcd-flag', textOf(planOf(flag, had)));
   });
@@ -111,7 +111,7 @@ describe('the text of a plan', () => {
       next = edited(next, `${apiserver}.bak`, content);
       return edited(next, `${MANIFESTS}/debug.yaml`, 'kind: Pod\n');
     });
-    onRecord('drift', textOf(planOf(bundles, odd, { etcd: membersSeen(['cp1', 'cp3']) })));
+    onRecord('drift', textOf(planOf(fileSets, odd, { etcd: membersSeen(['cp1', 'cp3']) })));
   });
 
   test('of renewed certificates shows how long they are valid, and that nothing restarts', async () => {
@@ -120,13 +120,13 @@ describe('the text of a plan', () => {
     const [inventory, store] = [pkiInventory(cluster), inMemory(openPkiStore(temporaryDirectory()))];
     const issue = async (now: number, renewBefore: number) => {
       const options = { now: new Date(now), randomBytes, generateKey, renewBefore };
-      return renderCluster(cluster, (await ensurePki(inventory, store, options)).pki, context).bundles;
+      return renderCluster(cluster, (await ensurePki(inventory, store, options)).pki, context).fileSets;
     };
     const old = await issue(NOW - 350 * DAY, DAY);
     const renewed = await issue(NOW, 30 * DAY);
     const plan = planOf(
       renewed,
-      old.map((bundle) => nodeWith(bundle)),
+      old.map((fileSet) => nodeWith(fileSet)),
     );
     onRecord('renewed', textOf(plan));
     expect(textOf(plan, { verbose: true })).toContain('issued by CN=kubernetes');
@@ -138,13 +138,13 @@ describe('the text of a plan', () => {
       const cluster = clusterOf(specOf(1, more));
       const options = { now: new Date(NOW), randomBytes, generateKey, renewBefore: DAY };
       const { pki } = await ensurePki(pkiInventory(cluster), dir, options);
-      return renderCluster(cluster, pki, await contextFor(cluster)).bundles;
+      return renderCluster(cluster, pki, await contextFor(cluster)).fileSets;
     };
     const old = await make({ apiServer: { certSANs: ['old.example.com'] } });
     const now = await make({ apiServer: { certSANs: ['new.example.com'] } });
     const plan = planOf(
       now,
-      old.map((bundle) => nodeWith(bundle)),
+      old.map((fileSet) => nodeWith(fileSet)),
     );
     onRecord('another-name', textOf(plan));
     expect(textOf(plan, { verbose: true })).toMatch(/\+ {3}for .*new\.example\.com/);
@@ -153,7 +153,7 @@ describe('the text of a plan', () => {
   test('of a new endpoint shows the clients of the old one, and the names that are removed', () => {
     const place = { until: '2026-07-20T08:00:00.000Z', objects: ['ConfigMap kube-public/cluster-info'] };
     const plan: Plan = {
-      ...planOf(bundles, nodes),
+      ...planOf(fileSets, nodes),
       objects: [{ kind: 'change', object: 'ConfigMap kube-public/cluster-info', fields: ['data.kubeconfig'] }],
       endpoints: {
         current: 'new.example.com:6443',
@@ -170,7 +170,7 @@ describe('the text of a plan', () => {
       },
       workers: nodes
         .slice(0, 1)
-        .flatMap(() => planOf(bundles, nodes).nodes.map((node) => ({ ...node, node: 'node01' })))
+        .flatMap(() => planOf(fileSets, nodes).nodes.map((node) => ({ ...node, node: 'node01' })))
         .slice(0, 1),
     };
     onRecord('another-endpoint', textOf(plan));
@@ -179,7 +179,7 @@ describe('the text of a plan', () => {
   test('reports an unconfirmed revision', () => {
     const transaction = { state: 'placed', to: 4, digest: '', from: 3 } as const;
     const odd = changed((node, i) => (i === 2 ? { ...node, facts: { ...node.facts, transaction } } : node));
-    onRecord('unconfirmed', textOf(planOf(bundles, odd)));
+    onRecord('unconfirmed', textOf(planOf(fileSets, odd)));
   });
 
   test('reports a step that would lose the quorum', async () => {
@@ -191,16 +191,18 @@ describe('the text of a plan', () => {
   });
 
   test('without changes is one line', () => {
-    expect(textOf(planOf(bundles, nodes))).toBe('nothing to do: 3 nodes are at revision 3, which matches cluster.yaml');
-    const mixed = bundles.map((bundle, i) => nodeWith(bundle, i === 1 ? 4 : 3));
-    expect(textOf(planOf(bundles, mixed), {}, 'prod.yaml')).toMatch(
+    expect(textOf(planOf(fileSets, nodes))).toBe(
+      'nothing to do: 3 nodes are at revision 3, which matches cluster.yaml',
+    );
+    const mixed = fileSets.map((fileSet, i) => nodeWith(fileSet, i === 1 ? 4 : 3));
+    expect(textOf(planOf(fileSets, mixed), {}, 'prod.yaml')).toMatch(
       /^nothing to do: .*cp2 at revision 4.*, which\smatches\sprod.yaml$/s,
     );
   });
 
   test('without changes still reports unmanaged files', () => {
     const odd = changed((node, i) => (i ? node : edited(node, `${MANIFESTS}/x.yaml~`, 'x')));
-    const text = textOf(planOf(bundles, odd));
+    const text = textOf(planOf(fileSets, odd));
     expect(text).toContain('! the kubelet runs /etc/kubernetes/manifests/x.yaml~');
     expect(text).toMatch(/\n\nnothing to do: 3 nodes are at revision 3/);
   });

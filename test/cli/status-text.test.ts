@@ -40,10 +40,10 @@ function onRecord(name: string, text: string): string {
 
 /** All nodes at the revision that is wanted, however the observation calls them. */
 function status(observed: ClusterObservation, content = 'a') {
-  const bundle = bundleOf('cp1', content);
+  const fileSet = bundleOf('cp1', content);
   return statusOf(
     observed,
-    observed.nodes.map(({ node }) => ({ ...bundle, node })),
+    observed.nodes.map(({ node }) => ({ ...fileSet, node })),
     NOW,
   );
 }

@@ -177,8 +177,8 @@ test('a string in a field appears unchanged in the manifest, without other chang
       text: JSON.stringify(specFor(more)),
     });
     const context = await contextFor(cluster);
-    const { bundles } = renderCluster(cluster, fakePki(cluster), context);
-    return (bundles[0]?.files ?? [])
+    const { fileSets } = renderCluster(cluster, fakePki(cluster), context);
+    return (fileSets[0]?.files ?? [])
       .filter((file) => file.path.endsWith('.yaml'))
       .map((file) => parse(file.content.toString(), { schema: 'core' }));
   };

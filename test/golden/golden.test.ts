@@ -39,14 +39,14 @@ describe.each(Object.entries(CLUSTERS))('the files of a cluster of kind %s', (na
     const cluster = clusterOf(
       file(`${spec.includes('kubernetesVersion') ? '' : 'kubernetesVersion: v1.36.2\n'}${spec}`),
     );
-    const { bundles } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
+    const { fileSets } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
     const rendered = new Map(
-      bundles
-        .filter((bundle) => nodes.includes(bundle.node))
-        .flatMap((bundle) =>
-          bundle.files
+      fileSets
+        .filter((fileSet) => nodes.includes(fileSet.node))
+        .flatMap((fileSet) =>
+          fileSet.files
             .filter(({ path }) => SHOWN.test(path))
-            .map(({ path, content }) => [`${bundle.node}${path}`, content.toString()] as const),
+            .map(({ path, content }) => [`${fileSet.node}${path}`, content.toString()] as const),
         ),
     );
     const root = join(here, name);

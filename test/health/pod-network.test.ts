@@ -100,7 +100,7 @@ async function observe(given: Given = {}): Promise<PodNetwork & { readonly asked
   const content = Buffer.from(given.kubelet ?? 'clusterDNS:\n- 10.96.0.10\nclusterDomain: cluster.local\n');
   const nodes = NODES.map((name) => ({
     name,
-    bundle: { files: [{ path: '/var/lib/kubelet/config.yaml', content }] },
+    fileSet: { files: [{ path: '/var/lib/kubelet/config.yaml', content }] },
     probe: async (targets: readonly ProbeTarget[], preferred: readonly string[]) => {
       const pod = given.from ? given.from(name) : preferred[0];
       const results = targets.map((target): ProbeResult | null => {

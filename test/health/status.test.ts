@@ -24,7 +24,7 @@ import {
   withNode,
 } from '../support/status-fixtures.ts';
 
-const problemsOf = (observed: ClusterObservation, bundles = BUNDLES) => statusOf(observed, bundles, NOW).problems;
+const problemsOf = (observed: ClusterObservation, fileSets = BUNDLES) => statusOf(observed, fileSets, NOW).problems;
 const told = ({ severity, node, component, what }: Problem) =>
   `${severity} ${[node, component].filter(Boolean).join(' ')}: ${what}`;
 

@@ -51,9 +51,9 @@ function view(pod: JsonMap, more: Partial<ApiView> = {}): ApiView {
 }
 
 test('a pod of the desired manifest results in that manifest, byte for byte', () => {
-  const bundle = bundleOf(manifest('--v=2'));
-  const { contents, pods, health } = nodeThroughApi(view(manifest('--v=2')), bundle);
-  expect(contents.get(PATH)).toEqual(bundle.files[0]?.content);
+  const fileSet = bundleOf(manifest('--v=2'));
+  const { contents, pods, health } = nodeThroughApi(view(manifest('--v=2')), fileSet);
+  expect(contents.get(PATH)).toEqual(fileSet.files[0]?.content);
   expect([pods?.get('kube-scheduler')?.ready, health.kubelet?.ok]).toEqual([true, true]);
 });
 
@@ -63,10 +63,10 @@ test("a pod of a different manifest shows the differences, without the API serve
 });
 
 test('a manual change of a manifest is detected, although its digest is unchanged', () => {
-  const bundle = bundleOf(manifest('--authorization-mode=RBAC'));
+  const fileSet = bundleOf(manifest('--authorization-mode=RBAC'));
   const { metadata } = manifest('--authorization-mode=RBAC');
   const edited = { ...manifest('--authorization-mode=AlwaysAllow'), metadata } as JsonMap;
-  expect(nodeThroughApi(view(edited), bundle).contents.get(PATH)?.toString()).toContain('AlwaysAllow');
+  expect(nodeThroughApi(view(edited), fileSet).contents.get(PATH)?.toString()).toContain('AlwaysAllow');
 });
 
 test.each([
@@ -82,15 +82,15 @@ test.each([
 });
 
 test('status reports missing pods', () => {
-  const bundle = bundleOf(manifest('--v=2'));
+  const fileSet = bundleOf(manifest('--v=2'));
   const other = { ...manifest('x'), metadata: { name: 'kube-vip', labels: { tier: 'control-plane' } } } as JsonMap;
   const more = bundleOf(other).files.map((file) => ({ ...file, path: '/etc/kubernetes/manifests/kube-vip.yaml' }));
-  const wanted = makeNodeFiles('cp1', [], [...bundle.files, ...more]);
+  const wanted = makeNodeFiles('cp1', [], [...fileSet.files, ...more]);
   const node = nodeThroughApi(view(manifest('--v=2')), wanted);
   const about = { name: 'x', kubernetesVersion: 'v1.36.2', endpoint: undefined, members: ['cp1'] };
   const seen = { ...about, nodes: [node], etcd: { kind: 'external' } } as const;
-  const problems = (bundles: readonly NodeFiles[]) => statusOf(seen, bundles, 0).problems.map(({ code }) => code);
-  expect(problems([bundle])).not.toContain('not-applied');
+  const problems = (fileSets: readonly NodeFiles[]) => statusOf(seen, fileSets, 0).problems.map(({ code }) => code);
+  expect(problems([fileSet])).not.toContain('not-applied');
   expect(problems([wanted])).toContain('not-applied');
 });
 

@@ -25,7 +25,7 @@ async function bundlesOf(spec: string, etcd = ofEtcd): Promise<readonly NodeFile
   const cluster = clusterOf(file(spec));
   const pki = fakePki(cluster);
   const authorities = new Map([...pki.authorities, ['kubernetes', ofCluster], ['etcd', etcd]] as const);
-  return renderCluster(cluster, { ...pki, authorities }, await contextFor(cluster)).bundles;
+  return renderCluster(cluster, { ...pki, authorities }, await contextFor(cluster)).fileSets;
 }
 
 async function audited(spec: string): Promise<readonly Audited[]> {
@@ -172,12 +172,12 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
   });
 
   test('is about files as they are: modes and owners', async () => {
-    const [bundle] = await bundlesOf(`profiles: [ha, hardened]\n${THREE}`);
-    if (!bundle) throw new Error('nothing was rendered');
-    const spoilt = bundle.files.map((each) =>
+    const [fileSet] = await bundlesOf(`profiles: [ha, hardened]\n${THREE}`);
+    if (!fileSet) throw new Error('nothing was rendered');
+    const spoilt = fileSet.files.map((each) =>
       each.path.endsWith('/scheduler.conf') ? { ...each, mode: 0o640, owner: 'kube:kube' } : each,
     );
-    const found = auditNodeFiles({ ...bundle, files: spoilt }, {}).filter(({ check }) =>
+    const found = auditNodeFiles({ ...fileSet, files: spoilt }, {}).filter(({ check }) =>
       /^1\.1\.1[56]$/.test(check.id),
     );
     expect(found.map(({ verdict, found: what }) => [verdict, what])).toEqual([
@@ -195,8 +195,8 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
   test('asks whose keys sign for etcd, whatever the files are called', async () => {
     for (const profile of ['ha', 'hardened']) {
       const verdicts = (etcd: Authority) =>
-        bundlesOf(`profiles: [${profile}]\n${THREE}`, etcd).then(([bundle]) =>
-          auditNodeFiles(bundle as NodeFiles, {}).find(({ check }) => check.id === '2.7'),
+        bundlesOf(`profiles: [${profile}]\n${THREE}`, etcd).then(([fileSet]) =>
+          auditNodeFiles(fileSet as NodeFiles, {}).find(({ check }) => check.id === '2.7'),
         );
       expect(await verdicts(ofEtcd)).toMatchObject({ verdict: 'pass' });
       const shared = await verdicts(ofCluster);
@@ -218,11 +218,11 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
   });
 
   test('leaves to a person what is only known in part, as the state of pod networks', async () => {
-    const [bundle] = await bundlesOf(THREE);
-    const [one] = bundle?.files ?? [];
-    if (!bundle || !one) throw new Error('nothing was rendered');
+    const [fileSet] = await bundlesOf(THREE);
+    const [one] = fileSet?.files ?? [];
+    if (!fileSet || !one) throw new Error('nothing was rendered');
     const network = { ...one, path: '/etc/cni/net.d/10-own.conflist', mode: 0o600, owner: 'root:root' };
-    const found = auditNodeFiles({ ...bundle, files: [...bundle.files, network] }, {});
+    const found = auditNodeFiles({ ...fileSet, files: [...fileSet.files, network] }, {});
     expect(found.find(({ check }) => check.id === '1.1.9')).toMatchObject({
       verdict: 'review',
       found: 'mode 0600: /etc/cni/net.d/10-own.conflist; /var/lib/cni/networks/** was not checked',

@@ -24,7 +24,7 @@ test('all API servers have the same file with the key, which they reload automat
   const [one, ...others] = [0, 1, 2].map((node) => textOf(output, CONFIG, node));
   expect(new Set(others)).toEqual(new Set([one]));
   expect(one).toContain(secret);
-  const holders = output.bundles[0]?.files.filter(({ content }) => content.toString().includes(secret));
+  const holders = output.fileSets[0]?.files.filter(({ content }) => content.toString().includes(secret));
   expect(holders).toMatchObject([{ path: CONFIG, mode: 0o600, sensitive: true, effect: { kind: 'none' } }]);
   expect(flagValues(output, 'kube-apiserver', 'encryption-provider-config')).toEqual([CONFIG]);
   expect(flagValues(output, 'kube-apiserver', 'encryption-provider-config-automatic-reload')).toEqual(['true']);

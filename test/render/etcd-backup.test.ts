@@ -25,7 +25,7 @@ ExecStart=/bin/sh \\
     "/opt/keep it" \\
     "--to=$$HOME/100%%"
 `);
-  const paths = (await render(specOf(1))).bundles.flatMap(({ files }) => files.map(({ path }) => path));
+  const paths = (await render(specOf(1))).fileSets.flatMap(({ files }) => files.map(({ path }) => path));
   expect(paths).not.toContain(SERVICE);
   expect(paths).not.toContain(TIMER);
 });

@@ -6,7 +6,7 @@ import type { Cluster, ClusterNode, ComponentSettings, ExtraArg } from '../../sr
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import type { RenderContext } from '../../src/render/context.ts';
 import { draftNode } from '../../src/render/draft-node.ts';
-import { nodeOutput } from '../../src/render/node-bundle.ts';
+import { nodeOutput } from '../../src/render/file-set.ts';
 import { readSystemdWord } from '../../src/render/systemd-word.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
@@ -98,7 +98,7 @@ function withStrings(next: () => string): Cluster {
 function bundlesOf(hostile: Cluster): readonly NodeFiles[] {
   const pki = fakePki(hostile);
   return hostile.controlPlaneNodes.map(
-    (node) => nodeOutput(draftNode({ ...context, cluster: hostile, node }, true), pki).bundle,
+    (node) => nodeOutput(draftNode({ ...context, cluster: hostile, node }, true), pki).fileSet,
   );
 }
 
@@ -111,9 +111,9 @@ function shape(value: unknown): unknown {
   return Object.fromEntries(Object.entries(value).map(([key, inner]) => [key, shape(inner)]));
 }
 
-function shapes(bundles: readonly NodeFiles[], version: '1.1' | '1.2'): unknown {
-  return bundles.map((bundle) =>
-    bundle.files
+function shapes(fileSets: readonly NodeFiles[], version: '1.1' | '1.2'): unknown {
+  return fileSets.map((fileSet) =>
+    fileSet.files
       .filter(({ path }) => isYaml(path) && !path.startsWith('/etc/systemd'))
       .map(({ path, content }) => {
         const document = parseDocument(content.toString(), { version, merge: false, prettyErrors: false });
@@ -132,22 +132,22 @@ describe('hostile strings in every field', () => {
     fc.assert(
       fc.property(fc.array(text, { minLength: 5, maxLength: 40 }), (strings) => {
         let i = 0;
-        const bundles = bundlesOf(withStrings(() => strings[i++ % strings.length] ?? 'x'));
-        expect(shapes(bundles, '1.2')).toEqual(wanted12);
-        expect(shapes(bundles, '1.1')).toEqual(wanted11);
+        const fileSets = bundlesOf(withStrings(() => strings[i++ % strings.length] ?? 'x'));
+        expect(shapes(fileSets, '1.2')).toEqual(wanted12);
+        expect(shapes(fileSets, '1.1')).toEqual(wanted11);
       }),
       { numRuns: 25 },
     );
   });
 
   it("never change the number of words in the kubelet's command", () => {
-    const lines = (bundle: NodeFiles | undefined) =>
-      bundle?.files
+    const lines = (fileSet: NodeFiles | undefined) =>
+      fileSet?.files
         .find(({ path }) => path.endsWith('20-bootstrap.conf'))
         ?.content.toString()
         .split('\n') ?? [];
-    const words = (bundle: NodeFiles | undefined) =>
-      lines(bundle)
+    const words = (fileSet: NodeFiles | undefined) =>
+      lines(fileSet)
         .filter((line) => line.startsWith('    '))
         .map((line) => readSystemdWord(line.trim().replace(/ \\$/, '')).split('=')[0]);
     const wanted = words(benign[0]);
@@ -155,9 +155,9 @@ describe('hostile strings in every field', () => {
     fc.assert(
       fc.property(fc.array(text, { minLength: 5, maxLength: 20 }), (strings) => {
         let i = 0;
-        const [bundle] = bundlesOf(withStrings(() => strings[i++ % strings.length] ?? 'x'));
-        expect(words(bundle)).toEqual(wanted);
-        expect(lines(bundle)).toHaveLength(lines(benign[0]).length);
+        const [fileSet] = bundlesOf(withStrings(() => strings[i++ % strings.length] ?? 'x'));
+        expect(words(fileSet)).toEqual(wanted);
+        expect(lines(fileSet)).toHaveLength(lines(benign[0]).length);
       }),
       { numRuns: 50 },
     );
@@ -174,8 +174,8 @@ describe('hostile strings in every field', () => {
   it.skipIf(!hasKubectl)('are read by kubectl as the strings that they are', () => {
     let i = 0;
     const attacks = ATTACKS.filter((attack) => !/\p{Surrogate}/u.test(attack));
-    const [bundle] = bundlesOf(withStrings(() => attacks[i++ % attacks.length] ?? 'x'));
-    const manifests = bundle?.files.filter(({ path }) => path.startsWith('/etc/kubernetes/manifests/')) ?? [];
+    const [fileSet] = bundlesOf(withStrings(() => attacks[i++ % attacks.length] ?? 'x'));
+    const manifests = fileSet?.files.filter(({ path }) => path.startsWith('/etc/kubernetes/manifests/')) ?? [];
     expect(manifests).toHaveLength(4);
     for (const { content } of manifests) {
       expect(kubectl(content.toString())).toEqual(kubectl(JSON.stringify(parseDocument(content.toString()).toJS())));

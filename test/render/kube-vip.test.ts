@@ -42,11 +42,11 @@ test('a machine that was removed from the cluster must not hold the address, eve
 
 test('kube-vip does not run with an external load balancer, or on workers', async () => {
   const output = await render(specOf(3));
-  expect(output.bundles.flatMap(({ files }) => files.filter(({ path }) => path.includes('kube-vip')))).toEqual([]);
+  expect(output.fileSets.flatMap(({ files }) => files.filter(({ path }) => path.includes('kube-vip')))).toEqual([]);
   const workers = [{ name: 'w1', role: 'worker', addresses: ['10.0.0.21'] }];
   const { nodes } = specOf(3) as { nodes: readonly object[] };
   const mixed = await render(held({ nodes: [...nodes, ...workers] }));
-  const on = mixed.bundles.filter(({ files }) => files.some(({ path }) => path.endsWith('/kube-vip.yaml')));
+  const on = mixed.fileSets.filter(({ files }) => files.some(({ path }) => path.endsWith('/kube-vip.yaml')));
   expect(on.map(({ node }) => node)).toEqual(['cp1', 'cp2', 'cp3']);
 });
 

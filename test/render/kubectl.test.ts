@@ -33,8 +33,8 @@ describe.skipIf(!hasKubectl)('kubectl', () => {
   afterAll(() => rmSync(dir, { recursive: true }));
 
   it.each([33, 36, 37])('loses nothing when it reads the manifests of 1.%s into its own types', async (minor) => {
-    const { bundles } = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...settings }));
-    const manifests = bundles[0]?.files.filter(({ effect }) => effect.kind === 'manifest') ?? [];
+    const { fileSets } = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...settings }));
+    const manifests = fileSets[0]?.files.filter(({ effect }) => effect.kind === 'manifest') ?? [];
     expect(manifests).toHaveLength(4);
     for (const { content } of manifests) {
       const output = execFileSync('kubectl', ['set', 'env', '--local', '-f', '-', 'ADDED=x', '-o', 'json'], {
@@ -66,7 +66,7 @@ describe.skipIf(!hasKubectl)('kubectl', () => {
   it('reads every kubeconfig', async () => {
     const output = await render(specOf(3));
     const cluster = clusterOf(specOf(3));
-    const node = output.bundles[0]?.files.filter(({ path }) => /^\/etc\/kubernetes\/[^/]+\.conf$/.test(path)) ?? [];
+    const node = output.fileSets[0]?.files.filter(({ path }) => /^\/etc\/kubernetes\/[^/]+\.conf$/.test(path)) ?? [];
     const files = [
       ...node.map(({ path, content }) => [path.replace(/.*\//, 'node-'), content] as const),
       ...clusterKubeconfigs(cluster, fakePki(cluster), output.context).map(

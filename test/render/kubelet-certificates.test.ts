@@ -54,7 +54,7 @@ describe('spec.kubelet.serverCertificates', () => {
 
   it('changes nothing where it is not set', async () => {
     const output = await render(specWith({}));
-    expect(output.bundles.flatMap(({ files }) => files).filter(({ path }) => path === PAIR[0])).toEqual([]);
+    expect(output.fileSets.flatMap(({ files }) => files).filter(({ path }) => path === PAIR[0])).toEqual([]);
     expect(textOf(output, API_SERVER)).not.toContain('kubelet-certificate-authority');
     expect(await joinersConfig(specWith({}))).not.toHaveProperty('serverTLSBootstrap');
   });

@@ -94,7 +94,7 @@ ExecStart=/usr/bin/kubelet \\
 
   it('comes with the unit itself where that is asked for', async () => {
     const without = await render(specOf(1));
-    expect(without.bundles[0]?.files.some(({ path }) => path === UNIT)).toBe(false);
+    expect(without.fileSets[0]?.files.some(({ path }) => path === UNIT)).toBe(false);
     expect(fileOf(await render(specOf(1, { kubelet: { installUnit: true } })), UNIT)).toMatchObject({
       mode: 0o644,
       effect: { kind: 'kubelet-unit' },
@@ -204,8 +204,8 @@ describe('the name servers of pods', () => {
       { name: 'kubelet/20-bootstrap.conf', file: 'drop-in.hbs', text },
     ]);
     const cluster = clusterOf(specOf(1));
-    const [bundle] = renderCluster(cluster, fakePki(cluster), await contextFor(cluster, templates)).bundles;
-    expect(bundle?.files.find(({ path }) => path === CONFIG)?.content.toString()).not.toContain('resolvConf');
+    const [fileSet] = renderCluster(cluster, fakePki(cluster), await contextFor(cluster, templates)).fileSets;
+    expect(fileSet?.files.find(({ path }) => path === CONFIG)?.content.toString()).not.toContain('resolvConf');
   });
 });
 

@@ -34,13 +34,13 @@ const SPECS = {
   local: specOf(3, { controlPlaneEndpoint: undefined, loadBalancer: { type: 'local' }, nodes: [...NODES, WORKER] }),
 };
 
-const filesOn = ({ bundles }: Output, node: number) =>
-  (bundles[node]?.files ?? []).filter(({ path }) => /haproxy|keepalived/.test(path));
+const filesOn = ({ fileSets }: Output, node: number) =>
+  (fileSets[node]?.files ?? []).filter(({ path }) => /haproxy|keepalived/.test(path));
 
 describe.each(Object.entries(SPECS))('a load balancer of type %s', (name, spec) => {
   test('is the one on record', async () => {
     const output = await render(spec);
-    const text = filesOn(output, output.bundles.length - 1)
+    const text = filesOn(output, output.fileSets.length - 1)
       .map(({ path, content }) => `==> ${path}\n${content}\n`)
       .join('');
     const file = fileURLToPath(new URL(`../golden/load-balancer/${name}.txt`, import.meta.url));
@@ -141,7 +141,7 @@ test('another CA restarts HAProxy, and another member both, since they read thei
 
 test('a worker has its own way to the API before its kubelet needs one; people go to a control-plane node', async () => {
   const output = await render(SPECS.local);
-  const worker = output.bundles.length - 1;
+  const worker = output.fileSets.length - 1;
   const serverOf = (path: string, node = worker) => parse(textOf(output, path, node)).clusters[0].cluster.server;
   expect(textOf(output, '/etc/kubernetes/haproxy/haproxy.cfg', worker)).toContain('bind 127.0.0.1:7445');
   expect(serverOf('/etc/kubernetes/kubelet.conf')).toBe('https://127.0.0.1:7445');

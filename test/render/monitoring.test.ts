@@ -42,8 +42,8 @@ const documents = (name: string) =>
 describe('spec.monitoring', () => {
   it('changes no files except the manifests of the controller-manager and the scheduler', async () => {
     const [off, on] = [await render(specOf(3)), await render(specOf(3, ON))];
-    const changed = on.bundles[1]?.files.filter(
-      ({ content }, i) => String(content) !== String(off.bundles[1]?.files[i]?.content),
+    const changed = on.fileSets[1]?.files.filter(
+      ({ content }, i) => String(content) !== String(off.fileSets[1]?.files[i]?.content),
     );
     expect(changed?.map(({ path }) => path.split('/').at(-1))).toEqual([
       'kube-controller-manager.yaml',

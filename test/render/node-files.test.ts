@@ -26,8 +26,8 @@ async function restarts(
   const cluster = clusterOf(specOf(3, more));
   const changed = change.spec ? clusterOf(specOf(3, change.spec)) : cluster;
   const pki = fakePki(cluster);
-  const [before] = renderCluster(cluster, pki, await contextFor(cluster)).bundles;
-  const [after] = renderCluster(changed, change.pki?.(pki) ?? pki, await contextFor(changed)).bundles;
+  const [before] = renderCluster(cluster, pki, await contextFor(cluster)).fileSets;
+  const [after] = renderCluster(changed, change.pki?.(pki) ?? pki, await contextFor(changed)).fileSets;
   const manifests = (before?.files ?? []).filter((file) => file.effect.kind === 'manifest');
   return manifests
     .filter((file) => !after?.files.find(({ path }) => path === file.path)?.content.equals(file.content))
@@ -71,8 +71,8 @@ const ADMISSION = 'apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfig
 
 describe('a bundle', () => {
   it('holds every file of a control-plane node with stacked etcd, with its mode', async () => {
-    const { bundles } = await render(specOf(3));
-    const files = bundles[0]?.files.map(({ path, mode, owner }) => `${mode.toString(8)} ${owner} ${path}`);
+    const { fileSets } = await render(specOf(3));
+    const files = fileSets[0]?.files.map(({ path, mode, owner }) => `${mode.toString(8)} ${owner} ${path}`);
     expect(files).toEqual([
       '600 root:root /etc/kubernetes/admin.conf',
       '600 root:root /etc/kubernetes/controller-manager.conf',
@@ -116,7 +116,7 @@ describe('a bundle', () => {
       '644 root:root /etc/systemd/system/kubelet.service.d/20-bootstrap.conf',
       '600 root:root /var/lib/kubelet/config.yaml',
     ]);
-    expect(bundles[0]?.directories.map(({ path, mode }) => `${mode.toString(8)} ${path}`)).toEqual([
+    expect(fileSets[0]?.directories.map(({ path, mode }) => `${mode.toString(8)} ${path}`)).toEqual([
       '700 /etc/kubernetes/manifests',
       '755 /etc/kubernetes/pki',
       '755 /etc/kubernetes/pki/controller-manager',
@@ -128,7 +128,7 @@ describe('a bundle', () => {
   });
 
   it('marks every file with a private key as sensitive, and no key is in any other', async () => {
-    for (const file of (await render(specOf(1))).bundles[0]?.files ?? []) {
+    for (const file of (await render(specOf(1))).fileSets[0]?.files ?? []) {
       const holdsKey = /PRIVATE KEY|client-key-data/.test(file.content.toString());
       expect([file.path, file.sensitive]).toEqual([file.path, holdsKey]);
       if (holdsKey) expect([file.path, file.mode]).toEqual([file.path, 0o600]);
@@ -137,14 +137,14 @@ describe('a bundle', () => {
 
   it('holds nothing of etcd where etcd runs elsewhere', async () => {
     const etcd = { external: { endpoints: ['https://10.9.9.9:2379'], caFile: '/etc/etcd/ca.crt' } };
-    const { bundles } = await render(specOf(1, { etcd }));
-    expect(bundles[0]?.files.filter(({ path }) => path.includes('etcd'))).toEqual([]);
-    expect(bundles[0]?.directories.filter(({ path }) => path.includes('etcd'))).toEqual([]);
+    const { fileSets } = await render(specOf(1, { etcd }));
+    expect(fileSets[0]?.files.filter(({ path }) => path.includes('etcd'))).toEqual([]);
+    expect(fileSets[0]?.directories.filter(({ path }) => path.includes('etcd'))).toEqual([]);
   });
 
   it('is the same every time', async () => {
     const [one, two] = [await render(specOf(3)), await render(specOf(3))];
-    expect(one.bundles.map(nodeFilesDigest)).toEqual(two.bundles.map(nodeFilesDigest));
+    expect(one.fileSets.map(nodeFilesDigest)).toEqual(two.fileSets.map(nodeFilesDigest));
   });
 
   it("carries the user's files as they are", async () => {
@@ -160,14 +160,14 @@ describe('a bundle', () => {
       sensitive: true,
       effect: { kind: 'none' },
     });
-    expect(output.bundles[0]?.files.some(({ path }) => path === '/etc/motd')).toBe(false);
+    expect(output.fileSets[0]?.files.some(({ path }) => path === '/etc/motd')).toBe(false);
   });
 
   it('goes without the key of a CA that is kept elsewhere, and then the controller-manager signs nothing', async () => {
     const cluster = clusterOf(specOf(1));
     const context = await contextFor(cluster);
     const output = { cluster, context, ...renderCluster(cluster, fakePki(cluster, '', { caKey: false }), context) };
-    expect(output.bundles[0]?.files.some(({ path }) => path.endsWith('/ca.key'))).toBe(false);
+    expect(output.fileSets[0]?.files.some(({ path }) => path.endsWith('/ca.key'))).toBe(false);
     expect(flagValues(output, 'kube-controller-manager', 'cluster-signing-cert-file')).toEqual(['']);
     expect(flagValues(output, 'kube-controller-manager', 'cluster-signing-key-file')).toEqual(['']);
   });
@@ -387,6 +387,6 @@ users:
 `);
     expect(textOf(output, '/etc/kubernetes/pki/kubelet/client.crt')).toBe(fakePem('CERTIFICATE', 'cp1 kubelet'));
     expect(textOf(output, '/etc/kubernetes/pki/kubelet/client.key')).toBe(fakePem('PRIVATE KEY', 'key of cp1 kubelet'));
-    expect(output.bundles[0]?.files.filter(({ path }) => path.startsWith('/var/lib/kubelet/pki/'))).toEqual([]);
+    expect(output.fileSets[0]?.files.filter(({ path }) => path.startsWith('/var/lib/kubelet/pki/'))).toEqual([]);
   });
 });

@@ -59,7 +59,7 @@ describe('extraArgs', () => {
       ],
     ).toBe('10.0.0.11:7443');
     for (const file of ['scheduler.conf', 'controller-manager.conf', 'kubelet.conf']) {
-      expect(output.bundles[0]?.files.find(({ path }) => path.endsWith(file))?.content.toString()).toContain(
+      expect(output.fileSets[0]?.files.find(({ path }) => path.endsWith(file))?.content.toString()).toContain(
         'server: https://10.0.0.11:7443\n',
       );
     }

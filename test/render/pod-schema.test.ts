@@ -36,7 +36,7 @@ describe('the templates of this program', () => {
       const output = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));
       const [node] = output.cluster.controlPlaneNodes;
       if (!node) throw new Error('no node');
-      for (const { path, content } of output.bundles[0]?.files ?? []) {
+      for (const { path, content } of output.fileSets[0]?.files ?? []) {
         if (!path.includes('/manifests/')) continue;
         expect([path, podFaults({ cluster: output.cluster, node }, parse(content.toString()))]).toEqual([path, []]);
       }

@@ -14,9 +14,9 @@ const hardened = (more = '') => clusterOf(file(`profiles: [ha, hardened]\n${THRE
 
 async function bundleOf(more = ''): Promise<NodeFiles> {
   const cluster = hardened(more);
-  const { bundles, warnings } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
+  const { fileSets, warnings } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
   expect(warnings.map(describeFault)).toEqual([]);
-  return bundles[0] as NodeFiles;
+  return fileSets[0] as NodeFiles;
 }
 
 const policiesIn = ({ files }: NodeFiles) => files.filter(({ path }) => path.startsWith(POLICIES));
@@ -54,8 +54,8 @@ describe('the documents of templates/policy', () => {
 
   test("give way to a file of the user's", async () => {
     const mine = 'apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata}]\n';
-    const bundle = await bundleOf(`files: [{path: ${POLICIES}audit.yaml, content: ${JSON.stringify(mine)}}]`);
-    expect(policiesIn(bundle).map(({ content }) => content.toString())).toContain(mine);
+    const fileSet = await bundleOf(`files: [{path: ${POLICIES}audit.yaml, content: ${JSON.stringify(mine)}}]`);
+    expect(policiesIn(fileSet).map(({ content }) => content.toString())).toContain(mine);
   });
 
   test("are checked where a template of the user's makes them", async () => {
@@ -91,8 +91,8 @@ describe('the documents of templates/policy', () => {
     expect(await exempt('')).toEqual(['cp1', 'cp2', 'cp3']);
     const spec = `${THREE}\n${worker}`.replace('W1', 'w1');
     const cluster = clusterOf(file(`profiles: [hardened]\n${spec}\nstaticPods: [{manifest: ${pod}, nodes: [w1]}]`));
-    const { bundles } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
-    expect(policiesIn(bundles[0] as NodeFiles)[0]?.content.toString()).not.toContain('system:node:w1');
+    const { fileSets } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
+    expect(policiesIn(fileSets[0] as NodeFiles)[0]?.content.toString()).not.toContain('system:node:w1');
   });
 });
 
@@ -105,16 +105,16 @@ describe('spec.leastPrivilege', () => {
     });
 
   test('shows each component the keys that it uses, and no other', async () => {
-    const bundle = await bundleOf();
-    expect(seen(bundle, 'kube-apiserver')).toEqual([
+    const fileSet = await bundleOf();
+    expect(seen(fileSet, 'kube-apiserver')).toEqual([
       'apiserver-etcd-client.key',
       'apiserver-kubelet-client.key',
       'apiserver.key',
       'front-proxy-client.key',
       'sa.key',
     ]);
-    expect(seen(bundle, 'kube-controller-manager')).toEqual(['ca.key', 'controller-manager/client.key', 'sa.key']);
-    for (const { path, content } of bundle.files.filter((each) => each.path.includes('/manifests/')))
+    expect(seen(fileSet, 'kube-controller-manager')).toEqual(['ca.key', 'controller-manager/client.key', 'sa.key']);
+    for (const { path, content } of fileSet.files.filter((each) => each.path.includes('/manifests/')))
       expect(
         parse(content.toString()).spec.volumes.map((volume: { hostPath: object }) => volume.hostPath),
         path,
@@ -130,11 +130,11 @@ users: [{name: a, user: {${keys}}}]
 contexts: [{name: a, context: {cluster: a, user: a}}]
 current-context: a
 `;
-    const bundle = await bundleOf(
+    const fileSet = await bundleOf(
       `apiServer: {extraArgs: {audit-webhook-config-file: /etc/kubernetes/hook/a.conf}, extraVolumes: [{name: hook, hostPath: /etc/kubernetes/hook, mountPath: /etc/kubernetes/hook}]}
 files: [{path: /etc/kubernetes/hook/a.conf, content: ${JSON.stringify(hook)}}]`,
     );
-    expect(seen(bundle, 'kube-apiserver')).toContain('scheduler/client.key');
+    expect(seen(fileSet, 'kube-apiserver')).toContain('scheduler/client.key');
   });
 
   test('keeps the capability that the image of kube-apiserver needs to start, on any port', async () => {

@@ -32,16 +32,16 @@ const alone = (node: object = {}, more: object = {}) => ({
   ...more,
 });
 
-const listing = ({ bundles }: Output, node: number) => ({
-  node: bundles[node]?.node,
-  directories: bundles[node]?.directories.map(({ path, mode }) => `${mode.toString(8)} ${path}`),
-  files: bundles[node]?.files.map(({ path, mode, effect }) => `${mode.toString(8)} ${effect.kind} ${path}`),
+const listing = ({ fileSets }: Output, node: number) => ({
+  node: fileSets[node]?.node,
+  directories: fileSets[node]?.directories.map(({ path, mode }) => `${mode.toString(8)} ${path}`),
+  files: fileSets[node]?.files.map(({ path, mode, effect }) => `${mode.toString(8)} ${effect.kind} ${path}`),
 });
 
 describe('a worker of a cluster with control-plane nodes', () => {
   it('comes after the control-plane nodes, with its kubelet, its certificate and its pods, and nothing of the control plane', async () => {
     const output = await render(joined({}, { kubelet: { installUnit: true } }));
-    expect(output.bundles.map(({ node }) => node)).toEqual(['cp1', 'w1']);
+    expect(output.fileSets.map(({ node }) => node)).toEqual(['cp1', 'w1']);
     expect(listing(output, 1)).toEqual({
       node: 'w1',
       directories: ['700 /etc/kubernetes/manifests', '755 /etc/kubernetes/pki', '755 /etc/kubernetes/pki/kubelet'],
@@ -61,7 +61,7 @@ describe('a worker of a cluster with control-plane nodes', () => {
   it('leaves the files of the control-plane nodes as they are without it', async () => {
     const output = await render(joined());
     const without = await render(specOf(1));
-    expect(output.bundles[0]).toEqual(without.bundles[0]);
+    expect(output.fileSets[0]).toEqual(without.fileSets[0]);
   });
 
   it('uses the API endpoint, with its own certificate', async () => {
@@ -153,7 +153,7 @@ registerWithTaints:
   });
 
   it('never holds a key of a CA, the key of service accounts, or an admin', async () => {
-    for (const { path, content } of (await render(joined())).bundles[1]?.files ?? []) {
+    for (const { path, content } of (await render(joined())).fileSets[1]?.files ?? []) {
       expect(path).not.toMatch(/ca\.key|sa\.|admin\.conf|controller-manager|scheduler|etcd/);
       for (const key of ['key of ca', 'key of sa', 'key of admin', 'key of front-proxy-ca', 'key of etcd-ca'])
         expect(content.toString()).not.toContain(Buffer.from(key).toString('base64').replace(/=*$/, ''));
@@ -174,7 +174,7 @@ registerWithTaints:
       ),
     );
     const own = (node: number) =>
-      output.bundles[node]?.files.map(({ path }) => path).filter((path) => /^\/etc\/.$/.test(path));
+      output.fileSets[node]?.files.map(({ path }) => path).filter((path) => /^\/etc\/.$/.test(path));
     expect([own(0), own(1)]).toEqual([['/etc/a'], ['/etc/b']]);
   });
 });
@@ -222,7 +222,7 @@ ExecStart=/usr/bin/kubelet \\
     const pki = { ...fakePki(cluster), authorities: new Map(), nodes: new Map() };
     const { renderCluster } = await import('../../src/render/render.ts');
     const context = await contextFor(cluster);
-    expect(renderCluster(cluster, pki, context).bundles).toEqual((await render(alone())).bundles);
+    expect(renderCluster(cluster, pki, context).fileSets).toEqual((await render(alone())).fileSets);
     expect(clusterKubeconfigs(cluster, pki, context)).toEqual([]);
   });
 

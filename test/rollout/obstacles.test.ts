@@ -26,40 +26,40 @@ const facts = (more: Partial<NodeFacts> = {}): NodeFacts => bareNode({ clock: NO
 
 describe('the blockers on a node', () => {
   test('are empty with a kubelet, enough disk space and a correct clock', () => {
-    expect(findBlockers(facts(), { bundle: withoutNodeName }, NOW)).toEqual([]);
+    expect(findBlockers(facts(), { fileSet: withoutNodeName }, NOW)).toEqual([]);
   });
 
   test('include a missing kubelet, unless it will be installed or its unit is in the bundle', () => {
     const none = facts({ kubelet: { active: 'absent', enabled: 'absent' } });
-    expect(findBlockers(none, { bundle: withoutNodeName }, NOW)).toEqual([
+    expect(findBlockers(none, { fileSet: withoutNodeName }, NOW)).toEqual([
       'kubelet.service does not exist: install the kubelet there, or set spec.packages, or spec.kubelet.installUnit',
     ]);
-    expect(findBlockers(none, { bundle: withUnit }, NOW)).toEqual([]);
+    expect(findBlockers(none, { fileSet: withUnit }, NOW)).toEqual([]);
     const packages = {} as MachinePackages;
-    expect(findBlockers(none, { bundle: withoutNodeName, packages }, NOW)).toEqual([]);
+    expect(findBlockers(none, { fileSet: withoutNodeName, packages }, NOW)).toEqual([]);
   });
 
   test('include a disk that is read-only or too full for the first files of etcd', () => {
-    expect(findBlockers(facts({ disk: { freeBytes: 0, writable: false } }), { bundle: withoutNodeName }, NOW)).toEqual([
-      '/var/lib/bootstrap cannot be written: is its file system read-only?',
-    ]);
+    expect(findBlockers(facts({ disk: { freeBytes: 0, writable: false } }), { fileSet: withoutNodeName }, NOW)).toEqual(
+      ['/var/lib/bootstrap cannot be written: is its file system read-only?'],
+    );
     expect(
-      findBlockers(facts({ disk: { freeBytes: 3 << 20, writable: true } }), { bundle: withoutNodeName }, NOW)[0],
+      findBlockers(facts({ disk: { freeBytes: 3 << 20, writable: true } }), { fileSet: withoutNodeName }, NOW)[0],
     ).toContain('only 3 MiB');
   });
 
   test('are reported by `preflight` on machines that are not nodes yet', () => {
     const away = { disk: { freeBytes: 0, writable: false }, current: undefined };
-    expect(findBlockers(facts(away), { bundle: withoutNodeName }, NOW)).toEqual([]);
-    expect(findBlockers(facts({ ...away, manifests: ['etcd.yaml'] }), { bundle: withoutNodeName }, NOW)).toHaveLength(
+    expect(findBlockers(facts(away), { fileSet: withoutNodeName }, NOW)).toEqual([]);
+    expect(findBlockers(facts({ ...away, manifests: ['etcd.yaml'] }), { fileSet: withoutNodeName }, NOW)).toHaveLength(
       1,
     );
   });
 
   test('include a clock at which the certificates are not valid yet', () => {
-    expect(findBlockers(facts({ clock: NOW - 7_200_000 }), { bundle: withoutNodeName }, NOW)[0]).toBe(
+    expect(findBlockers(facts({ clock: NOW - 7_200_000 }), { fileSet: withoutNodeName }, NOW)[0]).toBe(
       "its clock is 7200 s behind this machine's, and must be synchronized",
     );
-    expect(findBlockers(facts({ clock: NOW + 60_000 }), { bundle: withoutNodeName }, NOW)).toEqual([]);
+    expect(findBlockers(facts({ clock: NOW + 60_000 }), { fileSet: withoutNodeName }, NOW)).toEqual([]);
   });
 });

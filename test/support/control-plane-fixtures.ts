@@ -143,7 +143,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     (name): ManagedNode => ({
       name,
       node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
-      bundle: makeNodeFiles(name, [], [FILE]),
+      fileSet: makeNodeFiles(name, [], [FILE]),
       digest: 'd',
       agent: agentOf(name),
       updates: { list: async () => ({ packages: [], warnings: [] }), install: async () => {} },
@@ -177,7 +177,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     },
     cluster: () => act('all', 'cluster', view),
     kubelets: () => act('all', 'kubelets', new Map<string, string>()),
-    proofs: ({ name }) => act(name, 'proofs', GOOD),
+    readiness: ({ name }) => act(name, 'proofs', GOOD),
     watch: () => undefined,
     moveLeader: async () => undefined,
     changeMembers: () => act('all', 'members', undefined),
@@ -186,7 +186,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     observer,
     onEvent: (event) => told.push(event),
     signal: interrupted.signal,
-    proofSeconds: 20,
+    readySeconds: 20,
     gateSeconds: 10,
     confirmSeconds: 600,
   };
@@ -194,7 +194,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
   const stepOf = (name: string, more: Partial<NodePlan> = {}, hasBefore = true): Step => {
     const node = controlPlane.find((each) => each.name === name);
     if (!node) throw new Error(name);
-    const observed = observedDigest({ ...FACTS, ...facts.get(name) }, node.bundle);
+    const observed = observedDigest({ ...FACTS, ...facts.get(name) }, node.fileSet);
     return { node, plan: { ...PLAN, node: name, observed, ...more }, revision: 2, hasBefore, wasActive: true };
   };
   /** The calls that change a node. */

@@ -27,7 +27,7 @@ const PROFILES = fileURLToPath(new URL('../../profiles', import.meta.url));
 /** Everything that is derived from a cluster file. */
 export interface State {
   readonly cluster: Cluster;
-  readonly bundles: readonly NodeFiles[];
+  readonly fileSets: readonly NodeFiles[];
   readonly objects: readonly ClusterObject[];
 }
 
@@ -63,7 +63,7 @@ export async function startStates(spec: Block): Promise<States> {
     const encryption = await ensureEncryption(cluster.encryption, undefined, store, randomBytes);
     const pki = { ...(await pkiFor(pkiInventory(cluster), store)), encryption };
     const { objects } = clusterObjects(cluster, pki, context);
-    return { cluster, bundles: renderCluster(cluster, pki, context).bundles, objects };
+    return { cluster, fileSets: renderCluster(cluster, pki, context).fileSets, objects };
   };
   return {
     document,
@@ -87,9 +87,9 @@ const WORKLOADS = new Map<string, RestartedProcess>([
 /** The processes that a change restarts on any node. */
 export function restartsBetween(before: State, after: State): ReadonlySet<RestartedProcess> {
   const found = new Set<RestartedProcess>();
-  for (const bundle of after.bundles) {
-    const had = before.bundles.find(({ node }) => node === bundle.node);
-    const { pods, kubelet } = planned(bundle, had ? nodeWith(had) : bareNode());
+  for (const fileSet of after.fileSets) {
+    const had = before.fileSets.find(({ node }) => node === fileSet.node);
+    const { pods, kubelet } = planned(fileSet, had ? nodeWith(had) : bareNode());
     if (kubelet !== 'none') found.add('kubelet');
     for (const { pod } of pods) found.add(processOf(pod));
   }

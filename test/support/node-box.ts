@@ -178,13 +178,13 @@ const DIRECTORIES = [
   { path: '/etc/kubernetes/pki', mode: 0o755, owner: 'root:root' },
 ];
 
-export function bundle(files: readonly NodeFile[], directories = DIRECTORIES): NodeFiles {
+export function nodeFiles(files: readonly NodeFile[], directories = DIRECTORIES): NodeFiles {
   return makeNodeFiles('cp1', directories, files);
 }
 
 /** A small bundle with every type of file; all of them contain `word`. */
 export function sample(word: string): NodeFiles {
-  return bundle([
+  return nodeFiles([
     file('/etc/kubernetes/pki/ca.crt', `certificate ${word}\n`),
     file('/etc/kubernetes/pki/ca.key', `key ${word}\n`, { mode: 0o600 }),
     file('/etc/kubernetes/admin.conf', `kubeconfig ${word}\n`, { mode: 0o600 }),

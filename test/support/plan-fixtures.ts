@@ -49,8 +49,8 @@ export function bareNode(more: Partial<NodeFacts> = {}): FakeNode {
 }
 
 /** A node whose only revision `current` is this bundle. */
-export function nodeWith(bundle: NodeFiles, current = 3, more: Partial<NodeFacts> = {}): FakeNode {
-  const states = bundle.files.map(({ path, content, mode, owner, effect }) => ({
+export function nodeWith(fileSet: NodeFiles, current = 3, more: Partial<NodeFacts> = {}): FakeNode {
+  const states = fileSet.files.map(({ path, content, mode, owner, effect }) => ({
     path,
     sha256: sha256(content),
     mode,
@@ -58,7 +58,7 @@ export function nodeWith(bundle: NodeFiles, current = 3, more: Partial<NodeFacts
     effect: effect.kind === 'pods' && effect.kubelet ? 'pods+kubelet' : effect.kind,
   }));
   return {
-    disk: new Map(bundle.files.map(({ path, content }) => [path, content])),
+    disk: new Map(fileSet.files.map(({ path, content }) => [path, content])),
     facts: {
       ...bareNode().facts,
       kubelet: { active: 'active', enabled: 'enabled' },
@@ -69,10 +69,12 @@ export function nodeWith(bundle: NodeFiles, current = 3, more: Partial<NodeFacts
           { type: 'file', sha256, mode, owner },
         ]),
       ),
-      manifests: bundle.files.flatMap(({ path, effect }) =>
+      manifests: fileSet.files.flatMap(({ path, effect }) =>
         effect.kind === 'manifest' ? [path.slice(MANIFESTS.length + 1)] : [],
       ),
-      revisions: [{ number: current, digest: nodeFilesDigest(bundle), at: '2026-07-01T00:00:00.000Z', by: 'ann@desk' }],
+      revisions: [
+        { number: current, digest: nodeFilesDigest(fileSet), at: '2026-07-01T00:00:00.000Z', by: 'ann@desk' },
+      ],
       current,
       index: states,
       ...more,
@@ -103,18 +105,18 @@ export function edited(node: FakeNode, path: string, content: Buffer | string | 
 }
 
 /** The plan for a node, which can read only the files it requests. */
-export function planned(bundle: NodeFiles, { facts, disk }: FakeNode, now = NOW): NodePlan {
+export function planned(fileSet: NodeFiles, { facts, disk }: FakeNode, now = NOW): NodePlan {
   // the facts contain only requested files
-  const asked = new Set([...bundle.files, ...facts.index].map(({ path }) => path));
+  const asked = new Set([...fileSet.files, ...facts.index].map(({ path }) => path));
   const files = new Map([...facts.files].filter(([path]) => asked.has(path)));
   const seen = { ...facts, files };
   const contents = new Map(
-    pathsToRead(bundle, seen).flatMap((path) => {
+    pathsToRead(fileSet, seen).flatMap((path) => {
       const content = disk.get(path);
       return content ? [[path, content] as const] : [];
     }),
   );
-  return planNode({ bundle, facts: seen, contents, now, diff });
+  return planNode({ fileSet, facts: seen, contents, now, diff });
 }
 
 /** The responding members of three, the healthy ones, and the leader; the others are dead. */
@@ -127,22 +129,22 @@ export const membersSeen = (answering: readonly string[], healthy = answering, l
 
 /** The plan of a complete cluster; by default it is healthy and the first node is the leader. */
 export function planOf(
-  bundles: readonly NodeFiles[],
+  fileSets: readonly NodeFiles[],
   nodes: readonly FakeNode[],
   more: Partial<PlanInput> & { readonly etcd?: Situation['etcd'] | 'external'; readonly apis?: readonly string[] } = {},
 ): Plan {
-  const names = bundles.map(({ node }) => node);
+  const names = fileSets.map(({ node }) => node);
   const runs = new Set(names.filter((_, i) => nodes[i]?.facts.etcdData.length));
   const { etcd = { dead: new Set(names), answering: runs, healthy: runs, leader: [...runs][0] }, apis, ...rest } = more;
   const situation: Situation = {
-    nodes: bundles.map(({ node }, i) => ({ node, facts: (nodes[i] ?? bareNode()).facts, expired: NONE_EXPIRED })),
+    nodes: fileSets.map(({ node }, i) => ({ node, facts: (nodes[i] ?? bareNode()).facts, expired: NONE_EXPIRED })),
     etcd: etcd === 'external' ? undefined : etcd,
     readyApis: new Set(apis ?? runs),
   };
   return makePlan({
     cluster: 'prod',
     situation,
-    nodes: bundles.map((bundle, i) => planned(bundle, nodes[i] ?? bareNode())),
+    nodes: fileSets.map((fileSet, i) => planned(fileSet, nodes[i] ?? bareNode())),
     objects: runs.size ? [] : undefined,
     unknown: [],
     ...rest,

@@ -101,7 +101,7 @@ export async function contextFor(
 export interface Output {
   readonly cluster: Cluster;
   readonly context: RenderContext;
-  readonly bundles: readonly NodeFiles[];
+  readonly fileSets: readonly NodeFiles[];
   readonly served: readonly ServedNode[];
   readonly warnings: readonly Diagnostic[];
 }
@@ -121,9 +121,10 @@ export async function faultsOf(spec: object | string): Promise<readonly string[]
 }
 
 /** One file of the first node, or of another. */
-export function fileOf({ bundles }: Output, path: string, node = 0): NodeFile {
-  const file = bundles[node]?.files.find((candidate) => candidate.path === path);
-  if (!file) throw new Error(`${path} is not rendered; there are ${bundles[node]?.files.map((f) => f.path).join(' ')}`);
+export function fileOf({ fileSets }: Output, path: string, node = 0): NodeFile {
+  const file = fileSets[node]?.files.find((candidate) => candidate.path === path);
+  if (!file)
+    throw new Error(`${path} is not rendered; there are ${fileSets[node]?.files.map((f) => f.path).join(' ')}`);
   return file;
 }
 

@@ -45,17 +45,17 @@ const made = new Map<string, ReturnType<typeof realCluster>>();
 export async function realBundles(spec: string): Promise<readonly NodeFiles[]> {
   const cluster = made.get(spec) ?? realCluster(spec);
   made.set(spec, cluster);
-  return (await cluster).bundles;
+  return (await cluster).fileSets;
 }
 
 /** Like `realBundles`, but with new keys. */
-export async function realCluster(spec: string): Promise<{ cluster: Cluster; bundles: readonly NodeFiles[] }> {
+export async function realCluster(spec: string): Promise<{ cluster: Cluster; fileSets: readonly NodeFiles[] }> {
   const cluster = clusterOf(file(spec));
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-pki-'));
   try {
     const options = { now: new Date(), randomBytes, generateKey, renewBefore: 0 };
     const { pki } = await ensurePki(pkiInventory(cluster), inMemory(openPkiStore(dir)), options);
-    return { cluster, bundles: renderCluster(cluster, pki, await contextFor(cluster)).bundles };
+    return { cluster, fileSets: renderCluster(cluster, pki, await contextFor(cluster)).fileSets };
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }
@@ -67,12 +67,12 @@ profiles: [single]
 kubernetesVersion: v1.36.2
 nodes: [{name: cp1, addresses: [10.0.0.11]}]`;
 
-export function machineOf(bundle: NodeFiles, more: Partial<Machine> = {}): Machine {
-  const etcdDataDir = bundle.files.some(({ path }) => path.endsWith('/manifests/etcd.yaml')) ? ETCD_DATA : undefined;
+export function machineOf(fileSet: NodeFiles, more: Partial<Machine> = {}): Machine {
+  const etcdDataDir = fileSet.files.some(({ path }) => path.endsWith('/manifests/etcd.yaml')) ? ETCD_DATA : undefined;
   return {
-    bundle,
-    digest: nodeFilesDigest(bundle),
-    hostname: bundle.node,
+    fileSet,
+    digest: nodeFilesDigest(fileSet),
+    hostname: fileSet.node,
     etcdDataDir,
     prepare: '',
     offline: undefined,
@@ -82,7 +82,7 @@ export function machineOf(bundle: NodeFiles, more: Partial<Machine> = {}): Machi
 
 /** The files for a machine's first boot, from the complete bundle or, with `none`, without secrets. */
 export function bootFiles(machine: Machine, secrets: Secrets = { kind: 'inline' }): readonly FirstBootFile[] {
-  const payload = packPayload(secrets.kind === 'none' ? withoutSecrets(machine.bundle) : machine.bundle);
+  const payload = packPayload(secrets.kind === 'none' ? withoutSecrets(machine.fileSet) : machine.fileSet);
   return firstBootFiles(machine, secrets, payload, SCRIPTS);
 }
 
@@ -212,8 +212,8 @@ export function treeOf(root: string, below = '/'): Readonly<Record<string, strin
 }
 
 /** The files of a bundle in the format of `treeOf`. */
-export function filesOf(bundle: NodeFiles): Readonly<Record<string, string>> {
+export function filesOf(fileSet: NodeFiles): Readonly<Record<string, string>> {
   return Object.fromEntries(
-    bundle.files.map(({ path, mode, content }) => [path, `file ${mode.toString(8)} ${content.toString('latin1')}`]),
+    fileSet.files.map(({ path, mode, content }) => [path, `file ${mode.toString(8)} ${content.toString('latin1')}`]),
   );
 }

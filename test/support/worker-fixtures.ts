@@ -61,7 +61,7 @@ export const bundleOf = (node: string, ...files: readonly NodeFile[]): NodeFiles
 
 interface Transaction {
   readonly to: number;
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   readonly state: 'placed' | 'placing';
 }
 
@@ -88,12 +88,12 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
     cutOff: new Map<string, string>(),
     health: { ok: true, failing: [], seen: 'ok' } as { ok: boolean; failing: string[]; seen: string },
     /** Leaves an unconfirmed revision of an earlier run. */
-    leave(bundle: NodeFiles, state: Transaction['state'] = 'placed') {
-      transaction = { to: number + 1, bundle, state };
-      staged.set(number + 1, bundle);
+    leave(fileSet: NodeFiles, state: Transaction['state'] = 'placed') {
+      transaction = { to: number + 1, fileSet, state };
+      staged.set(number + 1, fileSet);
     },
     /** The current files. */
-    placed: (): NodeFiles | undefined => transaction?.bundle ?? committed,
+    placed: (): NodeFiles | undefined => transaction?.fileSet ?? committed,
     revision: (): number => number,
     isUnconfirmed: (): boolean => transaction !== undefined,
   };
@@ -117,7 +117,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
         state: transaction.state,
         to: transaction.to,
         from: number,
-        digest: nodeFilesDigest(transaction.bundle),
+        digest: nodeFilesDigest(transaction.fileSet),
       },
     };
   };
@@ -145,7 +145,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
   const node: WorkerNode = {
     name,
     node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
-    bundle: wanted,
+    fileSet: wanted,
     digest: nodeFilesDigest(wanted),
     monitor: async () => {},
     updates: { list: async () => ({ packages: [], warnings: [] }), install: async () => {} },
@@ -168,22 +168,22 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       lock: () => act('lock', () => undefined),
       unlock: () => act('unlock', () => undefined),
       keepLock: () => act('keep', () => undefined),
-      stage: (bundle) =>
+      stage: (fileSet) =>
         act('stage', () => {
-          staged.set(number + 1, bundle);
+          staged.set(number + 1, fileSet);
           return number + 1;
         }),
       activate: (revision, { kubelet, later, confirmSeconds }) =>
         act(`activate ${revision} ${kubelet}${later ? '-later' : ''} ${confirmSeconds}`, () => {
-          const bundle = staged.get(revision);
-          if (!bundle) throw new BootstrapError('refused', `${name}: this node has no revision ${revision}`);
-          transaction = { to: revision, bundle, state: 'placed' };
+          const fileSet = staged.get(revision);
+          if (!fileSet) throw new BootstrapError('refused', `${name}: this node has no revision ${revision}`);
+          transaction = { to: revision, fileSet, state: 'placed' };
           if (kubelet !== 'none') isKubeletUp = true;
-          return { placed: bundle.files.map(({ path }) => path), removed: [] };
+          return { placed: fileSet.files.map(({ path }) => path), removed: [] };
         }),
       commit: (revision) =>
         act(`commit ${revision}`, () => {
-          committed = transaction?.bundle;
+          committed = transaction?.fileSet;
           number = revision;
           transaction = undefined;
         }),
@@ -247,12 +247,12 @@ export function fakeRun(hosts: readonly ReturnType<typeof fakeHost>[]) {
   const context: WorkerContext = {
     onEvent: (event) => told.push(event),
     signal: controller.signal,
-    proofSeconds: 60,
+    readySeconds: 60,
     bootSeconds: 120,
     confirmSeconds: 600,
     settleMs: 5000,
     who: 'bootstrap apply by ann@desk (process 1)',
-    deliver: ({ agent, bundle, digest }) => agent.stage(bundle, digest, 'ann@desk'),
+    deliver: ({ agent, fileSet, digest }) => agent.stage(fileSet, digest, 'ann@desk'),
     diff: () => '',
     now: () => 0,
   };

@@ -39,7 +39,7 @@ spec:
     const content = Buffer.from(manifest(node.name));
     const effect = { kind: 'manifest', pod: 'etcd' } as const;
     const file = { path: ETCD_MANIFEST, content, mode: 0o600, owner: 'root:root', sensitive: false, effect };
-    return { ...node, bundle: makeNodeFiles(node.name, [], [file]) };
+    return { ...node, fileSet: makeNodeFiles(node.name, [], [file]) };
   });
   const cluster = { controlPlaneNodes: nodes.map(({ node }) => node) };
   return damageOf(cluster, { controlPlane: nodes, observer, unreachable: new Map() });

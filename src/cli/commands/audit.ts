@@ -63,13 +63,13 @@ const FOREIGN = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstra
 
 /** The finding with its cause, split by cause if that differs between nodes. */
 function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLine[] {
-  const { check, nodes, wanted, isMended } = finding;
+  const { check, nodes, wanted, isFixedByApply } = finding;
   const remedy = remedyFor(check);
   // the file on the node was changed manually, so no setting is the cause
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
     const other = isForeign ? FOREIGN : remedy;
-    return [{ ...finding, reason: '', at: undefined, remedy: isMended ? '`bootstrap apply` fixes this' : other }];
+    return [{ ...finding, reason: '', at: undefined, remedy: isFixedByApply ? '`bootstrap apply` fixes this' : other }];
   }
   const lines = new Map<string, AuditLine>();
   for (const node of nodes) {

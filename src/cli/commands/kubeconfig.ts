@@ -26,7 +26,7 @@ interface KubeconfigOptions extends CommonOptions {
 }
 
 /** Default lifetime: short, because a certificate cannot be revoked. */
-const USUAL = 30 * 864e5;
+const DEFAULT_VALIDITY_MS = 30 * 864e5;
 
 /** `kubeconfig NAME`: grants read-only access to what `status`, `plan` and `certs list` need. */
 export async function kubeconfig({ out, validityPeriod, ...options }: KubeconfigOptions, name = ''): Promise<number> {
@@ -37,7 +37,9 @@ export async function kubeconfig({ out, validityPeriod, ...options }: Kubeconfig
   const { io, space, loaded, cluster, rendered } = await openRendered(options);
   const longest = cluster.pki.certValidityHours * 3.6e6;
   const validity =
-    validityPeriod === undefined ? Math.min(USUAL, longest) : parseTime('--validity-period', validityPeriod);
+    validityPeriod === undefined
+      ? Math.min(DEFAULT_VALIDITY_MS, longest)
+      : parseTime('--validity-period', validityPeriod);
   if (!validity || validity > longest)
     throw new BootstrapError(
       'usage',
@@ -71,11 +73,11 @@ export async function kubeconfig({ out, validityPeriod, ...options }: Kubeconfig
 function rejectShared(
   { certificate }: Authority,
   { etcd }: Cluster,
-  { identities, bundles }: Pick<RenderedDirectory, 'identities' | 'bundles'>,
+  { identities, fileSets }: Pick<RenderedDirectory, 'identities' | 'fileSets'>,
 ): void {
   // an external etcd usually also trusts the CA of its server certificate for clients
   const path = etcd.kind === 'external' ? normalPath(etcd.caFile) : undefined;
-  const files = bundles.flatMap((bundle) => bundle.files.filter((file) => file.path === path));
+  const files = fileSets.flatMap((fileSet) => fileSet.files.filter((file) => file.path === path));
   const trusted = [identities.authorities.get('etcd')?.bundle ?? '', ...files.map(({ content }) => `${content}`)];
   if (!shareAuthority([readCertificate(certificate)], trusted.flatMap(certificatesIn))) return;
   const what = 'etcd trusts the cluster CA, so the user of this kubeconfig could read and delete all etcd data';

@@ -84,7 +84,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions): P
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request, rendered));
   if (out !== undefined) {
     if (found.input.rendered !== rendered) throw cannotKeep();
-    const clusterDigest = planDigest(loaded, rendered.bundles);
+    const clusterDigest = planDigest(loaded, rendered.fileSets);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
     io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);

@@ -7,7 +7,7 @@ import type { CommonOptions } from '../command-parts.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
 import { reportFaults, severityLines, wrap } from '../output/format.ts';
-import { confirm, consentFor, requireConfirmation } from '../rollout/rollout-request.ts';
+import { confirm, consentFor, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
@@ -18,7 +18,7 @@ export async function preflight(options: CommonOptions & SshOptions & { readonly
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const consent = consentFor(space, cluster, chosen, options.yes);
-  if (options.fix) requireConfirmation(io, consent);
+  if (options.fix) rejectIfCannotAsk(io, consent);
   reportFaults(loaded.warnings, io);
   await awaitNewMachines(opened, options);
   const found = await withRun(io, { command: 'bootstrap preflight' }, (run) =>

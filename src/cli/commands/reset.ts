@@ -7,7 +7,7 @@ import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } 
 import type { CommonOptions } from '../command-parts.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
 import { Interrupted, wrap } from '../output/format.ts';
-import { confirm, consentFor, exitStatusWithSkipped, requireConfirmation } from '../rollout/rollout-request.ts';
+import { confirm, consentFor, exitStatusWithSkipped, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { openRendered, withRun } from '../run.ts';
 
 interface ResetOptions extends CommonOptions {
@@ -37,9 +37,9 @@ export async function reset(options: ResetOptions): Promise<number> {
     ? allNodes(cluster)
     : await Promise.all(selected.map((name) => resetTarget(space, options, cluster, { name, address })));
   const names = targets.map(({ name }) => name);
-  if (isAll && !dryRun) requireName(io, cluster.name, options);
+  if (isAll && !dryRun) rejectWrongName(io, cluster.name, options);
   const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
-  if (!dryRun) requireConfirmation(io, consent);
+  if (!dryRun) rejectIfCannotAsk(io, consent);
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
   const result = await withRun(io, run, (begun) =>
     resetNodes(begun, {
@@ -89,7 +89,7 @@ function selectedNames({ node = [], all, address, confirm: name }: ResetOptions)
 }
 
 /** `--yes` is not enough: a script in the wrong directory would delete a different cluster. */
-function requireName(io: Io, name: string, { confirm: given }: ResetOptions): void {
+function rejectWrongName(io: Io, name: string, { confirm: given }: ResetOptions): void {
   if (given === name || (given === undefined && io.interactive)) return;
   if (given !== undefined)
     throw new BootstrapError('usage', `--confirm ${given}: the name of this cluster is ${name}`, {

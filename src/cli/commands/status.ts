@@ -32,7 +32,7 @@ export async function status(options: ReaderOptions): Promise<number> {
   const observed = await look();
   io.progress('');
   const now = Date.now();
-  const found = statusOf(observed, observed.bundles, now);
+  const found = statusOf(observed, observed.fileSets, now);
   io.result(statusData(found), () =>
     options.output === 'prometheus' ? metricsText(found, now) : statusText(found, io),
   );

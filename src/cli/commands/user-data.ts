@@ -71,12 +71,12 @@ export async function userData(given: UserDataOptions): Promise<number> {
     const made: UserData[] = [];
     const { generations } = rendered.trust;
     for (const node of allNodes(cluster).filter(({ name }) => chosen.has(name))) {
-      const bundle = rendered.bundles.find((each) => each.node === node.name);
-      const own = bundle && token ? withToken(bundle, token.token) : bundle;
+      const fileSet = rendered.fileSets.find((each) => each.node === node.name);
+      const own = fileSet && token ? withToken(fileSet, token.token) : fileSet;
       if (own) made.push(await userDataOf(cluster, node, own, { ...settings, generations }, scripts));
     }
     const written = isPiped ? [] : await writeUserData(made, out, options, opened);
-    const files = rendered.bundles.filter(({ node }) => chosen.has(node)).flatMap((bundle) => bundle.files);
+    const files = rendered.fileSets.filter(({ node }) => chosen.has(node)).flatMap((fileSet) => fileSet.files);
     return {
       made,
       written,

@@ -34,11 +34,13 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
         ...endpoints,
       ]
     : endpoints;
-  const unseen = (plan.unseen ?? []).flatMap((text) => label('unknown', text));
+  const unseen = (plan.unchecked ?? []).flatMap((text) => label('unknown', text));
   const below = [...rows, ...unseen];
-  return [...nodeSections(told, plan.unseen !== undefined, io), ...(below.length ? [below.join('\n')] : []), last].join(
-    '\n\n',
-  );
+  return [
+    ...nodeSections(told, plan.unchecked !== undefined, io),
+    ...(below.length ? [below.join('\n')] : []),
+    last,
+  ].join('\n\n');
 }
 
 /** If the cluster directory is out of date, that is more important than the changes. */
@@ -61,7 +63,7 @@ function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
 
 function nothingToDoText(plan: Plan, clusterFile: string): string {
   const nodes = allPlans(plan);
-  if (plan.unseen) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
+  if (plan.unchecked) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
   const byRevision = [...grouped(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
   const [only, ...more] = byRevision;
   const are = more.length
@@ -80,7 +82,7 @@ function expiredLines({ expired }: Plan): readonly string[] {
   return [...grouped(texts)].map(([text, nodes]) => `certificates of ${nodes.join(', ')}: ${text}`);
 }
 
-function orderText({ mode, nodes, leader, unwell, unseen }: Plan): readonly string[] {
+function orderText({ mode, nodes, leader, unhealthy: unwell, unchecked: unseen }: Plan): readonly string[] {
   const changed = nodes.filter(nodeChanges).map(({ node }) => node);
   // the order depends on the etcd leader, which is not visible through the API
   if (!changed.length || unseen) return [];
@@ -102,7 +104,7 @@ function orderText({ mode, nodes, leader, unwell, unseen }: Plan): readonly stri
 }
 
 /** Workers are updated after the control-plane nodes: first one as a test, then a few at a time. */
-function workerOrderText({ nodes, workers, unseen }: Plan): readonly string[] {
+function workerOrderText({ nodes, workers, unchecked: unseen }: Plan): readonly string[] {
   const [first, ...others] = workers.filter(nodeChanges).map(({ node }) => node);
   if (first === undefined || unseen) return [];
   const after = nodes.some(nodeChanges) ? 'after the control-plane nodes ' : '';
@@ -118,7 +120,7 @@ function memberLines({ members }: Plan): readonly string[] {
   );
 }
 
-function noDowngradeWarnings({ leaves }: Plan): readonly string[] {
+function noDowngradeWarnings({ emulationEnd: leaves }: Plan): readonly string[] {
   return leaves === undefined
     ? []
     : [`afterwards, only restoring an etcd snapshot can undo the upgrade from ${leaves.from}`];
@@ -151,7 +153,7 @@ function summary(plan: Plan): string {
   const parts = [
     changed.length
       ? `${count(changed.length, 'node')} ${changed.length === 1 ? 'changes' : 'change'}${files ? ` (${count(files, 'file')})` : ''}`
-      : plan.unseen
+      : plan.unchecked
         ? 'no changes on nodes according to the API'
         : 'no node changes',
     ...restartSummaries(changed),

@@ -72,9 +72,9 @@ export function noteRendered(io: Io, rendered: RenderedDirectory): void {
 }
 
 /** The changes of each file as unified diffs, without the contents of secret files. */
-export async function renderedDiff({ nodes, bundles }: RenderedDirectory, color: Io['color']): Promise<string> {
+export async function renderedDiff({ nodes, fileSets }: RenderedDirectory, color: Io['color']): Promise<string> {
   const diff = await loadUnifiedDiff();
-  const members = new Set(bundles.map((bundle) => bundle.node));
+  const members = new Set(fileSets.map((fileSet) => fileSet.node));
   const blocks = nodes.changes
     .filter((change) => members.has(nodeOf(change)))
     .map(({ path, before, after, sensitive }) => {

@@ -9,7 +9,7 @@ import { reportError, reportFaults, wrap } from '../output/format.ts';
 import { objectLines } from '../output/plan-text.ts';
 import { waitingLine, withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
-import { type ApplyOptions, bootSeconds, confirm, requireConfirmation } from './rollout-request.ts';
+import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
 export async function objectsAlone(options: ApplyOptions, planFile?: string): Promise<number> {
@@ -34,7 +34,7 @@ export async function objectsAlone(options: ApplyOptions, planFile?: string): Pr
       },
       waitingForApi: (seen, left) => {
         // report a missing terminal before waiting, not after 15 minutes
-        if (!dryRun) requireConfirmation(io, { yes });
+        if (!dryRun) rejectIfCannotAsk(io, { yes });
         sayOfApi(waitingForApi(seen, left));
       },
       waitingForNodes: (nodes) => sayOfNodes(`waiting for ${nodes.join(', ')} to register`),

@@ -14,7 +14,7 @@ import { type Io, processIo } from '../io.ts';
 import { paintedDiff, reportFaults } from '../output/format.ts';
 import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
-import { type ApplyOptions, requireConfirmation, rolloutTimes } from './rollout-request.ts';
+import { type ApplyOptions, rejectIfCannotAsk, rolloutTimes } from './rollout-request.ts';
 
 /** Options of commands that change the cluster file and then apply it. */
 export interface ChangeOptions extends ApplyOptions {
@@ -37,7 +37,7 @@ export async function changeFile(
   const io = processIo(options);
   const { apply: willApply = true, dryRun } = options;
   if (willApply) rolloutTimes(options);
-  if (willApply && !dryRun) requireConfirmation(io, { yes: options.yes });
+  if (willApply && !dryRun) rejectIfCannotAsk(io, { yes: options.yes });
   const space = workspace(options);
   const checked = await checkChange(space, options, decide);
   if (willApply) await unlock(io, space, checked.loaded.cluster);

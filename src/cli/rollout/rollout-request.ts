@@ -27,7 +27,7 @@ export function rolloutRequest(
   chosen: ReadonlySet<string>,
 ): ApplyRequest {
   const consent = options.namesThisMachine ? { yes: options.yes } : consentFor(space, cluster, chosen, options.yes);
-  if (!options.dryRun) requireTerminal(io, consent);
+  if (!options.dryRun) rejectWithoutTerminal(io, consent);
   return {
     space,
     loaded,
@@ -97,17 +97,17 @@ export function rolloutTimes(options: RolloutOptions): RolloutTimes {
   const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
   if (options.gate?.includes('/') && !existsSync(options.gate))
     throw new BootstrapError('usage', `--gate ${options.gate}: file not found`);
-  const proofSeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
+  const readySeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
   const confirmSeconds = Math.ceil(parseTime('--confirm-timeout', confirmTimeout) / 1000);
-  if (proofSeconds < 1) throw new BootstrapError('usage', `--timeout ${timeout}: must be at least 1s`);
-  if (confirmSeconds < proofSeconds + MARGIN_SECONDS) {
+  if (readySeconds < 1) throw new BootstrapError('usage', `--timeout ${timeout}: must be at least 1s`);
+  if (confirmSeconds < readySeconds + MARGIN_SECONDS) {
     const what = `--confirm-timeout ${confirmTimeout} must be at least ${MARGIN_SECONDS} s longer than --timeout (${timeout})`;
     throw new BootstrapError('usage', what, {
       hint: 'otherwise a node would roll back while its new revision is still being checked',
     });
   }
   return {
-    proofSeconds,
+    readySeconds,
     bootSeconds: bootSeconds(options),
     confirmSeconds,
     maxUnavailable: maxUnavailable(options.maxUnavailable),
@@ -162,7 +162,7 @@ export function consentFor(
 export async function confirm(io: Io, question: string, consent: Consent): Promise<void> {
   const { yes, here } = consent;
   if (yes && here === undefined) return;
-  requireConfirmation(io, consent);
+  rejectIfCannotAsk(io, consent);
   const { confirm: ask, isCancel } = await import('@clack/prompts');
   const message = here === undefined ? question : `${question} ${here} is this machine, ${hostname()}.`;
   const answer = await ask({ message: printable(message), initialValue: false, output: process.stderr });
@@ -174,7 +174,7 @@ export async function confirm(io: Io, question: string, consent: Consent): Promi
  * nothing to change. Otherwise a scheduled renewal would only fail when certificates are about to expire.
  * @throws BootstrapError `usage` without a terminal
  */
-export function requireTerminal(io: Io, { here }: Consent): void {
+export function rejectWithoutTerminal(io: Io, { here }: Consent): void {
   if (here === undefined || io.interactive) return;
   const message = `${here} is this machine (transport: local in the cluster file): changing it must be confirmed, but there is no terminal`;
   throw new BootstrapError('usage', message, {
@@ -183,8 +183,8 @@ export function requireTerminal(io: Io, { here }: Consent): void {
 }
 
 /** Checks before a long operation that the user can be asked for confirmation. @throws BootstrapError `usage` */
-export function requireConfirmation(io: Io, consent: Consent): void {
-  requireTerminal(io, consent);
+export function rejectIfCannotAsk(io: Io, consent: Consent): void {
+  rejectWithoutTerminal(io, consent);
   if (consent.yes || io.interactive) return;
   throw new BootstrapError('usage', 'this must be confirmed, but stdin or stderr is not a terminal', {
     hint: 'check what the command would change, then add --yes',

@@ -144,7 +144,7 @@ const authorityPlace = (name: string, part: 'signer' | 'bundle'): string => `${p
 const SERVICE_ACCOUNT_PLACE = 'service-account';
 
 /**
- * Finds the files of each certificate and key by rendering the bundles with a marker instead of each of them. So the
+ * Finds the files of each certificate and key by rendering the file sets with a marker instead of each of them. So the
  * certificates do not have to exist.
  */
 function placementOf(cluster: Cluster, inventory: Inventory, context: RenderContext, signs: boolean): Placement {
@@ -157,8 +157,8 @@ function placementOf(cluster: Cluster, inventory: Inventory, context: RenderCont
     marks.set(Buffer.from(text).toString('base64'), what);
     return text;
   };
-  const { bundles } = renderCluster(cluster, markedPki(inventory, mark, signs), context);
-  for (const { node, files } of bundles) {
+  const { fileSets } = renderCluster(cluster, markedPki(inventory, mark, signs), context);
+  for (const { node, files } of fileSets) {
     const own = places.get(node);
     for (const { path, effect, sensitive, content } of files) {
       const text = content.toString('latin1');
@@ -169,7 +169,7 @@ function placementOf(cluster: Cluster, inventory: Inventory, context: RenderCont
   return places;
 }
 
-/** The marker of a leaf does not contain the node, because each node has its own bundle. */
+/** The marker of a leaf does not contain the node, because each node has its own file set. */
 function markedPki(inventory: Inventory, mark: (what: string, part: string) => string, signs: boolean): Pki {
   const pair = (what: string): KeyPair => ({
     certificate: mark(what, 'certificate') as Pem,

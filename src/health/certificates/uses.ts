@@ -84,7 +84,7 @@ export interface OnChange {
 }
 
 /**
- * The effect of changing these files. Whether anything restarts is decided by the bundle (`effect` of each file).
+ * The effect of changing these files. Whether anything restarts is decided by the file set (`effect` of each file).
  * @param uses of all files of that node
  * @param rotatesItself whether `files` contain the client certificate of a kubelet that renews its own
  */

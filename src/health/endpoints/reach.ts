@@ -120,7 +120,7 @@ export function endpointFailure(
  * @param nodeClients of control-plane nodes whose certificates are valid for it
  * @throws BootstrapError `refused` if none of them can connect
  */
-export async function requireReachableEndpoint(
+export async function rejectUnreachableEndpoint(
   place: HostPort,
   nodeClients: ReadonlyMap<string, NodeClient>,
   pki: ApiIdentity,

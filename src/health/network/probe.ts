@@ -165,8 +165,8 @@ const withoutRoute = (error: string): string =>
 const NO_POD = 'no pod could be used for the check';
 
 /** What its kubelet is configured to write into the pods' resolv.conf; '' if that is the node's own. */
-function dnsAddressOf({ bundle }: Pick<ManagedNode, 'bundle'>): string {
-  return textAt(kubeletConfigIn(bundle), 'clusterDNS', 0);
+function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string {
+  return textAt(kubeletConfigIn(fileSet), 'clusterDNS', 0);
 }
 
 /** Addresses of cluster DNS that nothing has, because the cluster brings its own DNS later, or none. */
@@ -191,7 +191,7 @@ function isService({ networking: { serviceSubnets } }: Cluster, address: string)
 }
 
 function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address: string): NetworkCheck {
-  const domain = textAt(kubeletConfigIn(node.bundle), 'clusterDomain') || cluster.networking.dnsDomain;
+  const domain = textAt(kubeletConfigIn(node.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
   const name = `kubernetes.default.svc.${domain}`;
   const wanted = apiServiceAddress(cluster);
   // a DNS server outside of the cluster need not have its names

@@ -11,7 +11,7 @@ export function manifestsOf({ files }: NodeFiles): readonly ManifestText[] {
   );
 }
 
-/** The pods declared in a bundle's manifests. */
+/** The pods declared in a file set's manifests. */
 export function desiredPods({ node, files }: NodeFiles): readonly DesiredPod[] {
   return files.flatMap(({ content, effect }) => {
     if (effect.kind !== 'manifest') return [];
@@ -25,11 +25,11 @@ export function kubeletConfigIn({ files }: NodeFiles): JsonMap | undefined {
   return file && readManifest(file.content);
 }
 
-/** The loopback port of the kubelet's health endpoint; undefined if the bundle does not set it, or it is disabled. */
-export function kubeletHealthPort(bundle: NodeFiles): number | undefined {
-  const config = kubeletConfigIn(bundle);
+/** The loopback port of the kubelet's health endpoint; undefined if the file set does not set it, or it is disabled. */
+export function kubeletHealthPort(fileSet: NodeFiles): number | undefined {
+  const config = kubeletConfigIn(fileSet);
   // a flag takes precedence over the file
-  if (!config || bundle.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz')))
+  if (!config || fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz')))
     return;
   const address = below(config, 'healthzBindAddress');
   if (address !== undefined && !['', '127.0.0.1', '0.0.0.0', '::'].includes(String(address))) return;
@@ -37,7 +37,7 @@ export function kubeletHealthPort(bundle: NodeFiles): number | undefined {
   return typeof port === 'number' && port > 0 ? port : undefined;
 }
 
-/** A pod that must run on a node when its bundle is installed. */
+/** A pod that must run on a node when its file set is installed. */
 export interface DesiredPod extends Omit<ManifestPod, 'pod'> {
   /** A control-plane component, or the name of a user's pod: `default/static-web`. */
   readonly component: string;

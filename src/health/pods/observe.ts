@@ -59,22 +59,22 @@ export interface DeclaredPod {
 
 /**
  * The user's pods on all nodes, in the order of the cluster file.
- * @param bundles the desired files
+ * @param fileSets the desired files
  * @param served the desired pods by URL
  */
 export function declaredPods(
   cluster: Cluster,
-  bundles: readonly NodeFiles[],
+  fileSets: readonly NodeFiles[],
   served: readonly ServedNode[],
 ): readonly DeclaredPod[] {
   return allNodes(cluster).flatMap((node) => {
-    const bundle = bundles.find((each) => each.node === node.name);
+    const fileSet = fileSets.find((each) => each.node === node.name);
     const byUrl = served.find((each) => each.node === node.name)?.pods ?? [];
     return node.staticPods.flatMap(({ source, isStopped }) =>
       podsOfSource(source).map((pod): DeclaredPod => {
         const { namespace, name } = pod;
         const path = isStopped ? stoppedFile(pod) : manifestFile(pod);
-        const content = source.via === 'file' ? bundle?.files.find((file) => file.path === path)?.content : undefined;
+        const content = source.via === 'file' ? fileSet?.files.find((file) => file.path === path)?.content : undefined;
         const podName = podNameOf(namespace, name);
         const given = content ? readManifest(content) : byUrl.find((one) => podNameIn(one) === podName);
         return {

@@ -23,12 +23,14 @@ import {
 
 /**
  * Derives the state and the problems, worst first, from observations. Pure; never throws, whatever is missing.
- * @param bundles the desired files according to the cluster file; nodes without one are not compared
+ * @param fileSets the desired files according to the cluster file; nodes without one are not compared
  * @param now milliseconds since the epoch, by this machine's clock
  */
-export function statusOf(observed: ClusterObservation, bundles: readonly NodeFiles[], now: number): Status {
+export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFiles[], now: number): Status {
   const there = new Map(observed.nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
-  const wanted = new Map(bundles.map((bundle) => [bundle.node, keepingFirstFlags(bundle, there.get(bundle.node))]));
+  const wanted = new Map(
+    fileSets.map((fileSet) => [fileSet.node, keepingFirstFlags(fileSet, there.get(fileSet.node))]),
+  );
   const pairs = observed.nodes.map(
     (node) => [nodeStatus(node, observed.etcd, wanted.get(node.node), now), node] as const,
   );
@@ -95,8 +97,8 @@ function conditionFor({ nodes, etcd }: ClusterObservation, { node, isWorker, con
   const isAlone = isWorker || etcd.kind !== 'silent';
   const dataOf = (each: NodeState['contact']) => (each.kind === 'reached' ? each.facts.etcdData.length : 0);
   const isEmpty = hasOwnEtcd && !isWorker && contact.kind === 'reached' && !dataOf(contact);
-  const isProven = ({ contact: each }: NodeState) => each.kind === 'reached' && each.facts.current !== undefined;
-  const nodesWithData = nodes.filter((each) => dataOf(each.contact) && isProven(each)).map((each) => each.node);
+  const hasRevision = ({ contact: each }: NodeState) => each.kind === 'reached' && each.facts.current !== undefined;
+  const nodesWithData = nodes.filter((each) => dataOf(each.contact) && hasRevision(each)).map((each) => each.node);
   return {
     expired,
     apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : ''}\``,
@@ -156,15 +158,15 @@ function nodeStatus(
   };
 }
 
-function revisionStatus({ contact, contents }: NodeState, bundle: NodeFiles | undefined): RevisionStatus {
+function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | undefined): RevisionStatus {
   if (contact.kind !== 'reached') {
     const none = undefined;
-    const wanted = contact.kind === 'api' && bundle ? runsAsDesired(bundle, contents) : none;
+    const wanted = contact.kind === 'api' && fileSet ? runsAsDesired(fileSet, contents) : none;
     return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
   }
   const { current, revisions, transaction, lock, reverted } = contact.facts;
   const revision = revisions.find(({ number }) => number === current);
-  const isWanted = bundle && (revision?.digest === nodeFilesDigest(bundle) || isRecorded(bundle, contact.facts));
+  const isWanted = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
   return {
     current,
     // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/publish/user-data/payload.ts)

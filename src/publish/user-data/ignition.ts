@@ -70,12 +70,12 @@ const ROOT = 'root:root';
 const HOSTNAME = '/etc/hostname';
 
 /**
- * The files of a bundle at their final paths. With `isWhole`, all files and their revision, and an enabled kubelet; otherwise
+ * The files of a file set at their final paths. With `isWhole`, all files and their revision, and an enabled kubelet; otherwise
  * only files that may be installed before the secrets. With SELinux, Ignition labels all files according to the machine's policy
  * (internal/exec/util/selinux.go).
  */
 function nodeFileContents(machine: Machine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
-  const { files, directories } = isWhole ? machine.bundle : withoutSecrets(machine.bundle);
+  const { files, directories } = isWhole ? machine.fileSet : withoutSecrets(machine.fileSet);
   // similar files next to each other, and each copy after its original: gzip only finds repetitions within 32 KiB
   const entries = inPlacingOrder(files).flatMap((file) => [
     ...(isKubeletUnit(file) ? [] : [fileEntry(file, file.owner)]),

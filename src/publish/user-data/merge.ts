@@ -89,7 +89,7 @@ function isCommand(item: Tree): boolean {
 /**
  * Combines bootstrap's cloud-config with the user's file. cloud-init merges them: the user's files and commands come first, so
  * that they can install what bootstrap needs; only bootstrap's `bootcmd` comes earlier. For a script see {@link withParts}.
- * @param paths of the bundle's files
+ * @param paths of the file set's files
  * @throws BootstrapError `usage` with each conflicting setting
  */
 export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>): string {

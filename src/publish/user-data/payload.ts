@@ -16,7 +16,7 @@ export interface Payload {
 }
 
 /**
- * Packs the files of a bundle. The result starts with a list in the order of installation. It has a line for each directory (`d`,
+ * Packs the files of a file set. The result starts with a list in the order of installation. It has a line for each directory (`d`,
  * mode, owner, path) and each file (`f`, mode, owner, kind of effect, path). Each file is followed by lines for its segments; the
  * last line is `end`. The bytes of all segments follow, and everything is compressed.
  * A segment is `text`, `pem` (a PEM block, stored as DER), or `data` (the base64 of such a block, as in kubeconfigs). DER needs
@@ -24,10 +24,10 @@ export interface Payload {
  * base64 hides by shifting them by six bits.
  * @throws BootstrapError `refused` for a path that cannot be represented in the list
  */
-export function packPayload(bundle: NodeFiles): Payload {
-  const files = inPlacingOrder(bundle.files).map((file) => ({ file, segments: segmentsOf(file.content) }));
-  const directories = bundle.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
-  for (const line of [...directories, ...bundle.files.map(fileLine)]) checkLine(bundle.node, line);
+export function packPayload(fileSet: NodeFiles): Payload {
+  const files = inPlacingOrder(fileSet.files).map((file) => ({ file, segments: segmentsOf(file.content) }));
+  const directories = fileSet.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
+  for (const line of [...directories, ...fileSet.files.map(fileLine)]) checkLine(fileSet.node, line);
   const list = [
     ...directories,
     ...files.flatMap(({ file, segments }) => [fileLine(file), ...segments.map(segmentLine)]),
@@ -106,7 +106,7 @@ export interface RecordFile {
  * templates/user-data/install.sh, except for the time, which is unknown here. The two files that refer to the revision come last.
  */
 export function revisionFiles(machine: Machine): readonly RecordFile[] {
-  return [...inPlacingOrder(machine.bundle.files).map(copyOf), ...revisionRecords(machine)];
+  return [...inPlacingOrder(machine.fileSet.files).map(copyOf), ...revisionRecords(machine)];
 }
 
 export function copyOf({ path, content }: NodeFile): RecordFile {
@@ -114,11 +114,11 @@ export function copyOf({ path, content }: NodeFile): RecordFile {
 }
 
 /** All of `revisionFiles` except for the copies. */
-export function revisionRecords({ bundle, digest, additional = [] }: Machine): readonly RecordFile[] {
+export function revisionRecords({ fileSet, digest, additional = [] }: Machine): readonly RecordFile[] {
   const record = (path: string, text: string): RecordFile => ({ path, content: Buffer.from(text), mode: 0o600 });
   return [
     ...additional,
-    record(`${FIRST}/index`, revisionIndex(bundle)),
+    record(`${FIRST}/index`, revisionIndex(fileSet)),
     record(`${FIRST}/meta`, `${digest}\t-\t${BY}\n`),
     record(`${NODE_STATE}/last-known-good`, '1\n'),
     record(`${NODE_STATE}/current`, '1\n'),
@@ -138,7 +138,7 @@ const ROOT = 'root:root';
 
 /**
  * Creates a tar archive that root unpacks at `/` on a machine or in an image while no kubelet runs (`tar -xpf FILE -C /`). It
- * contains the bundle in the order of installation, then its revision. Only directories with a required mode are included; tar
+ * contains the file set in the order of installation, then its revision. Only directories with a required mode are included; tar
  * creates the others with root's umask and does not change existing ones.
  * @throws BootstrapError `usage` with `fetch`: a tar archive cannot run anything
  */
@@ -149,7 +149,7 @@ export async function tarOf(machine: Machine, secrets: Secrets): Promise<Buffer>
     });
   }
   const isWhole = secrets.kind === 'inline';
-  const { directories, files } = isWhole ? machine.bundle : withoutSecrets(machine.bundle);
+  const { directories, files } = isWhole ? machine.fileSet : withoutSecrets(machine.fileSet);
   const entries = [
     ...directories.map(directoryEntry),
     ...inPlacingOrder(files).map((file) => fileEntry(file, file.owner)),

@@ -90,7 +90,7 @@ function urlFault(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefined
 }
 
 export interface Machine {
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   readonly digest: string;
   /** The desired host name; undefined: the one that the cloud sets. */
   readonly hostname: string | undefined;

@@ -92,9 +92,9 @@ export async function userDataOf(
 }
 
 async function documentOf(machine: Machine, settings: UserDataSettings, scripts: InstallScripts) {
-  const { bundle } = machine;
-  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecrets(bundle) : bundle);
-  const { secrets, upload } = secretsOf(settings, bundle.node, payload.content);
+  const { fileSet } = machine;
+  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecrets(fileSet) : fileSet);
+  const { secrets, upload } = secretsOf(settings, fileSet.node, payload.content);
   const provider = PROVIDERS[settings.provider];
   const made = (content: Buffer) => ({
     document: encode(content, provider, settings.compress, settings.format),
@@ -104,7 +104,7 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
     case 'cloud-config': {
       const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, payload, scripts));
       if (!settings.own) return made(Buffer.from(cloudConfigText(ours)));
-      return made(Buffer.from(mergeOwn(ours, settings.own, new Set(bundle.files.map(({ path }) => path)))));
+      return made(Buffer.from(mergeOwn(ours, settings.own, new Set(fileSet.files.map(({ path }) => path)))));
     }
     case 'ignition': {
       const ignition = (packed: boolean) =>
@@ -118,11 +118,11 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
   }
 }
 
-function machineOf(cluster: Cluster, node: ClusterNode, bundle: NodeFiles, isGroup = false): Machine {
+function machineOf(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles, isGroup = false): Machine {
   const isTold = node.kubelet.extraArgs.some(({ name, values }) => name === 'hostname-override' && values !== null);
   return {
-    bundle,
-    digest: nodeFilesDigest(bundle),
+    fileSet,
+    digest: nodeFilesDigest(fileSet),
     hostname: isTold || isGroup ? undefined : (node.hostname ?? node.name),
     etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
     prepare: prepareArguments(cluster, node, refusesSwap(node)).join(' '),

@@ -54,8 +54,8 @@ const [BUNDLE, AUTHORITY] = [`${PKI}/ca-bundle.crt`, `${PKI}/ca.crt`];
  * Replaces the client certificate of the kubelet by a bootstrap token, with which it requests its own. The result has the same files as
  * after `kubeadm join`, so the commands that `bootstrap` suggests for such nodes, for example during a CA rotation, work here too.
  */
-export function withToken(bundle: NodeFiles, token: string): NodeFiles {
-  const contentOf = (path: string) => bundle.files.find((file) => file.path === path)?.content.toString() ?? '';
+export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
+  const contentOf = (path: string) => fileSet.files.find((file) => file.path === path)?.content.toString() ?? '';
   const server = textAt(parse(contentOf(KUBELET_KUBECONFIG)), 'clusters', 0, 'cluster', 'server');
   const cluster = { 'certificate-authority-data': Buffer.from(contentOf(BUNDLE)).toString('base64'), server };
   const kubeconfig = {
@@ -66,7 +66,7 @@ export function withToken(bundle: NodeFiles, token: string): NodeFiles {
     kind: 'Config',
     users: [{ name: USER, user: { token } }],
   };
-  const files = bundle.files.flatMap((file): readonly NodeFile[] => {
+  const files = fileSet.files.flatMap((file): readonly NodeFile[] => {
     switch (file.path) {
       case KUBELET_KUBECONFIG:
         return [{ ...file, path: BOOTSTRAP_KUBECONFIG, sensitive: true, content: Buffer.from(emitYaml(kubeconfig)) }];
@@ -81,5 +81,5 @@ export function withToken(bundle: NodeFiles, token: string): NodeFiles {
         return [file];
     }
   });
-  return makeNodeFiles(bundle.node, bundle.directories, files);
+  return makeNodeFiles(fileSet.node, fileSet.directories, files);
 }

@@ -63,10 +63,10 @@ function down(change: ProcessChange, steps: readonly MinorStep[]): readonly Reje
   });
 }
 
-function mayReturn(change: ProcessChange, { to, isReturn }: MinorStep): boolean {
+function mayReturn(change: ProcessChange, { to, isRollback }: MinorStep): boolean {
   if (mayStart(change.etcd, releasesOf(change, 'etcd'), to)) return true;
   // if no member responds, the manifests on the nodes decide; a downgrade cannot make such a cluster worse
-  return !change.etcd.answering.size && (isReturn || nodesNotAbove(change, 'etcd', to).length > 0);
+  return !change.etcd.answering.size && (isRollback || nodesNotAbove(change, 'etcd', to).length > 0);
 }
 
 /**

@@ -31,15 +31,15 @@ export const networks: AskingRule = async (change) => {
       return apiAddress(ranges?.split(',') ?? []);
     });
     if (addresses.includes(apiAddress(networking.serviceSubnets))) return [];
-    return serviceRefusals(addresses.find(Boolean), networking);
+    return serviceRejections(addresses.find(Boolean), networking);
   }
   const isDomainTaken = isTaken(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
-  const refusals = await networkRefusals(client, networking);
+  const refusals = await networkRejections(client, networking);
   return refusals.filter(({ field }) => !isDomainTaken || field !== 'spec.networking.dnsDomain');
 };
 
 /** The same check for commands that only apply API objects. @throws as `readObject` if the API does not respond */
-export async function networkRefusals(
+export async function networkRejections(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   networking: Networking,
 ): Promise<readonly Rejection[]> {
@@ -52,9 +52,9 @@ export async function networkRefusals(
   const before = below(text === undefined ? undefined : readManifest(text), 'networking');
   const isOther = below(before, 'podSubnet') !== networking.podSubnets.join();
   return [
-    ...serviceRefusals(service?.spec?.clusterIP, networking),
-    ...(isOther && networking.podSubnets.length ? podRefusals(await api.list(PATHS.nodes.all), networking) : []),
-    ...domainRefusals(below(before, 'dnsDomain'), networking),
+    ...serviceRejections(service?.spec?.clusterIP, networking),
+    ...(isOther && networking.podSubnets.length ? podRejections(await api.list(PATHS.nodes.all), networking) : []),
+    ...domainRejections(below(before, 'dnsDomain'), networking),
   ];
 }
 
@@ -64,7 +64,7 @@ function apiAddress([range = '']: readonly string[]): string | undefined {
   return 'error' in cidr ? undefined : nthAddress(cidr, 1);
 }
 
-function serviceRefusals(address: string | undefined, { serviceSubnets }: Networking): readonly Rejection[] {
+function serviceRejections(address: string | undefined, { serviceSubnets }: Networking): readonly Rejection[] {
   const wanted = apiAddress(serviceSubnets);
   if (address === undefined || address === wanted) return [];
   const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
@@ -75,7 +75,7 @@ function serviceRefusals(address: string | undefined, { serviceSubnets }: Networ
  * The n-th pod range of a node must be within the n-th range of the cluster (pkg/controller/nodeipam/ipam/range_allocator.go,
  * occupyCIDRs).
  */
-function podRefusals(nodes: readonly Node[], { podSubnets }: Networking): readonly Rejection[] {
+function podRejections(nodes: readonly Node[], { podSubnets }: Networking): readonly Rejection[] {
   const outside = nodes.flatMap((node) => {
     const range = node.spec?.podCIDRs?.find((each, i) => !isWithin(each, podSubnets[i] ?? ''));
     return range === undefined ? [] : [`${nameOf(node)} has ${range}`];
@@ -91,7 +91,7 @@ function isWithin(range: string, subnet: string): boolean {
   );
 }
 
-function domainRefusals(before: Json | undefined, { dnsDomain }: Networking): readonly Rejection[] {
+function domainRejections(before: Json | undefined, { dnsDomain }: Networking): readonly Rejection[] {
   if (typeof before !== 'string' || before === dnsDomain) return [];
   return [{ field: 'spec.networking.dnsDomain', what: `pods use names in ${before}, which CoreDNS would not resolve` }];
 }
@@ -151,11 +151,11 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen }) => {
 export const ownBalancers: AskingRule = async ({ controlPlane, networking, served, api }) => {
   if (!networking || !controlPlane.some(({ wanted }) => wanted.hasOwnBalancer)) return [];
   const client = await api();
-  return client ? balancerRefusals(client, served) : [];
+  return client ? balancerRejections(client, served) : [];
 };
 
 /** Every node must run that HAProxy before kube-proxy uses it. @param served nodes that are about to get one */
-export async function balancerRefusals(
+export async function balancerRejections(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   served: readonly string[],
 ): Promise<readonly Rejection[]> {

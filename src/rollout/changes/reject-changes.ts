@@ -23,13 +23,13 @@ const PROCESS_RULES: readonly (Rule<ProcessChange> | AskingRule<ProcessChange>)[
 const RULES = [etcdMembership, encryption, ownBalancers, networks, alarms, readableObjects];
 
 /** Finds all changes that would harm a running cluster. */
-export async function refusalsOf(change: ClusterChange): Promise<readonly Rejection[]> {
-  const found = [processRefusals(change), ...RULES.map((rule) => rule(confirmed(change)))];
+export async function rejectionsOf(change: ClusterChange): Promise<readonly Rejection[]> {
+  const found = [processRejections(change), ...RULES.map((rule) => rule(confirmed(change)))];
   return (await Promise.all(found)).flat();
 }
 
 /** Finds the harmful changes that the API shows. */
-export async function processRefusals(change: ProcessChange): Promise<readonly Rejection[]> {
+export async function processRejections(change: ProcessChange): Promise<readonly Rejection[]> {
   // a node may return to the version of its last confirmed revision
   const found = [versions(change), ...PROCESS_RULES.map((rule) => rule(confirmed(change)))];
   return (await Promise.all(found)).flat();
@@ -38,7 +38,7 @@ export async function processRefusals(change: ProcessChange): Promise<readonly R
 /** Revisions that were never confirmed are not protected. */
 const confirmed = <Change extends ProcessChange>(change: Change): Change => ({
   ...change,
-  controlPlane: change.controlPlane.filter(({ isReturn }) => !isReturn),
+  controlPlane: change.controlPlane.filter(({ isRollback }) => !isRollback),
 });
 
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */

@@ -13,7 +13,7 @@ export interface ControlPlaneNodeChange {
   /** Directories on the node that contain etcd data. */
   readonly etcdData: readonly string[];
   /** The node returns to its current revision, because the files it runs now were never confirmed. */
-  readonly isReturn: boolean;
+  readonly isRollback: boolean;
 }
 
 /** How the processes of a running control plane would change: the part of a change that is also visible in the API. */

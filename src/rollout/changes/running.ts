@@ -95,7 +95,7 @@ function heldBy(by: HeldPlace['by'], text: string): HeldPlace | undefined {
 export const runningOn = async (agent: Pick<NodeAgent, 'read'>): Promise<Running> =>
   runningBy(await agent.read(RUNNING_PATHS));
 
-/** What a control-plane node runs once it has the files of this bundle. */
+/** What a control-plane node runs once it has the files of this file set. */
 export function runningWith({ files }: NodeFiles): Running {
   return runningBy(new Map(files.map(({ path, content }) => [path, content])));
 }
@@ -107,15 +107,15 @@ export async function clusterChange(
   observer: Pick<Observer, 'kubelets'>,
 ): Promise<ClusterChange> {
   const { controlPlane, nodes, chosen, api } = request;
-  const changes = controlPlane.flatMap(({ name: node, bundle, digest }): readonly ControlPlaneNodeChange[] => {
+  const changes = controlPlane.flatMap(({ name: node, fileSet, digest }): readonly ControlPlaneNodeChange[] => {
     const [now, found] = [running.get(node), seen.get(node)?.facts];
     if (!now || !found || !chosen.has(node)) return [];
     const { current, revisions, transaction, etcdData } = found;
     // a new machine has nothing to lose
     if (!now.processes.size && !etcdData.length) return [];
     const isUnconfirmed = transaction !== undefined && transaction.state !== 'preparing';
-    const isReturn = isUnconfirmed && revisions.some((each) => each.number === current && each.digest === digest);
-    return [{ node, now, wanted: runningWith(bundle), isReturn, etcdData }];
+    const isRollback = isUnconfirmed && revisions.some((each) => each.number === current && each.digest === digest);
+    return [{ node, now, wanted: runningWith(fileSet), isRollback, etcdData }];
   });
   const isNew = isFirstBootUnfinished(situation);
   // includes new machines: their kube-apiservers write too
@@ -128,7 +128,7 @@ export async function clusterChange(
     etcd: view.etcd,
     kubelets: undefined,
     readyApis: view.readyApis,
-    encryption: new Map(writers.map(({ name, bundle }) => [name, runningWith(bundle).encryption])),
+    encryption: new Map(writers.map(({ name, fileSet }) => [name, runningWith(fileSet).encryption])),
     api: () => api(view),
   };
   return changesApiServerMinor(change) ? { ...change, kubelets: await observer.kubelets() } : change;

@@ -113,7 +113,7 @@ const patchOf = (minor: number): string => `v1.${minor}.${newestPatch(minor) ?? 
  */
 function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const down = steps.filter(({ minors }) => minors < 0);
-  const returns = (to: Release) => down.some((step) => step.isReturn && minorsBetween(step.to, to) >= 0);
+  const returns = (to: Release) => down.some((step) => step.isRollback && minorsBetween(step.to, to) >= 0);
   const stranded = down.filter(
     ({ to }) => !nodesNotAbove(change, API_SERVER, to).length && !returns(to) && !hasBehavedAs(change, to),
   );
@@ -133,12 +133,12 @@ function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): b
 
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
 function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[] {
-  const nodes = controlPlane.filter(({ now, wanted, isReturn }) => {
+  const nodes = controlPlane.filter(({ now, wanted, isRollback }) => {
     const then = behaviourOf(wanted);
     const isLower = then < (releaseIn(wanted, API_SERVER)?.minor ?? 0) && then < behaviourOf(now);
     // while the cluster contains a kube-apiserver of the older version, everything stored must be readable for it anyway
     const isMixed = [...running.values()].some((each) => (releaseIn(each, API_SERVER)?.minor ?? then + 1) <= then);
-    return now.processes.has(API_SERVER) && isLower && !isReturn && !isMixed;
+    return now.processes.has(API_SERVER) && isLower && !isRollback && !isMixed;
   });
   if (!nodes.length) return [];
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;

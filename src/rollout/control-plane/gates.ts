@@ -82,7 +82,7 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
       return [`revision ${transaction.to} on ${node.name} is not confirmed yet`];
     // its old pods may still be running and look healthy
     if (!reverted || clock - Date.parse(reverted.at) > RECENTLY_MS) return [];
-    const seen = checkReadiness(await observer.proofs(await observer.asFound(node)));
+    const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));
     return seen.kind === 'good'
       ? []
       : [`${node.name} has just rolled back revision ${reverted.revision}: ${seen.pending.join('; ')}`];

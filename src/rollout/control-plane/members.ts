@@ -90,8 +90,8 @@ function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Surv
 type DesiredMember = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };
 
 /** The desired etcd member of a node; none with an external etcd. */
-export function desiredMembers({ name: node, bundle }: ManagedNode): readonly DesiredMember[] {
-  const etcd = runningWith(bundle).processes.get('etcd');
+export function desiredMembers({ name: node, fileSet }: ManagedNode): readonly DesiredMember[] {
+  const etcd = runningWith(fileSet).processes.get('etcd');
   if (!etcd) return [];
   const name = etcdSetting(etcd, 'name') ?? node;
   const peerUrls = peerUrlsOf(etcd);
@@ -135,11 +135,11 @@ export function withFirstFlags(
     const turn = joins.findIndex((one) => one.node === node.name);
     const join = joins[turn];
     const others = joins.filter((one, i) => i <= turn || one.member !== undefined);
-    const bundle =
+    const fileSet =
       join && !join.member?.name
-        ? joining(node.bundle, [...before, ...others.flatMap(({ entries }) => entries)])
-        : keepingFirstFlags(node.bundle, nodes.get(node.name)?.contents.get(ETCD_MANIFEST));
-    return { ...node, bundle, digest: nodeFilesDigest(bundle) };
+        ? joining(node.fileSet, [...before, ...others.flatMap(({ entries }) => entries)])
+        : keepingFirstFlags(node.fileSet, nodes.get(node.name)?.contents.get(ETCD_MANIFEST));
+    return { ...node, fileSet, digest: nodeFilesDigest(fileSet) };
   });
 }
 

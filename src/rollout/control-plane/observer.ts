@@ -73,7 +73,7 @@ export interface ClusterView {
 
 /** Observes the control-plane nodes through their transports. It never throws: whatever cannot be checked is reported as unhealthy. */
 export interface Observer {
-  /** Records the restart counts of the node's pods, so that `proofs` reports only later restarts. */
+  /** Records the restart counts of the node's pods, so that `readiness` reports only later restarts. */
   begin(node: ManagedNode, step: StepExpectations): Promise<void>;
   /** Records the ports and addresses of the node's processes from manifests that were read there. */
   learn(node: ManagedNode, manifests: readonly ManifestText[]): void;
@@ -85,7 +85,7 @@ export interface Observer {
   /** Versions of all kubelets by Node name, or the reason why they are unknown. */
   kubelets(): Promise<ReadonlyMap<string, string> | string>;
   /** The results of all readiness checks of the control-plane node. */
-  proofs(node: ManagedNode): Promise<ReadinessInput>;
+  readiness(node: ManagedNode): Promise<ReadinessInput>;
   /** Watches the pods and the Lease of a node, if possible through a kube-apiserver that does not restart. */
   readonly watch: (node: string) => Watch | undefined;
   /** If this node's member is the leader, transfers the leadership. @returns the node of the new leader */
@@ -178,7 +178,7 @@ export function liveObserver(
         const effect = isConfig ? ({ kind: 'kubelet' } as const) : manifestEffect(posix.basename(path, '.yaml'));
         return foundFile(path, Buffer.from(text), effect);
       });
-      return { ...node, bundle: makeNodeFiles(node.name, [], files) };
+      return { ...node, fileSet: makeNodeFiles(node.name, [], files) };
     },
     cluster: async () => {
       const [view, ready] = await Promise.all([
@@ -192,7 +192,7 @@ export function liveObserver(
       return clusterView(view, new Set(ready.flat()), hasOwnEtcd ? mayNotLose(view, nodes) : () => []);
     },
     kubelets: () => firstAnswer([...nodeClients.values()], kubeletsOf).catch(errorText),
-    proofs: (node) => proofsOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
+    readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
     watch: (node) =>
       watchObjects(
         [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node)),
@@ -273,15 +273,15 @@ function mayNotLose(view: EtcdView, nodes: readonly string[]) {
   };
 }
 
-async function proofsOf(
+async function readinessOf(
   node: ManagedNode,
   nodeClient: NodeClient,
   nodeClients: ReadonlyMap<string, NodeClient>,
   etcd: () => Promise<EtcdView>,
   memory: Memory,
 ): Promise<ReadinessInput> {
-  nodeClient.learn(manifestsOf(node.bundle));
-  const pods = desiredPods(node.bundle).filter(
+  nodeClient.learn(manifestsOf(node.fileSet));
+  const pods = desiredPods(node.fileSet).filter(
     ({ component }) => COMPONENTS.has(component) || memory.changed.has(component),
   );
   const has = (component: PodComponent) => pods.some((pod) => pod.component === component);
@@ -304,7 +304,7 @@ async function proofsOf(
     // before the new kubelet renews it for the first time: the second time is ten seconds later
     memory.renewals?.size === 0 && readLease(node, asked, memory),
   ]);
-  const etcdProblem = view && etcdProof(view, node.name);
+  const etcdProblem = view && checkEtcd(view, node.name);
   const doAllRespond = isUp && (etcdProblem ?? controllerManager ?? scheduler) === undefined;
   const quick = {
     pods,
@@ -322,9 +322,9 @@ async function proofsOf(
     if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
   }
   const [kubelet, runs, certificates, trouble] = await Promise.all([
-    kubeletProof(node, asked, memory),
+    checkKubelet(node, asked, memory),
     node.agent.pods(),
-    certificateProofs(node, nodeClient),
+    checkCertificates(node, nodeClient),
     isAllButDone ? NO_TROUBLE : troubleOn(node, pods),
   ]);
   const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
@@ -388,8 +388,8 @@ function crashesIn(runs: readonly PodRun[], before: ReadonlyMap<string, number>)
 }
 
 /** After a restart, the kubelet must renew its Lease and keep running: it can still exit shortly after the first renewal. */
-async function kubeletProof(node: ManagedNode, asked: readonly NodeClient[], memory: Memory): Promise<CheckFailure> {
-  const problem = await kubeletProblem(node, kubeletHealthPort(node.bundle));
+async function checkKubelet(node: ManagedNode, asked: readonly NodeClient[], memory: Memory): Promise<CheckFailure> {
+  const problem = await kubeletProblem(node, kubeletHealthPort(node.fileSet));
   const now = performance.now();
   const since = memory.healthySince ?? now;
   memory.healthySince = problem === undefined ? since : undefined;
@@ -414,7 +414,7 @@ async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> 
 
 const unwell = ({ ok, seen }: Health): CheckFailure => (ok ? undefined : seen);
 
-function etcdProof({ members, disagreements }: EtcdView, node: string): CheckFailure {
+function checkEtcd({ members, disagreements }: EtcdView, node: string): CheckFailure {
   const member = members.find(({ endpointNode }) => endpointNode === node);
   if (!member) return 'no member answers on this node yet';
   if (!member.healthy) return member.problem ?? 'not healthy';
@@ -423,10 +423,10 @@ function etcdProof({ members, disagreements }: EtcdView, node: string): CheckFai
 }
 
 /** Each component must serve the certificate that is installed on the node. */
-async function certificateProofs({ bundle }: ManagedNode, nodeClient: NodeClient): Promise<readonly string[]> {
-  const served = await servedToClients(bundle, nodeClient);
+async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClient): Promise<readonly string[]> {
+  const served = await servedToClients(fileSet, nodeClient);
   return served.flatMap(({ server, path = '', certificate }) => {
-    const [wanted] = factsIn(bundle.files.find((file) => file.path === path)?.content);
+    const [wanted] = factsIn(fileSet.files.find((file) => file.path === path)?.content);
     if (!wanted) return [];
     if (typeof certificate === 'string') return [`${server}: shows no certificate`];
     if (wanted.fingerprint === certificate.fingerprint) return [];

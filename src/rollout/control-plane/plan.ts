@@ -2,7 +2,7 @@ import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rewritesData } from '../changes/etcd.ts';
-import { refusalsOf, rejectAll } from '../changes/reject-changes.ts';
+import { rejectAll, rejectionsOf } from '../changes/reject-changes.ts';
 import type { ClusterChange } from '../changes/rejection.ts';
 import { clusterChange } from '../changes/running.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
@@ -29,7 +29,7 @@ export interface RolloutRequest
   /** Ensures that the node has the desired files as a revision. @returns its number */
   readonly deliver: (node: ManagedNode) => Promise<number>;
   /** The address of a running kube-apiserver of this cluster, possibly on other machines; undefined if none responds. */
-  readonly livingApi: () => Promise<string | undefined>;
+  readonly findRunningApi: () => Promise<string | undefined>;
   /** The cluster directory is stale: the differences are shown, but nothing may be changed, so nothing is rejected. */
   readonly isOutdated?: boolean;
   /** Only files change: no etcd member joins or leaves, and each keeps the flags that it was first started with. */
@@ -64,7 +64,7 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
   const leaves = findEmulationEnd(change);
   if (leaves) request.onEmulationEnd?.(leaves);
-  if (!isOutdated) rejectAll(await refusalsOf(change));
+  if (!isOutdated) rejectAll(await rejectionsOf(change));
   const nodes = controlPlane
     .filter(({ name }) => chosen.has(name))
     .map((node) => planNodeChanges(node, surveyed(found, node), now(), diff));
@@ -83,9 +83,9 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
     joining: new Set(members.joining.map(({ node }) => node)),
     members: memberSteps(members, found.view.etcd.members),
   });
-  const plan: Plan = { ...made, ...(leaves && { leaves }) };
+  const plan: Plan = { ...made, ...(leaves && { emulationEnd: leaves }) };
   if (plan.mode === 'first-boot' && !situation.nodes.some(({ facts }) => facts.transaction)) {
-    const at = await request.livingApi();
+    const at = await request.findRunningApi();
     if (at !== undefined) {
       const message = `an apiserver of this cluster responds at ${at}, but etcd has never run on ${request.nodes.join(', ')}: a first boot would create a second, empty cluster`;
       const hint =

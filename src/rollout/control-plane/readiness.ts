@@ -23,7 +23,7 @@ export interface ReadinessInput {
   readonly etcd: CheckFailure;
   readonly controllerManager: CheckFailure;
   readonly scheduler: CheckFailure;
-  /** Components that serve a different certificate than the one in the bundle. */
+  /** Components that serve a different certificate than the one in the file set. */
   readonly certificates: readonly string[];
 }
 

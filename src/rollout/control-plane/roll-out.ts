@@ -26,8 +26,8 @@ import {
   type NodeChecks,
   rejectChangedNode,
   replacesExistingFiles,
-  revertStep,
   revisionChange,
+  rollBackStep,
   type Step,
   stageStep,
   unhealthyAfterRollback,
@@ -61,7 +61,7 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
     await startAllAtOnce(context, steps, plan.mode);
   }
   // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
-  if (back) await proveReturned(context, request, plan, back, began);
+  if (back) await checkRolledBack(context, request, plan, back, began);
 }
 
 /** Copies the revisions to the nodes that change. */
@@ -72,17 +72,19 @@ async function stageRevisions(
 ): Promise<readonly ControlPlaneStep[]> {
   const wanted = plan.nodes.filter(nodeChanges);
   if (!wanted.length) return [];
-  const next = ({ bundle }: ManagedNode) => runningWith(bundle);
-  const leaps = await etcdMinorUpgrades(request.controlPlane, survey.running, wanted, next);
+  const next = ({ fileSet }: ManagedNode) => runningWith(fileSet);
+  const minorUpgrades = await etcdMinorUpgrades(request.controlPlane, survey.running, wanted, next);
   const steps = await Promise.all(
     wanted.map(async (nodePlan): Promise<ControlPlaneStep> => {
       const node = named(request, nodePlan.node);
       const { facts } = surveyed(survey, node);
       const staged = await stageStep(context, { node, plan: nodePlan, facts }, request.deliver);
       const hasBefore =
-        (await replacesExistingFiles(staged, 'manifest')) && !mendsExpired(nodePlan, survey) && !bringsBack(nodePlan);
+        (await replacesExistingFiles(staged, 'manifest')) &&
+        !onlyReplacesExpired(nodePlan, survey) &&
+        !onlyRestoresFiles(nodePlan);
       const joining = members.joining.find((each) => each.node === node.name);
-      return { ...staged, hasBefore, leap: leaps.get(node.name), joining };
+      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(node.name), joining };
     }),
   );
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
@@ -90,20 +92,20 @@ async function stageRevisions(
 }
 
 /** A step that only replaces expired certificates. Rolling it back would not help. */
-const mendsExpired = (plan: NodePlan, { nodes }: Survey): boolean =>
+const onlyReplacesExpired = (plan: NodePlan, { nodes }: Survey): boolean =>
   Boolean(nodes.get(plan.node)?.expired.certificates.length) && !changesBesidesRenewal(plan).length;
 
 /** A step that only restores missing files. Rolling it back would not help. */
-function bringsBack({ changes, drift }: NodePlan): boolean {
+function onlyRestoresFiles({ changes, drift }: NodePlan): boolean {
   const isMissing = (path: string) => drift.some((each) => each.path === path && each.what === 'missing');
   return changes.length > 0 && changes.every(({ kind, path }) => kind === 'create' && isMissing(path));
 }
 
 /** Whether the revision that a rollback would restore contains certificates that have expired. */
 async function hadExpired({ agent }: ManagedNode, { currentRevision }: NodePlan, facts: NodeFacts): Promise<boolean> {
-  const bundle = currentRevision === undefined ? undefined : await revisionFiles(agent, currentRevision);
-  if (!bundle) return false;
-  return expiredOn({ bundle, facts, contents: new Map(), kubeletIdentity: '' }).wanted.length > 0;
+  const fileSet = currentRevision === undefined ? undefined : await revisionFiles(agent, currentRevision);
+  if (!fileSet) return false;
+  return expiredOn({ fileSet, facts, contents: new Map(), kubeletIdentity: '' }).wanted.length > 0;
 }
 
 /**
@@ -114,7 +116,7 @@ async function rejectIfRunning(context: ApplyContext, request: RolloutRequest, p
   const { nodes, situation } = await survey(request, context.observer);
   const moved = steps.filter(({ node, plan: { observed } }) => {
     const found = nodes.get(node.name)?.facts;
-    return !found || observedDigest(found, node.bundle) !== observed;
+    return !found || observedDigest(found, node.fileSet) !== observed;
   });
   // a renewal restarts no pods, so it is safe in any state
   const isAlive = modeOf(situation, plan.nodes, request) !== plan.mode && plan.mode !== 'renewal';
@@ -127,7 +129,7 @@ async function rejectIfRunning(context: ApplyContext, request: RolloutRequest, p
 }
 
 /** Checks nodes that were rolled back to the desired revision, because no later step checks them. @param began `performance.now()` */
-async function proveReturned(
+async function checkRolledBack(
   { observer, signal, onEvent }: ApplyContext,
   request: RolloutRequest,
   { nodes }: Plan,
@@ -166,15 +168,15 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
   const isRolling = plan.mode === 'rolling';
   const placed = others.map((other) => other.plan);
   const present = ({ name }: ManagedNode) => survey.running.get(name);
-  const leaps = await etcdMinorUpgrades(request.controlPlane, survey.running, placed, present);
+  const minorUpgrades = await etcdMinorUpgrades(request.controlPlane, survey.running, placed, present);
   for (const [done, other] of others.entries()) {
     const { node, revision } = other;
     const { name } = node;
     const why = `revision ${revision} was never confirmed and is no longer desired`;
     const left = others.slice(done).map((each) => each.node.name);
     if (signal.aborted) throw interrupted([], left);
-    const leap = leaps.get(name);
-    if (isRolling && leap && !canDowngradeEtcd(leap, name, await observer.cluster())) {
+    const minorUpgrade = minorUpgrades.get(name);
+    if (isRolling && minorUpgrade && !canDowngradeEtcd(minorUpgrade, name, await observer.cluster())) {
       if (!(await finished(context, other))) await keepStep(context, other, [why]);
       continue;
     }
@@ -190,7 +192,7 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     // an earlier run may have left several unconfirmed: that must not prevent their rollback
     if (isRolling) await passGates(context, name, { nodes: request.nodes, controlPlane: [], keepsMembers: true });
     onEvent({ kind: 'reverting', node: name, why: [why] });
-    await revertStep(node, 'a different revision is desired');
+    await rollBackStep(node, 'a different revision is desired');
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
     const checks = controlPlaneChecks(observer, node, false);
@@ -212,16 +214,16 @@ async function finished(context: ApplyContext, step: Pick<Step, 'node' | 'revisi
   const began = performance.now();
   await node.agent.activate(revision, { kubelet: 'none', confirmSeconds: 0 });
   const checks = controlPlaneChecks(observer, node, false);
-  const look = () => retryable(node.name, () => checks.isBack(), ['unreachable', 'failed']);
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'proof', node: node.name, pending });
+  const look = () => retryable(node.name, () => checks.isReadyAsBefore(), ['unreachable', 'failed']);
+  const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node: node.name, pending });
   if ((await waitFor(look, { seconds: gateSeconds, signal, onPending })).length) return false;
   await commitStep({ onEvent, confirmSeconds: 0 }, step, began);
   return true;
 }
 
 /** Waits until etcd has stopped on nodes whose etcd manifest was removed: pods terminate later than their files. */
-async function etcdStopped({ observer, signal, proofSeconds }: ApplyContext, steps: readonly Pick<Step, 'node'>[]) {
-  const etcdOf = ({ bundle }: ManagedNode) => manifestsOf(bundle).filter(({ path }) => path === ETCD_MANIFEST);
+async function etcdStopped({ observer, signal, readySeconds }: ApplyContext, steps: readonly Pick<Step, 'node'>[]) {
+  const etcdOf = ({ fileSet }: ManagedNode) => manifestsOf(fileSet).filter(({ path }) => path === ETCD_MANIFEST);
   const removed = new Map<string, readonly ManifestText[]>();
   for (const { node } of steps)
     if (!etcdOf(await observer.asFound(node)).length && etcdOf(node).length) removed.set(node.name, etcdOf(node));
@@ -231,12 +233,12 @@ async function etcdStopped({ observer, signal, proofSeconds }: ApplyContext, ste
     const alive = [...removed.keys()].filter((node) => !dead.has(node));
     return checkResult(alive.map((node) => `etcd still runs on ${node}`));
   };
-  await waitFor(look, { seconds: proofSeconds, pauseMs: 500, signal });
+  await waitFor(look, { seconds: readySeconds, pauseMs: 500, signal });
 }
 
 export interface ControlPlaneStep extends Step {
   /** Undefined if the minor version of etcd does not change. */
-  readonly leap?: EtcdMinorUpgrade | undefined;
+  readonly minorUpgrade?: EtcdMinorUpgrade | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
 }
@@ -246,20 +248,20 @@ export function controlPlaneChecks(
   observer: Observer,
   node: ManagedNode,
   heartbeat: boolean,
-): Pick<NodeChecks, 'begin' | 'isProven' | 'isBack' | 'watch'> {
+): Pick<NodeChecks, 'begin' | 'isReady' | 'isReadyAsBefore' | 'watch'> {
   let found: ManagedNode | undefined;
   return {
     begin: (step) => observer.begin(node, step),
-    isProven: async () => checkReadiness(await observer.proofs(node)),
+    isReady: async () => checkReadiness(await observer.readiness(node)),
     watch: observer.watch(node.name),
     // uses the manifests that are on the node now, from any source
-    isBack: async () => {
+    isReadyAsBefore: async () => {
       if (!found) {
         const there = await observer.asFound(node);
         await observer.begin(there, { stops: [], changed: [], heartbeat });
         found = there;
       }
-      return checkReadiness(await observer.proofs(found));
+      return checkReadiness(await observer.readiness(found));
     },
   };
 }
@@ -274,7 +276,7 @@ export function rollingSteps(
   steps: readonly ControlPlaneStep[],
 ): readonly NodeStep[] {
   return steps.map((step, i) => {
-    const { node, plan, hasBefore, leap, joining } = step;
+    const { node, plan, hasBefore, minorUpgrade, joining } = step;
     // because there was no quorum to lose
     const begun = steps.slice(i + 1).filter((each) => isInProgress(each.plan));
     const gates = { controlPlane, nodes, keepsMembers, startedTogether: new Set(begun.map((each) => each.node.name)) };
@@ -289,7 +291,7 @@ export function rollingSteps(
         await moveBack?.();
       });
       // no automatic rollback to a revision that can no longer start
-      const confirmSeconds = hasBefore && !leap?.isLast ? context.confirmSeconds : 0;
+      const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
       return revisionChange({ ...context, confirmSeconds }, checks, { ...step, isLearner: joining !== undefined });
     };
     const disruption: Disruption = {
@@ -306,25 +308,25 @@ export function rollingSteps(
 /** Readiness checks that also promote a learner, and keep an etcd version that cannot be downgraded. */
 function memberChecks(context: ApplyContext, step: ControlPlaneStep, beforeRollback: () => Promise<void>): NodeChecks {
   const { observer } = context;
-  const { node, plan, leap } = step;
+  const { node, plan, minorUpgrade } = step;
   const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
   let learner = step.joining;
   return {
     ...own,
-    isProven: async () => {
+    isReady: async () => {
       if (learner && (await promoteWhenReady(context, learner))) {
         await node.agent.apiServer('start');
         learner = undefined;
       }
-      return own.isProven();
+      return own.isReady();
     },
     mustKeep: async (pending) => {
-      if (leap && !canDowngradeEtcd(leap, node.name, await observer.cluster())) {
+      if (minorUpgrade && !canDowngradeEtcd(minorUpgrade, node.name, await observer.cluster())) {
         // if this cannot be recorded on the node, the next run finds the revision unconfirmed
         await keepStep(context, step, pending).catch((error: unknown) => {
           if (!(error instanceof BootstrapError)) throw error;
         });
-        return `all other members are newer than etcd ${minorText(leap.from)}, so that version would not start`;
+        return `all other members are newer than etcd ${minorText(minorUpgrade.from)}, so that version would not start`;
       }
       await beforeRollback();
       return undefined;
@@ -367,8 +369,8 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
           ...own,
           // at first boot there was no kube-apiserver for the kubelet to connect to
           begin: (expected) => own.begin({ ...expected, heartbeat: expected.heartbeat && isRenewal }),
-          isProven: async () => {
-            const seen = await retryable(node.name, own.isProven, ['unreachable', 'failed']);
+          isReady: async () => {
+            const seen = await retryable(node.name, own.isReady, ['unreachable', 'failed']);
             return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
           },
         };
@@ -420,10 +422,10 @@ async function etcdMinorUpgrades(
   plans: readonly NodePlan[],
   wanted: (node: ManagedNode) => Running | undefined,
 ): Promise<ReadonlyMap<string, EtcdMinorUpgrade>> {
-  const leaps = await Promise.all(
+  const minorUpgrades = await Promise.all(
     plans.map(async (plan, i) => {
       const node = controlPlane.find(({ name }) => name === plan.node);
-      const before = node && (await goesBackTo(node, plan, running));
+      const before = node && (await rollbackTarget(node, plan, running));
       const [from, to] = [before, node && wanted(node)].map((of) => of && releaseIn(of, 'etcd'));
       if (!from || !to || minorsBetween(from, to) < 1) return [];
       const done = new Set(plans.slice(0, i + 1).map(({ node }) => node));
@@ -434,18 +436,18 @@ async function etcdMinorUpgrades(
       return [[plan.node, { from, isLast }] as const];
     }),
   );
-  return new Map(leaps.flat());
+  return new Map(minorUpgrades.flat());
 }
 
 /** A revision that was never confirmed is rolled back to the current revision. */
-async function goesBackTo(
+async function rollbackTarget(
   { name, agent }: ManagedNode,
   plan: NodePlan,
   running: ReadonlyMap<string, Running>,
 ): Promise<Running | undefined> {
   const revision = isInProgress(plan) ? plan.currentRevision : undefined;
-  const bundle = revision === undefined ? undefined : await revisionFiles(agent, revision);
-  return bundle ? runningWith(bundle) : running.get(name);
+  const fileSet = revision === undefined ? undefined : await revisionFiles(agent, revision);
+  return fileSet ? runningWith(fileSet) : running.get(name);
 }
 
 /** Whether the previous version of a node's member could still start in the current etcd cluster. */

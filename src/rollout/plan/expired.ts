@@ -17,7 +17,7 @@ export type Expired = ReturnType<typeof expiredOn>;
 export const NONE_EXPIRED: Expired = { certificates: [], etcd: false, kubelet: undefined, wanted: [] };
 
 export interface ExpiredInput {
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   readonly facts: Pick<NodeFacts, 'files' | 'clock'>;
   /** Must include the certificate files that differ from the desired ones, as `pathsToRead` does. */
   readonly contents: ReadonlyMap<string, Buffer>;
@@ -30,8 +30,8 @@ const PEERS = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
 const certificateFiles = ({ files }: NodeFiles): readonly NodeFile[] =>
   files.filter(({ path, sensitive }) => path.endsWith('.crt') && !sensitive);
 
-export function expiredOn({ bundle, facts, contents, kubeletIdentity }: ExpiredInput) {
-  const files = certificateFiles(bundle);
+export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: ExpiredInput) {
+  const files = certificateFiles(fileSet);
   const over = expiry(files, facts.clock);
   const wanted = files.filter(({ content }) => over(content) !== undefined).map(({ path }) => path);
   const certificates = files.flatMap(({ path, content }) => {
@@ -52,10 +52,10 @@ export function expiredOn({ bundle, facts, contents, kubeletIdentity }: ExpiredI
     etcd: certificates.some(({ path }) => PEERS.includes(path)),
     /** The expired client certificate of the kubelet. `own`: renewed by the kubelet, which prefers it; `delivered`: from a revision. */
     kubelet: isOver ? whose : undefined,
-    /** Files that are expired in the desired bundle too, so that applying it would not help. */
+    /** Files that are expired in the desired file set too, so that applying it would not help. */
     wanted,
     /** The kubelet's own client certificate is from a different CA than the desired one. In a CA rotation it is replaced. */
-    ...(isFromOtherCa(bundle, kubeletIdentity) && { isOfOtherCa: true }),
+    ...(isFromOtherCa(fileSet, kubeletIdentity) && { isOfOtherCa: true }),
   };
 }
 
@@ -64,11 +64,11 @@ export function expiredOn({ bundle, facts, contents, kubeletIdentity }: ExpiredI
  * have the same name. Certificates of external signers do not count.
  * @param text PEM
  */
-export function isFromOtherCa(bundle: NodeFiles, text: Buffer | string | undefined): boolean {
-  const wanted = bundle.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
+export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefined): boolean {
+  const wanted = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const [own, delivered] = [text, wanted?.content].map((each) => certificatesIn(each?.toString() ?? '')[0]);
   if (!own || !delivered) return false;
-  const authorities = certificateFiles(bundle)
+  const authorities = certificateFiles(fileSet)
     .flatMap(({ content }) => certificatesIn(content.toString()))
     .filter(({ x509 }) => x509.ca);
   const issuer = authorities.find((ca) => isIssuedBy(delivered, ca));

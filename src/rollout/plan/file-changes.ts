@@ -14,7 +14,7 @@ import { emitYaml } from '../../util/yaml-emit.ts';
 import type { FileChange, FileState } from './types.ts';
 
 export interface FileChangesInput {
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   readonly facts: PlanFacts;
   /** Contents of the files from `pathsToRead`, by path. */
   readonly contents: ReadonlyMap<string, Buffer>;
@@ -25,13 +25,13 @@ export interface FileChangesInput {
 
 /** The changes of all files, sorted by path. */
 export function fileChanges(input: FileChangesInput): readonly FileChange[] {
-  const { bundle, facts } = input;
-  const written = bundle.files.flatMap((file) => {
+  const { fileSet, facts } = input;
+  const written = fileSet.files.flatMap((file) => {
     const now = facts.files.get(file.path);
     const change = writing(input, file, now);
     return change ? [change] : [];
   });
-  const removed = leftovers(bundle, facts).map((entry) => removing(input, entry));
+  const removed = leftovers(fileSet, facts).map((entry) => removing(input, entry));
   return [...written, ...removed, ...handedOver(facts, written)].sort((a, b) => (a.path < b.path ? -1 : 1));
 }
 
@@ -45,8 +45,8 @@ function handedOver({ shutOut }: PlanFacts, written: readonly FileChange[]): rea
 }
 
 /** Files of the current revision that still exist but are no longer desired. */
-export function leftovers(bundle: NodeFiles, facts: PlanFacts): readonly IndexEntry[] {
-  const wanted = new Set(bundle.files.map((file) => file.path));
+export function leftovers(fileSet: NodeFiles, facts: PlanFacts): readonly IndexEntry[] {
+  const wanted = new Set(fileSet.files.map((file) => file.path));
   return facts.index.filter(({ path }) => !wanted.has(path) && facts.files.has(path));
 }
 

@@ -51,7 +51,7 @@ export function makePlan({ cluster, situation, nodes, objects, unknown, ...input
     members,
     warnings,
     leader: mode === 'rolling' ? situation.etcd?.leader : undefined,
-    unwell: order.unwell,
+    unhealthy: order.unwell,
     expired: expiredIn(situation.nodes),
     objects,
     unknown,
@@ -70,7 +70,7 @@ export function emptyPlan(cluster: string): Plan {
     members: [],
     warnings: [],
     leader: undefined,
-    unwell: new Map(),
+    unhealthy: new Map(),
     expired: new Map(),
     objects: [],
     unknown: [],
@@ -86,35 +86,35 @@ interface NodePlanInput extends FileChangesInput {
  * The files whose contents the plan needs: changed public files, manifests and certificates that are removed, and unmanaged
  * manifests. None of them was secret when bootstrap installed it.
  */
-export function pathsToRead(bundle: NodeFiles, facts: PlanFacts): readonly string[] {
+export function pathsToRead(fileSet: NodeFiles, facts: PlanFacts): readonly string[] {
   const isFile = (path: string) => facts.files.get(path)?.type === 'file';
-  const changed = bundle.files.filter(
+  const changed = fileSet.files.filter(
     (file) => !file.sensitive && isFile(file.path) && facts.files.get(file.path)?.sha256 !== stateOf(file).sha256,
   );
-  const gone = leftovers(bundle, facts).filter(
+  const gone = leftovers(fileSet, facts).filter(
     ({ path }) => isFile(path) && (path.startsWith(`${MANIFESTS}/`) || path.endsWith('.crt')),
   );
-  return [...[...changed, ...gone].map(({ path }) => path), ...straysOf(bundle, facts)].sort();
+  return [...[...changed, ...gone].map(({ path }) => path), ...straysOf(fileSet, facts)].sort();
 }
 
 /** Compares the current state of a node with the desired one. */
 export function planNode(input: NodePlanInput): NodePlan {
-  const { bundle, facts, contents, expired } = input;
+  const { fileSet, facts, contents, expired } = input;
   const changes = fileChanges(input);
-  const strays = straysOf(bundle, facts);
+  const strays = straysOf(fileSet, facts);
   const { transaction } = facts;
   // a kubelet reads what was delivered at its start
-  const isOfOtherCa = isFromOtherCa(bundle, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
+  const isOfOtherCa = isFromOtherCa(fileSet, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
   return {
-    node: bundle.node,
-    digest: nodeFilesDigest(bundle),
-    observed: observedDigest(facts, bundle),
+    node: fileSet.node,
+    digest: nodeFilesDigest(fileSet),
+    observed: observedDigest(facts, fileSet),
     currentRevision: facts.current,
-    recorded: isRecorded(bundle, facts),
+    recorded: isRecorded(fileSet, facts),
     changes,
     drift: driftOf(facts),
     strays,
-    clashes: clashesOf(bundle, strays, contents),
+    clashes: clashesOf(fileSet, strays, contents),
     ...kubeletAction(facts, changes, [
       ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
       ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
@@ -133,10 +133,10 @@ export const STOPS_BEFORE: ReadonlyMap<string, { readonly other: string; readonl
 
 /** How the changes affect static pods, sorted by name. */
 function podChanges(
-  { bundle, contents, facts }: FileChangesInput,
+  { fileSet, contents, facts }: FileChangesInput,
   changes: readonly FileChange[],
 ): readonly PodChange[] {
-  const wanted = new Map(bundle.files.map((file) => [file.path, file]));
+  const wanted = new Map(fileSet.files.map((file) => [file.path, file]));
   const found = changes.flatMap((change): readonly (PodChange & { readonly path: string })[] => {
     const { path, effect } = change;
     if (path === facts.shutOut?.path) return [{ path, pod: 'etcd', kind: 'restart', why: ['it gets its data'] }];
@@ -160,7 +160,7 @@ function podChanges(
   // a manifest that was not read is unchanged
   const delay = shutdownDelay([
     ...fileTexts(paths, contents),
-    ...manifestsOf(bundle).filter(({ path }) => !paths.includes(path)),
+    ...manifestsOf(fileSet).filter(({ path }) => !paths.includes(path)),
   ]);
   const isDelayed = ({ pod, kind }: PodChange) => pod === 'kube-apiserver' && kind !== 'start' && delay > 0;
   return all
@@ -237,11 +237,11 @@ const VERB = { create: 'is new', change: 'changes', remove: 'goes' } as const;
 
 /** Unmanaged manifests that declare the same pod as a manifest of bootstrap, as far as their contents were read. */
 function clashesOf(
-  bundle: NodeFiles,
+  fileSet: NodeFiles,
   strays: readonly string[],
   contents: ReadonlyMap<string, Buffer>,
 ): readonly DuplicatePod[] {
-  const manifests = strays.length ? bundle.files.filter(({ effect }) => effect.kind === 'manifest') : [];
+  const manifests = strays.length ? fileSet.files.filter(({ effect }) => effect.kind === 'manifest') : [];
   return strays.flatMap((path) => {
     const pod = podIn(contents.get(path));
     const own = pod && manifests.find(({ content }) => podIn(content) === pod)?.path;

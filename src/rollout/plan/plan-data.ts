@@ -13,7 +13,7 @@ type Data = { readonly [key: string]: Json };
 
 /** A plan as data, for scripts and the plan file. Its keys are stable. It contains no secrets. */
 export function planData(plan: Plan) {
-  const { cluster, mode, quorum, leader, unwell, expired, nodes, workers, endpoints, objects } = plan;
+  const { cluster, mode, quorum, leader, unhealthy: unwell, expired, nodes, workers, endpoints, objects } = plan;
   return {
     ...{ forgets: {}, departs: [], packages: [], served: [] },
     ...Object.fromEntries(plan.parts.flatMap(({ data }) => Object.entries(data))),
@@ -43,9 +43,9 @@ export function planData(plan: Plan) {
     endpoints: endpointData(endpoints),
     objects: objects?.map(({ kind, object, fields }) => ({ kind, object, fields })) ?? null,
     unknown: plan.unknown,
-    notSeen: plan.unseen ?? [],
+    notSeen: plan.unchecked ?? [],
     warnings: plan.warnings,
-    leaves: plan.leaves?.from ?? null,
+    leaves: plan.emulationEnd?.from ?? null,
   };
 }
 

@@ -117,8 +117,8 @@ function differing(then: Entries, now: Entries): readonly string[] {
  * current revision and unfinished changes. Leaves out what changes by itself or does not matter: clock, uptime, disk space,
  * locks, kubelet state, older revisions and etcd data.
  */
-export function observedDigest(facts: PlanFacts, bundle: NodeFiles): string {
-  const relevant = new Set([...facts.index, ...bundle.files].map((file) => file.path));
+export function observedDigest(facts: PlanFacts, fileSet: NodeFiles): string {
+  const relevant = new Set([...facts.index, ...fileSet.files].map((file) => file.path));
   const files = [...facts.files]
     .filter(([path]) => relevant.has(path))
     .map(([path, file]) => ['file', path, file.type, file.sha256, file.mode, file.owner]);

@@ -41,13 +41,13 @@ export interface Plan {
   /** The node of the etcd leader, which is updated last. */
   readonly leader: string | undefined;
   /** Unhealthy nodes, which are updated first, with the reason. */
-  readonly unwell: ReadonlyMap<string, string>;
+  readonly unhealthy: ReadonlyMap<string, string>;
   /** Nodes with expired certificates, in any mode. */
   readonly expired: ReadonlyMap<string, Expired>;
   /** Why this stale cluster directory must not change anything. The rest of the plan still shows the differences. */
   readonly outdated: StaleDirectory | undefined;
   /** The plan ends the emulation of the previous minor version, after which a downgrade is impossible. */
-  readonly leaves?: EmulationEnd | undefined;
+  readonly emulationEnd?: EmulationEnd | undefined;
   /** Possible problems during the rollout, as sentences. */
   readonly warnings: readonly string[];
   /** Other changes, described by the tasks of `apply`. */
@@ -63,7 +63,7 @@ export interface Plan {
    * What could not be checked because the plan was made only from the API. Such a plan has no order and no quorum. Left out if
    * the machines were checked.
    */
-  readonly unseen?: readonly string[];
+  readonly unchecked?: readonly string[];
   /** What could not be checked although it decides whether the change is safe, as sentences. */
   readonly unknown: readonly string[];
 }
@@ -93,7 +93,7 @@ export interface MemberChange {
 
 export interface NodePlan {
   readonly node: string;
-  /** `bundleDigest` of the desired files. */
+  /** `nodeFilesDigest` of the desired files. */
   readonly digest: string;
   /** SHA-256 of the node's files, revisions and unfinished changes: see `observedDigest`. */
   readonly observed: string;

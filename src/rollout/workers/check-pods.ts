@@ -35,7 +35,7 @@ export interface WorkerPodsSeen {
 /**
  * Whether a node runs its new revision correctly, according to its kubelet and container runtime. Does not use the API.
  * @returns `pending`: failed checks, each line starts with the component's name. `signature` changes whenever a container is
- *   restarted. `unproven`: what could not be checked and is assumed to work
+ *   restarted. `unchecked`: what could not be checked and is assumed to work
  */
 export function checkWorkerPods(seen: WorkerPodsSeen) {
   const { kubelet, pods, stops, runtime } = seen;
@@ -55,7 +55,7 @@ export function checkWorkerPods(seen: WorkerPodsSeen) {
     signature: JSON.stringify(
       judged.map(({ verdict: { pod, restarts } }) => [pod?.uid, restarts, pod?.containers.map(({ id }) => id)]),
     ),
-    unproven: [
+    unchecked: [
       ...judged.flatMap(({ pod: { component }, verdict }) => {
         if (isBlind) return [`${component}: it has written a log, but could not be checked (${why})`];
         const containers = trusted(verdict, runtime).map(({ name }) => name);
@@ -135,7 +135,7 @@ export function workerChecks(
   node: ManagedNode,
   { settleMs, isPlaced, wasActive, lastHeard }: WorkerCheckOptions,
 ): NodeChecks {
-  const { agent, bundle } = node;
+  const { agent, fileSet } = node;
   // from the first `begin`: by the second one, pods may have been replaced
   let before: PodsBefore | undefined;
   let step: StepExpectations = { stops: [], changed: [], heartbeat: false };
@@ -156,23 +156,23 @@ export function workerChecks(
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };
     },
-    async isProven() {
+    async isReady() {
       const { changed, stops } = step;
       // first, before the new kubelet renews its Lease: the second time is ten seconds later
       const last = mustSpeak ? await lastHeard?.(node.name) : undefined;
       heard ??= last;
-      const kubelet = await kubeletProblem(node, kubeletHealthPort(bundle));
+      const kubelet = await kubeletProblem(node, kubeletHealthPort(fileSet));
       const runtime = concernsPods(step) ? await agent.runtimePods() : UNASKED;
       const verdict = checkWorkerPods({
         kubelet,
-        pods: desiredPods(bundle).filter(({ component }) => changed.includes(component)),
+        pods: desiredPods(fileSet).filter(({ component }) => changed.includes(component)),
         stops,
         runtime,
         runs: runtime.source === 'none' ? await agent.pods() : [],
         before: (isPlaced ? undefined : before) ?? NOTHING,
       });
       const { pending, hasFailed, signature } = verdict;
-      trusted = verdict.unproven;
+      trusted = verdict.unchecked;
       if (pending.length) {
         good = undefined;
         return { kind: hasFailed ? 'failed' : 'pending', pending };
@@ -190,8 +190,8 @@ export function workerChecks(
         pending: changed.length ? changed.map((pod) => `${pod}: runs; ${must}`) : [`kubelet: is healthy; ${must}`],
       };
     },
-    unproven: () => trusted,
-    async isBack() {
+    unchecked: () => trusted,
+    async isReadyAsBefore() {
       if (!wasActive) return { kind: 'good' };
       const kubelet = await kubeletProblem(node, await healthPortThere(node));
       const runtime = await agent.runtimePods();

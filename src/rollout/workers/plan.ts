@@ -49,7 +49,7 @@ export async function planWorker(
   const { facts, running } = seen;
   const plan = planNodeChanges(node, seen, now(), diff);
   const isAtWork = facts.kubelet.active === 'active';
-  const obstacles = isAtWork ? kubeletObstacles(running, runningWith(node.bundle), plan, alone) : [];
+  const obstacles = isAtWork ? kubeletObstacles(running, runningWith(node.fileSet), plan, alone) : [];
   return { ...seen, node, plan, kubeletObstacles: obstacles };
 }
 

@@ -15,8 +15,8 @@ import {
   isInProgress,
   rejectChangedNode,
   replacesExistingFiles,
-  revertStep,
   revisionChange,
+  rollBackStep,
   SETTLE_MS,
   type StepContext,
   stageStep,
@@ -28,7 +28,7 @@ import { atOnce, type MaxUnavailable, planWorker, type WorkerPlan, type WorkerPl
 
 /** What all steps on workers of one run share. */
 export interface WorkerContext extends WorkerPlanOptions, StepContext {
-  /** `proofSeconds` for a node without any revision, which must still pull all images. */
+  /** `readySeconds` for a node without any revision, which must still pull all images. */
   readonly bootSeconds: number;
   /** How many workers are updated in parallel after the first one is ready. */
   readonly maxUnavailable?: MaxUnavailable | undefined;
@@ -72,16 +72,16 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<N
   const { node, plan } = due;
   const staged = await stageStep(context, due, context.deliver);
   const hasBefore = await replacesExistingFiles(staged, 'file');
-  const [proofSeconds, confirmSeconds] = hasBefore
-    ? [context.proofSeconds, context.confirmSeconds]
+  const [readySeconds, confirmSeconds] = hasBefore
+    ? [context.readySeconds, context.confirmSeconds]
     : [context.bootSeconds, 0];
-  const settleMs = Math.min(context.settleMs ?? SETTLE_MS, (proofSeconds * 1000) / 4);
+  const settleMs = Math.min(context.settleMs ?? SETTLE_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
   const complaints = (pending: readonly string[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
-  return revisionChange({ ...context, proofSeconds, confirmSeconds }, all, { ...staged, hasBefore });
+  return revisionChange({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore });
 }
 
 /** Settles an unfinished revision that is no longer desired. @returns what remains to be done; undefined if nothing does */
@@ -98,12 +98,13 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
   const changed = planned.plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
   await checks.begin({ stops: [], changed, heartbeat: planned.plan.kubelet !== 'none' });
-  await revertStep(node, 'a different revision is desired');
+  await rollBackStep(node, 'a different revision is desired');
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
   // it now has the desired files, and no later step checks them
   const well =
-    facts.kubelet.active !== 'active' || (await isHealthyAfterRollback({ isBack: checks.isProven }, context.signal));
+    facts.kubelet.active !== 'active' ||
+    (await isHealthyAfterRollback({ isReadyAsBefore: checks.isReady }, context.signal));
   context.onEvent({ kind: 'reverted', node: node.name, well });
   if (!well) throw new BootstrapError('failed', unhealthyAfterRollback(node.name, context.signal));
   const { current: revision } = fresh.facts;
@@ -117,7 +118,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
  * @throws BootstrapError `refused` if the node cannot connect to the new endpoint
  */
 async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
-  const wanted = node.bundle.files.find(({ path }) => path === KUBELET_KUBECONFIG);
+  const wanted = node.fileSet.files.find(({ path }) => path === KUBELET_KUBECONFIG);
   if (!wanted || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
   const now = serverIn((await node.agent.read([KUBELET_KUBECONFIG])).get(KUBELET_KUBECONFIG)?.toString() ?? '');
   const next = serverIn(wanted.content.toString());
@@ -135,7 +136,7 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
  * no container log, and there may be no API that reports them.
  */
 async function whyNotRunning(node: WorkerNode, pending: readonly string[]): Promise<string> {
-  const blamed = desiredPods(node.bundle).filter(({ component }) =>
+  const blamed = desiredPods(node.fileSet).filter(({ component }) =>
     pending.some((line) => line.startsWith(`${component}:`)),
   );
   if (!blamed.length) return '';

@@ -27,7 +27,7 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { describeFault } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { requirePodNetworkCheck } from './pod-network.ts';
+import { schedulePodNetworkCheck } from './pod-network.ts';
 import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Undefined if no control-plane node is chosen: then no API objects change. */
@@ -67,7 +67,7 @@ async function planObjects(input: TaskInput, desired: ClusterObjects): Promise<P
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {
       await deliver(context, input, { objects: first, nodes: [] });
-      await requirePodNetworkCheck(await readyApi(connections), retryFor(scaled(60), context.signal));
+      await schedulePodNetworkCheck(await readyApi(connections), retryFor(scaled(60), context.signal));
     }
     await deliver(context, input, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
   };
@@ -166,7 +166,7 @@ export const addons: Task = async (input) => {
     when: areObjectsDue,
     run: async ({ run, results, times }) =>
       results.objects.push(
-        ...(await deliverAddons(run, await readyApi(connections), files, objects, times.proofSeconds)),
+        ...(await deliverAddons(run, await readyApi(connections), files, objects, times.readySeconds)),
       ),
   };
 };

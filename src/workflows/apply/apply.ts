@@ -92,13 +92,13 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
     const options = { onKey, dryRun: frozen, ...known };
     if (kept) await rejectNewKeys(space, loaded, options);
     const rendered = await renderClusterDirectory(space, loaded, options);
-    if (frozen) requireSaved(rendered);
+    if (frozen) rejectUnsaved(rendered);
     showRendered(rendered);
     return rendered;
   };
   const rendered = await run.step('rendering the cluster directory', () => render());
   const check: ApplyRequest['check'] = (plan, final) =>
-    kept ? rejectOutdatedPlan(kept, plan, planDigest(loaded, final.bundles)) : request.check?.(plan, final);
+    kept ? rejectOutdatedPlan(kept, plan, planDigest(loaded, final.fileSets)) : request.check?.(plan, final);
   const machines = machinesFor(cluster, chosen);
   return withChange(run, { space, cluster, rendered, needed, machines }, async (connections, change) => {
     const desired = await desiredState(run, request, { rendered, connections }, render);
@@ -167,7 +167,7 @@ const MOST_FILES = 12;
  * For `--frozen`: without these files, the next run could not manage the cluster any more.
  * @throws BootstrapError `refused` if files in `pki/` are missing or out of date
  */
-function requireSaved({ unsaved }: RenderedDirectory): void {
+function rejectUnsaved({ unsaved }: RenderedDirectory): void {
   if (!unsaved.length) return;
   const more = unsaved.length > MOST_FILES ? [`and ${unsaved.length - MOST_FILES} more`] : [];
   const files = [...unsaved.slice(0, MOST_FILES), ...more];

@@ -3,7 +3,7 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, hasKubeVip, holdsAddress } from '../../config/cluster.ts';
 import { findApiClients, type ObservedClients } from '../../health/endpoints/clients.ts';
-import { endpointFailure, hasClientsToMove, requireReachableEndpoint } from '../../health/endpoints/reach.ts';
+import { endpointFailure, hasClientsToMove, rejectUnreachableEndpoint } from '../../health/endpoints/reach.ts';
 import {
   dropEndpoint,
   type EndpointReport,
@@ -40,7 +40,7 @@ export const newEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, co
         run: () => {
           const seconds = holdsAddress(cluster) ? ADDRESS_SECONDS : undefined;
           const { nodeClients } = connections;
-          return requireReachableEndpoint(apiPlace(cluster), nodeClients, rendered.identities, signal, seconds);
+          return rejectUnreachableEndpoint(apiPlace(cluster), nodeClients, rendered.identities, signal, seconds);
         },
       }
     : undefined;
@@ -107,7 +107,7 @@ export async function resolveFromNodes(
   const nodes = frozen ? [...connections.controlPlane, ...connections.workers] : [];
   const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
   const rendered = certificates.length ? await again({ certificates }) : input.rendered;
-  const known = { ...input, rendered, connections: withDesiredFiles(connections, rendered.bundles) };
+  const known = { ...input, rendered, connections: withDesiredFiles(connections, rendered.fileSets) };
   return resolveEndpoints(run, known, (endpoints) => again({ endpoints, certificates }));
 }
 
@@ -144,14 +144,14 @@ export function resolveEndpoints(
     const found = endpointsFound(known, seen, wantedNames(connections), now);
     const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await again(settled);
-    const changed = withDesiredFiles(connections, fresh.bundles);
+    const changed = withDesiredFiles(connections, fresh.fileSets);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
     return { rendered: fresh, connections: changed, endpoints };
   });
 }
 
 const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonly string[]> =>
-  new Map(controlPlane.map(({ name, bundle }) => [name, runningWith(bundle).reachable.names]));
+  new Map(controlPlane.map(({ name, fileSet }) => [name, runningWith(fileSet).reachable.names]));
 
 /** Undefined if the API does not show them. Callers that need them report the reason. */
 async function clientsOf(

@@ -130,8 +130,8 @@ const silentRuntime = ({ name, node }: ManagedNode, problem: string): string =>
   `${name}: the container runtime does not respond at ${node.kubelet.criSocket}: ${problem}`;
 
 /** The images of pods that will start. */
-function startingImages({ node: { bundle }, plan }: ChangingNode): readonly string[] {
+function startingImages({ node: { fileSet }, plan }: ChangingNode): readonly string[] {
   const starting = new Set(plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod])));
-  const manifests = bundle.files.filter(({ effect }) => effect.kind === 'manifest' && starting.has(effect.pod));
+  const manifests = fileSet.files.filter(({ effect }) => effect.kind === 'manifest' && starting.has(effect.pod));
   return [...new Set(manifests.flatMap(({ content }) => imagesIn(readManifest(content))))];
 }

@@ -44,18 +44,18 @@ export async function withoutEarlyChecks(
 ): Promise<DesiredState> {
   const { connections, rendered } = resolved;
   const begins =
-    cluster.checksKubelets && connections.controlPlane.some(({ bundle }) => checksKubelets(runningWith(bundle)));
+    cluster.checksKubelets && connections.controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet)));
   const running = begins ? await Promise.all(connections.controlPlane.map(({ agent }) => runningOn(agent))) : [];
   const isNew = running.some(({ processes }) => processes.has('kube-apiserver')) && !running.some(checksKubelets);
   const uncertified = isNew
     ? await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal)
     : new Map();
   if (!uncertified.size) return resolved;
-  const { bundles } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
+  const { fileSets } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
   return {
     ...resolved,
-    rendered: { ...rendered, bundles },
-    connections: withDesiredFiles(connections, bundles),
+    rendered: { ...rendered, fileSets },
+    connections: withDesiredFiles(connections, fileSets),
     unverified: { uncertified, later: resolved },
   };
 }
@@ -88,7 +88,7 @@ export async function findMissingServingCertificates(
     const place = kubeletPlace(node);
     let why: string | undefined = 'it has no address';
     for (const way of connections.waysTo(nameOf(node), place)) {
-      const refusal = await refusalOf(way, ca, place, signal);
+      const refusal = await tlsProblem(way, ca, place, signal);
       why = refusal?.seen;
       if (!refusal?.isAway) break;
     }
@@ -103,7 +103,7 @@ function kubeletPlace(node: Node): HostPort {
   return { host, port: node.status?.daemonEndpoints?.kubeletEndpoint?.Port || PORTS.kubelet };
 }
 
-async function refusalOf(way: () => Promise<Reach>, ca: string, { host }: HostPort, signal: AbortSignal) {
+async function tlsProblem(way: () => Promise<Reach>, ca: string, { host }: HostPort, signal: AbortSignal) {
   try {
     const http = openHttp({ what: 'the kubelet', reach: await way(), tls: { server: { ca, identity: host } } });
     // any response is enough: this request is not authenticated

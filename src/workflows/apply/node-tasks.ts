@@ -64,7 +64,7 @@ export const snapshotIntoVolume: Task = (input) => {
 };
 
 /** Copies the rendered files to the node as its next revision. */
-const stage = ({ agent, bundle, digest }: ManagedNode): Promise<number> => agent.stage(bundle, digest, thisUser());
+const stage = ({ agent, fileSet, digest }: ManagedNode): Promise<number> => agent.stage(fileSet, digest, thisUser());
 
 /** Updates the control-plane nodes and the etcd members. @param own what differs from `apply` */
 export function controlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
@@ -108,7 +108,7 @@ async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
     diff: await loadUnifiedDiff(),
     now: Date.now,
     deliver: stage,
-    livingApi: () => findRunningApi(cluster, rendered.identities),
+    findRunningApi: () => findRunningApi(cluster, rendered.identities),
     workers: cluster.workers.map(({ name }) => name),
     served: [...controlPlane, ...workers].map(({ name }) => name).filter((name) => chosen.has(name)),
     retired,

@@ -7,7 +7,7 @@ import { type RenderedDirectory, renderClusterDirectory } from '../../operation/
 import type { FailureReport } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
-import { balancerRefusals, networkRefusals } from '../../rollout/changes/network.ts';
+import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import { applyObjects, keptWarning } from '../../rollout/objects/apply-objects.ts';
@@ -64,8 +64,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
     const record = await beginApiChange(api, { space, rendered });
     rejectAll([
-      ...(await networkRefusals(api, cluster.networking)),
-      ...(cluster.loadBalancer.type === 'local' ? await balancerRefusals(api, []) : []),
+      ...(await networkRejections(api, cluster.networking)),
+      ...(cluster.loadBalancer.type === 'local' ? await balancerRejections(api, []) : []),
     ]);
     const wanted = objectsOf(loaded, { identities, trust });
     const addons = loaded.addons();

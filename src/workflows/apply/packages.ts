@@ -234,7 +234,7 @@ async function upgradePackages(
   const steps = ready.map(({ node, change }) => {
     const isOwn = connections.controlPlane.some(({ name }) => name === node.name);
     const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
-    const upgrade = { node, change, checks, force, seconds: times.proofSeconds, connections };
+    const upgrade = { node, change, checks, force, seconds: times.readySeconds, connections };
     // a kubelet of another minor version restarts all static pods, because their hashes change
     const role = isOwn ? { ...fleet, context, stopsEtcd: change.programs.length > 0 } : undefined;
     const begin = async () => packageChange(run, upgrade);
@@ -282,7 +282,7 @@ async function heldBack(api: ApiClient, due: readonly Machine[]): Promise<Readon
 }
 
 interface NodeUpgrade extends Machine {
-  readonly checks: Pick<NodeChecks, 'begin' | 'isProven' | 'watch'>;
+  readonly checks: Pick<NodeChecks, 'begin' | 'isReady' | 'watch'>;
   readonly force: boolean;
   readonly seconds: number;
   readonly connections: Connections;
@@ -342,12 +342,12 @@ function packageChange(run: Run, upgrade: NodeUpgrade): NodeChange {
 }
 
 /** The checks around a change of a program. */
-function programAction({ node: { agent, bundle }, checks, seconds }: NodeUpgrade, change?: ProgramChange): Action {
-  const isOwn = (path: string) => bundle.files.some((file) => file.path === path);
+function programAction({ node: { agent, fileSet }, checks, seconds }: NodeUpgrade, change?: ProgramChange): Action {
+  const isOwn = (path: string) => fileSet.files.some((file) => file.path === path);
   return {
     without: { agent, manifests: change && replacesPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [] },
     before: () => checks.begin({ stops: [], changed: [], heartbeat: change?.program === 'kubelet' }),
-    isReady: checks.isProven,
+    isReady: checks.isReady,
     watch: checks.watch,
     seconds,
   };

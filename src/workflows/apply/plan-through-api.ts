@@ -17,8 +17,8 @@ import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { encryptionFlag } from '../../rollout/changes/etcd.ts';
-import { networkRefusals } from '../../rollout/changes/network.ts';
-import { processRefusals, rejectAll } from '../../rollout/changes/reject-changes.ts';
+import { networkRejections } from '../../rollout/changes/network.ts';
+import { processRejections, rejectAll } from '../../rollout/changes/reject-changes.ts';
 import type { ProcessChange } from '../../rollout/changes/rejection.ts';
 import { runningBy, runningWith } from '../../rollout/changes/running.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
@@ -35,12 +35,12 @@ import { listRemovedNodes, removalPart } from './removed-nodes.ts';
 export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen: ReadonlySet<string> }): Promise<Plan> {
   const { space, loaded, chosen } = input;
   const { cluster } = loaded;
-  return withReader(run, input, (site) =>
+  return withReader(run, input, (context) =>
     run.step('comparing the cluster with the cluster file', async () => {
-      const { api, bundles, outdated, trust } = site;
+      const { api, fileSets, outdated, trust } = context;
       const diff = await loadUnifiedDiff();
-      const reissued = certificateChanges(input, site);
-      const nodesSeen = bundles.map((bundle) => lookAtNode(bundle, site));
+      const reissued = certificateChanges(input, context);
+      const nodesSeen = fileSets.map((fileSet) => nodeFromApi(fileSet, context));
       const plans = nodesSeen
         .filter(({ wanted }) => chosen.has(wanted.node))
         .map((seen) => planSeen(seen, reissued, diff));
@@ -48,13 +48,13 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
       const onHidden = (object: string) => void hidden.push(object);
       // without `pki/generations`, the directory cannot contain the cluster's record
       const desired = trust.generations.length
-        ? objectsOf(loaded, site)
-        : clusterObjects(cluster, site.identities, loaded.context);
+        ? objectsOf(loaded, context)
+        : clusterObjects(cluster, context.identities, loaded.context);
       rejectBuiltinObjects(loaded.addons(), desired.objects);
       // missing in git if keys are not encrypted
       const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
-      const leaves = outdated ? undefined : await rejectChanges(cluster, nodesSeen, chosen, site);
-      const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, site);
+      const leaves = outdated ? undefined : await rejectChanges(cluster, nodesSeen, chosen, context);
+      const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, context);
       const removed = await listRemovedNodes(api, former);
       const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
       return {
@@ -69,8 +69,8 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
           ...(hasKubeVip(cluster) ? [] : await formerRights(api)),
         ],
         unseen: [
-          ...site.unseen,
-          `${NO_POD}${bundles.some(({ node }) => site.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
+          ...context.unseen,
+          `${NO_POD}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
           ...(knowsFormer ? [] : ['which workers would be removed: only a directory with pki/ lists previous workers']),
           ...(cluster.packages ? ['versions of kubelets and container runtimes'] : []),
           ...(cluster.encryption.length ? ['with which keys Secrets and other objects are encrypted'] : []),
@@ -93,15 +93,15 @@ const NO_POD = 'files that no control-plane pod shows, such as kubelet configura
 
 type Reissued = ReadonlyMap<string, FileChange['certificates']>;
 
-type SeenNode = ReturnType<typeof lookAtNode>;
+type SeenNode = ReturnType<typeof nodeFromApi>;
 
-function lookAtNode(bundle: NodeFiles, site: ReaderContext) {
-  const { contact, contents: manifests, health } = nodeThroughApi(site.view, bundle);
+function nodeFromApi(fileSet: NodeFiles, context: ReaderContext) {
+  const { contact, contents: manifests, health } = nodeThroughApi(context.view, fileSet);
   const isKnown = contact.kind === 'api' && contact.isKnown;
-  const wanted = keepingFirstFlags(bundle, manifests.get(ETCD_MANIFEST));
+  const wanted = keepingFirstFlags(fileSet, manifests.get(ETCD_MANIFEST));
   const isReady = health['kube-apiserver']?.ok === true;
   // `isKnown`: the API has a Node with this name; `files`: the current ones, as far as they are known
-  return { wanted, isKnown, files: isKnown ? filesSeen(wanted, manifests, site) : [], isReady };
+  return { wanted, isKnown, files: isKnown ? filesSeen(wanted, manifests, context) : [], isReady };
 }
 
 /**
@@ -119,7 +119,7 @@ async function rejectChanges(
     const etcd = now.processes.get('etcd');
     if (!now.processes.size) return [];
     const etcdData = etcd ? [etcdDataDir(etcd)] : [];
-    return [{ node: wanted.node, now, wanted: runningWith(wanted), etcdData, isReturn: false, isReady }];
+    return [{ node: wanted.node, now, wanted: runningWith(wanted), etcdData, isRollback: false, isReady }];
   });
   const names = new Set(there.map(({ node }) => node));
   const change: ProcessChange = {
@@ -135,16 +135,16 @@ async function rejectChanges(
   // `apply` would keep the emulation, which is a different change
   if (!leaves)
     rejectAll([
-      ...(await processRefusals(change)),
+      ...(await processRejections(change)),
       ...encryptionFlag(change),
-      ...(await networkRefusals(api, cluster.networking)),
+      ...(await networkRejections(api, cluster.networking)),
     ]);
   return leaves;
 }
 
 function planSeen({ wanted, isKnown, files }: SeenNode, reissued: Reissued, diff: UnifiedDiff): NodePlan {
   const contents = new Map(files.map(({ path, content }) => [path, content]));
-  const plan = planNode({ bundle: wanted, facts: factsOf(files, isKnown), contents, now: Date.now(), diff });
+  const plan = planNode({ fileSet: wanted, facts: factsOf(files, isKnown), contents, now: Date.now(), diff });
   const certificates = wanted.files.flatMap((file): readonly FileChange[] => {
     const change = isKnown && file.content.length ? reissued.get(file.content.toString()) : undefined;
     if (!change) return [];

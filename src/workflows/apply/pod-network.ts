@@ -21,7 +21,7 @@ const GIVE_UP_SECONDS = scaled(120);
 const PENDING = 'pod-network';
 
 /** Makes every `apply` check the pod network, until the check has passed. */
-export async function requirePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
+export async function schedulePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
   await annotateRecord(api, PENDING, 'pending', retry);
 }
 

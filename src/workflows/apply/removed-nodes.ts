@@ -70,7 +70,7 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
   const { signal } = run;
   const api = await readyApi(connections);
   for (const node of nodes) {
-    const unended = await drain(run, api, node, { seconds: times.proofSeconds, force });
+    const unended = await drain(run, api, node, { seconds: times.readySeconds, force });
     if (unended.length) run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
   }
   for (const member of controlPlane?.members.leaving ?? []) await removeMember(context, input, member);

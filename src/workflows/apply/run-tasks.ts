@@ -54,7 +54,7 @@ export async function runTasks(
     },
     gate: times.gate,
     gateSeconds: GATE_SECONDS,
-    proofSeconds: plan.mode === 'rolling' ? times.proofSeconds : times.bootSeconds,
+    readySeconds: plan.mode === 'rolling' ? times.readySeconds : times.bootSeconds,
     confirmSeconds: times.confirmSeconds,
     runMore: async (next, more) => {
       const { space, loaded, chosen, show } = request;

@@ -30,14 +30,14 @@ interface LiveLook extends Pick<CertificateInventory, 'plans' | 'placement'> {
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
 export async function inspectCertificates(run: Run, look: LiveLook): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
   const { space, cluster, context, identities, nodes: names } = look;
-  const { bundles } = renderCluster(cluster, identities, context);
+  const { fileSets } = renderCluster(cluster, identities, context);
   const digests = new Map(
-    bundles.map(({ node, files }) => [
+    fileSets.map(({ node, files }) => [
       node,
       new Map(files.filter(({ path }) => path.endsWith('.conf')).map(({ path, content }) => [path, sha256(content)])),
     ]),
   );
-  const rendered = { bundles, identities };
+  const rendered = { fileSets, identities };
   const input = { space, cluster, rendered, machines: new Set(names) };
   const nodes = await withConnections(run, input, ({ controlPlane, workers, nodeClients, unreachable }) =>
     readNodes(names, { reached: [...controlPlane, ...workers], unreachable, signal: run.signal }, (node) =>
@@ -53,15 +53,15 @@ export function inspectThroughApi(
   input: ReaderInput,
   names: readonly string[],
 ): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
-  return withReader(run, input, async ({ place, view, bundles }) => {
+  return withReader(run, input, async ({ place, view, fileSets }) => {
     const controlPlane = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     const shown = await servedThroughApi(place, controlPlane, run.signal);
-    const nodes = bundles
+    const nodes = fileSets
       .filter(({ node }) => names.includes(node))
-      .map((bundle) => ({
-        ...nodeThroughApi(view, bundle),
+      .map((fileSet) => ({
+        ...nodeThroughApi(view, fileSet),
         served: shown.flatMap(({ node, certificate }) =>
-          node === bundle.node ? [{ server: 'kube-apiserver' as const, port: place.port, certificate }] : [],
+          node === fileSet.node ? [{ server: 'kube-apiserver' as const, port: place.port, certificate }] : [],
         ),
       }));
     return { nodes, digests: new Map() };

@@ -89,12 +89,12 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
     const deployed = new Set([...chosen].filter((name) => !pending.has(name)));
     if (!deployed.size) throw notDeployed();
     const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
-    const bundles = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
-      const bundle = (await renewedFiles(node)) ?? node.bundle;
-      if (!hasSameFiles(bundle, node.bundle)) pending.add(node.name);
-      return bundle;
+    const fileSets = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
+      const fileSet = (await renewedFiles(node)) ?? node.fileSet;
+      if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
+      return fileSet;
     });
-    const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, bundles) };
+    const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
     const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
     return { ...applied, renewed, pending: [...pending].sort() };
   });

@@ -61,9 +61,9 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
   return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, { record }) => {
     const nodes = connections.controlPlane;
     // even if an earlier run has removed the manifests
-    await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.bundle))));
+    await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
-    const living = await livingRevision(connections);
+    const living = await currentRevision(connections);
     const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
     if (from) run.note(`resuming the restore of ${from.time}`);
     else await prepare(run, request, connections, { snapshot, living });
@@ -225,7 +225,7 @@ async function memberOn({ name, agent }: ManagedNode): Promise<OwnMember> {
 }
 
 /** The current revision of etcd; undefined if no member responds. */
-async function livingRevision({ nodeClients }: Connections): Promise<number | undefined> {
+async function currentRevision({ nodeClients }: Connections): Promise<number | undefined> {
   const answers = await Promise.allSettled(
     [...nodeClients.values()].map(async (client) => endpointStatus(await client.etcdClient())),
   );
@@ -278,7 +278,7 @@ const START_SECONDS = scaled(300);
 async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
   await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide', COMPONENT_MANIFESTS)));
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
-  const delay = Math.max(...nodes.map(({ bundle }) => shutdownDelay(manifestsOf(bundle))));
+  const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));
   await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
 }
 

@@ -52,7 +52,7 @@ export async function sealSnapshots(
     const target = file.replace(/\.age$/, '') + (recipients ? SEALED : '');
     try {
       if (only === 'others' && target === file && isAgeFile(file) === Boolean(recipients)) continue;
-      if (target !== file && existsSync(target)) await refuseDifferent(file, target);
+      if (target !== file && existsSync(target)) await rejectDifferent(file, target);
       else {
         const digest = await streamFileAtomic(target, 0o600, (write) =>
           encrypting(write, recipients, (take) => digestOf(file, take)),
@@ -71,7 +71,7 @@ export async function sealSnapshots(
   return { written, failed };
 
   /** An interrupted run may have left both files, which are then identical. If they differ, one of them may be damaged. */
-  async function refuseDifferent(file: string, target: string): Promise<void> {
+  async function rejectDifferent(file: string, target: string): Promise<void> {
     if ((await digestOf(file)) === (await digestOf(target))) return;
     throw new BootstrapError('refused', `${show(file)} and ${show(target)} are two different snapshots`, {
       hint: 'remove the damaged one: it may be incomplete',

@@ -97,7 +97,7 @@ const KUBELET_FLAGS = '/var/lib/kubelet/kubeadm-flags.env';
 /** The files of the nodes, with those that only kubeadm needs. */
 export function kubeadmFiles(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
-  { bundles, identities: pki }: { readonly bundles: readonly NodeFiles[]; readonly identities: Pki },
+  { fileSets, identities: pki }: { readonly fileSets: readonly NodeFiles[]; readonly identities: Pki },
 ): readonly NodeFiles[] {
   const secret = (path: string, text: string): NodeFile => ({
     path,
@@ -107,8 +107,8 @@ export function kubeadmFiles(
     sensitive: true,
     effect: { kind: 'none' },
   });
-  return bundles.map((bundle) => {
-    const { node, files, directories } = bundle;
+  return fileSets.map((fileSet) => {
+    const { node, files, directories } = fileSet;
     const { criSocket } = allNodes(cluster).find(({ name }) => name === node)?.kubelet ?? {};
     const flags = secret(KUBELET_FLAGS, `KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=${criSocket}"\n`);
     if (!cluster.controlPlaneNodes.some(({ name }) => name === node)) {

@@ -7,7 +7,7 @@ import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type Disruption, disruptNode, type NodeChange } from '../../rollout/disrupt-node.ts';
-import { requireNode, uncordonNode } from '../../rollout/drain.ts';
+import { rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drain } from '../apply/removed-nodes.ts';
 
 export interface MaintenanceRequest {
@@ -33,7 +33,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
   const { nodes, seconds, force } = request;
   return withMaintenance(run, request, [], async ({ connections, record, disrupt }) => {
     const api = await readyApi(connections);
-    for (const node of nodes) await requireNode(api, node, run.signal);
+    for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
     const unended: string[] = [];
     const drainOne = async (node: string): Promise<NodeChange> => {
       unended.push(...(await drain(run, api, node, { seconds, force })));
@@ -51,7 +51,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
 export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force' | 'seconds'>): Promise<void> {
   return withApi(run, request, async (api) => {
     const record = await beginApiChange(api, request);
-    for (const node of request.nodes) await requireNode(api, node, run.signal);
+    for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
     await record(async () => {
       for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
     });
@@ -80,7 +80,7 @@ export function withMaintenance<T>(
   return withChange(run, { ...input, locks: dryRun ? NO_LOCKS : locks }, async (connections, { record }) => {
     const { controlPlane, observer } = connections;
     const { signal, onEvent } = run;
-    const times = { gateSeconds: GATE_SECONDS, proofSeconds: seconds, confirmSeconds: 0 };
+    const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
     const context: ApplyContext = { observer, signal, onEvent, ...times };
     const role = { context, controlPlane, nodes: names, stopsEtcd: true };
     const disrupt: Maintenance['disrupt'] = (node, begin, isAllowed) =>

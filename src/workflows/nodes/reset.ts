@@ -37,7 +37,7 @@ export interface FoundOnNode extends InstalledFiles {
 export interface ResetRequest {
   readonly space: Workspace;
   readonly cluster: Cluster;
-  readonly rendered: Pick<RenderedDirectory, 'bundles' | 'identities' | 'trust'>;
+  readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities' | 'trust'>;
   /** Current or removed nodes of the cluster (`resetTarget`). */
   readonly targets: readonly ClusterNode[];
   /** The whole cluster is removed, so it needs no node. */
@@ -76,7 +76,10 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
   const input = {
     space,
     cluster: { ...cluster, workers: [...cluster.workers, ...former] },
-    rendered: { ...rendered, bundles: [...rendered.bundles, ...former.map(({ name }) => makeNodeFiles(name, [], []))] },
+    rendered: {
+      ...rendered,
+      fileSets: [...rendered.fileSets, ...former.map(({ name }) => makeNodeFiles(name, [], []))],
+    },
     needed: request.skipUnreachable ? new Set<string>() : names,
     machines: new Set([...cluster.controlPlaneNodes.map((node) => node.name), ...names]),
     // a lock would leave a file on a machine that has nothing to remove
@@ -118,8 +121,8 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
   });
 }
 
-const dataDirOf = ({ bundle, node }: ManagedNode): string | undefined =>
-  bundle.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
+const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
+  fileSet.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
 
 /** @returns undefined if there is nothing to remove. @throws BootstrapError `refused` */
 async function inspect(
@@ -226,16 +229,16 @@ function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
 async function endPods(run: Run, agent: NodeAgent, { files }: InstalledFiles): Promise<void> {
   const manifests = await agent.read(files.filter((path) => path.startsWith(`${MANIFESTS}/`)));
   const found = [...manifests].map(([path, content]) => foundFile(path, content, manifestEffect(podOfFile(path))));
-  const bundle = makeNodeFiles(agent.node, [], found);
+  const fileSet = makeNodeFiles(agent.node, [], found);
   const isActive = (await agent.kubelet()) === 'active';
   await agent.reset('pods');
   if (!isActive) return;
   const look = async () => {
     const runtime = await agent.runtimePods();
-    const left = desiredPods(bundle).filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));
+    const left = desiredPods(fileSet).filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));
     return checkResult(left.map(({ component }) => component));
   };
   const onPending = (pending: readonly string[]) => run.waiting(`${agent.node}: stopping ${pending.join(', ')}`);
-  const seconds = STOP_SECONDS + shutdownDelay(manifestsOf(bundle));
+  const seconds = STOP_SECONDS + shutdownDelay(manifestsOf(fileSet));
   await waitFor(look, { seconds, pauseMs: 500, signal: run.signal, onPending });
 }

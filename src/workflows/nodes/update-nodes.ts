@@ -207,17 +207,17 @@ async function healthChecks(
   mustRestart: boolean,
 ): Promise<() => Promise<CheckResult>> {
   const { observer, controlPlane } = connections;
-  const { name, agent, bundle } = node;
+  const { name, agent, fileSet } = node;
   const wasActive = before.kubelet.active === 'active';
   const onWorker = workerChecks(node, { settleMs: 0, isPlaced: false, wasActive, lastHeard: undefined });
   const isControlPlane = controlPlane.includes(node);
-  const pods = desiredPods(bundle).map(({ component }) => component);
+  const pods = desiredPods(fileSet).map(({ component }) => component);
   if (!isControlPlane) await onWorker.begin({ stops: [], changed: pods, heartbeat: false });
   return async () => {
     const { bootId } = await agent.facts(factsRequest(node));
     if (mustRestart && bootId === before.bootId) return checkResult(['the machine has not restarted yet']);
     // new checks each time: every pod restarts once, which is not a crash
-    const seen = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isBack();
+    const seen = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isReadyAsBefore();
     if (seen.kind !== 'good') return { kind: 'pending', pending: seen.pending };
     const api = await readyApi(connections);
     const object = await readObject(api, PATHS.nodes.named(name.toLowerCase()), `the node ${name}`, retryFor(5));

@@ -39,7 +39,7 @@ export async function beginRotation(
   const journal = readJournal(store);
   rejectOtherRotation(journal, settings.subjects, rollback);
   rejectUnsupportedRotation(loaded.cluster, settings.subjects, journal !== undefined);
-  if (rollback) return requireReversible(journal);
+  if (rollback) return rejectIrreversible(journal);
   return journal && !isOutdated(journal, loaded.cluster) ? journal : prepareJournal(run);
 }
 
@@ -86,7 +86,7 @@ async function prepareJournal(run: RotationRun): Promise<Journal> {
 }
 
 /** @throws BootstrapError if no rotation can be rolled back */
-function requireReversible(journal: Journal | undefined): Journal {
+function rejectIrreversible(journal: Journal | undefined): Journal {
   if (!journal) throw new BootstrapError('usage', 'no rotation is in progress: there is nothing to roll back');
   if (!canRollBack(journal)) {
     const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';

@@ -231,8 +231,8 @@ function latestSample(metrics: string, moments: RegExp, having = '') {
 async function findPendingServers({ connections, run, journal }: RotationContext, checkKms: Missing) {
   const { version } = run.loaded.cluster;
   const left = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
-  const pending = connections.controlPlane.map(async ({ name, bundle }) => {
-    const file = bundle.files.find(({ path }) => path === ENCRYPTION_CONFIG);
+  const pending = connections.controlPlane.map(async ({ name, fileSet }) => {
+    const file = fileSet.files.find(({ path }) => path === ENCRYPTION_CONFIG);
     if (!file) return [];
     if (version.minor < REPORTS_HASH_SINCE_MINOR && left > 0)
       return [`${name}: its API server reloads the file automatically; ${left} s left`];
@@ -296,7 +296,7 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     const path = `${base}/${namespace && `namespaces/${namespace}/`}${name}/${encodeURIComponent(nameOf(object))}`;
     const [contentType, query] = ['application/merge-patch+json', { fieldManager: 'bootstrap' }];
     const request = { contentType, query, body: { metadata: { resourceVersion } } };
-    const retry = retryFor(run.settings.times.proofSeconds, signal);
+    const retry = retryFor(run.settings.times.readySeconds, signal);
     const answer = await requestWithRetry(api, 'PATCH', path, request, retry);
     // 404: it was deleted; 409: another client has updated it, which also rewrites it
     if (!isSuccess(answer) && answer.status !== 404 && answer.status !== 409)

@@ -90,7 +90,7 @@ export async function resolveFindings(
     const names = workloads.map(({ namespace, name }) => `${namespace}/${name}`);
     run.note(`restarting ${count(workloads.length, 'workload')}: ${names.join(', ')}`);
     const { unready } = await restartWorkloads(await readyApi(connections), workloads, {
-      seconds: settings.times.proofSeconds,
+      seconds: settings.times.readySeconds,
       signal,
       since,
       onPending: ([first = '']) => run.waiting(first),

@@ -41,7 +41,7 @@ export function otherChanges(nodes: readonly string[]): BootstrapError {
 async function filesOf(node: ManagedNode, subjects: readonly Subject[]): Promise<Record<'now' | 'next', NodeFiles>> {
   const now = await currentFiles(node);
   if (!now) throw otherChanges([node.name]);
-  return { now, next: rotatedFiles(now, node.bundle, subjects, userPaths(node)) };
+  return { now, next: rotatedFiles(now, node.fileSet, subjects, userPaths(node)) };
 }
 
 /**
@@ -67,7 +67,7 @@ export async function withPhaseFiles(
 }
 
 /** @throws BootstrapError `refused` if control-plane nodes no longer have the CAs and keys of the current phase, for example after a rollback */
-export async function requirePhaseFiles({ controlPlane }: Connections, { subjects }: Journal): Promise<void> {
+export async function rejectOtherPhase({ controlPlane }: Connections, { subjects }: Journal): Promise<void> {
   const differing = await Promise.all(
     controlPlane.map(async (node) => {
       const { now, next } = await filesOf(node, subjects);

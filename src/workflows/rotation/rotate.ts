@@ -22,7 +22,7 @@ import { withoutNodeName } from '../../util/wait.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
-import { requirePhaseFiles, settingsDigest } from './phase-files.ts';
+import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
 
 export interface Outcome {
@@ -54,7 +54,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
     const outcome = await withControlPlane(run, rendered, workers, async (connections) => {
       const context = { run, journal, rendered, connections };
       await checkCluster(context);
-      if (isFirst && wasPlaced) await requirePhaseFiles(connections, journal);
+      if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
       return enterNextPhase({ ...context, journal: await completePhase(context) });
     });
     if (outcome.pause !== undefined) return outcome;
@@ -81,7 +81,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   const isUndone = isRollback(journal) && phase === 'prepare';
   const text = isUndone ? 'only the old one is trusted again' : phaseText(phase, journal.subjects);
   if (nextAction(journal) === 'place') {
-    run.onEvent({ kind: 'phase', phase, text, isProven: false });
+    run.onEvent({ kind: 'phase', phase, text, isVerified: false });
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markPlaced(journal, new Date()));
   } else await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
@@ -89,7 +89,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   for (const step of stepsOf(journal, phase).verify) await step({ ...context, journal });
   journal = await writeJournal(run.store, markVerified(journal, new Date()));
   journal = await updateWorkers({ ...context, journal });
-  run.onEvent({ kind: 'phase', phase, text, isProven: true });
+  run.onEvent({ kind: 'phase', phase, text, isVerified: true });
   return journal;
 }
 

@@ -21,7 +21,7 @@ export async function awaitPhaseChecks(
 ): Promise<void> {
   const onPending = ([first = '', ...more]: readonly string[]) =>
     run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
-  const pending = await wait({ seconds: run.settings.times.proofSeconds, signal: run.signal, onPending });
+  const pending = await wait({ seconds: run.settings.times.readySeconds, signal: run.signal, onPending });
   run.waiting('');
   if (!pending.length) return;
   const message = ['the control-plane nodes have the files of this phase, but checks still fail:', ...pending];

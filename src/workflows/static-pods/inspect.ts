@@ -29,21 +29,24 @@ export interface PodsContext {
   readonly nodes: readonly string[];
 }
 
-export function podsSite(
+export function podsContext(
   space: Workspace,
   cluster: Cluster,
   rendered: RenderedDirectory,
   chosen: ReadonlySet<string>,
 ): PodsContext {
-  const declared = declaredPods(cluster, rendered.bundles, rendered.served);
+  const declared = declaredPods(cluster, rendered.fileSets, rendered.served);
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
-  return { space, cluster, rendered, wanted: { declared, manifests: manifestsOf(rendered.bundles) }, nodes };
+  return { space, cluster, rendered, wanted: { declared, manifests: manifestsOf(rendered.fileSets) }, nodes };
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
-export function lookAround(run: Run, { space, cluster, rendered, wanted, nodes }: PodsContext): Promise<ObservedPods> {
+export function observeStaticPods(
+  run: Run,
+  { space, cluster, rendered, wanted, nodes }: PodsContext,
+): Promise<ObservedPods> {
   const published = readPublished(space.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
@@ -62,9 +65,9 @@ async function apiOf(connections: Connections, cluster: Cluster): Promise<Observ
 }
 
 /** Node → path → pod. */
-function manifestsOf(bundles: readonly NodeFiles[]): DesiredPods['manifests'] {
+function manifestsOf(fileSets: readonly NodeFiles[]): DesiredPods['manifests'] {
   return new Map(
-    bundles.map(({ node, files }) => [
+    fileSets.map(({ node, files }) => [
       node,
       new Map(files.flatMap(({ path, effect }) => (effect.kind === 'manifest' ? [[path, effect.pod] as const] : []))),
     ]),
@@ -124,11 +127,11 @@ export interface PodLogs {
 const POLL_MS = 1000;
 
 /** Reads the logs of a static pod on its nodes, without the API. @returns whether any of the nodes was reachable */
-export function readPodLogs(run: Run, site: PodsContext, request: PodLogsRequest): Promise<boolean> {
-  const { space, cluster, rendered, wanted, nodes } = site;
+export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequest): Promise<boolean> {
+  const { space, cluster, rendered, wanted, nodes } = context;
   const { name, follow, show, isNodeChosen, ...read } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
-  const machines = new Set(isNodeChosen ? nodes : nodesOf(site, name));
+  const machines = new Set(isNodeChosen ? nodes : nodesOf(context, name));
   return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
     const { controlPlane, workers, unreachable } = connections;
     for (const [node, error] of unreachable) run.warn(`${node} cannot be reached: ${withoutNodeName(node, error)}`);

@@ -8,7 +8,7 @@ import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, Transport } from '../../../src/machines/transport.ts';
 import { inPlacingOrder, revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { packFiles, unpackFiles } from '../../../src/util/tar.ts';
-import { bundle, facts, file, MANIFESTS, manifest, PACKAGE, thrown } from '../../support/node-box.ts';
+import { facts, file, MANIFESTS, manifest, nodeFiles, PACKAGE, thrown } from '../../support/node-box.ts';
 
 /** A node with the same response to every call. */
 function answering(outcome: Partial<Omit<CommandResult, 'stdout'>> & { stdout?: string }) {
@@ -46,7 +46,9 @@ describe('the response of a node', () => {
         /^cp1: invalid output of `facts` on the node/,
       );
     expect((await thrown(answering({ stdout: 'no tar' }).agent.read(['/etc/hosts']))).message).toContain('`read`');
-    expect((await thrown(answering({ stdout: 'no number' }).agent.stage(bundle([]), 'd', 'ann'))).code).toBe('failed');
+    expect((await thrown(answering({ stdout: 'no number' }).agent.stage(nodeFiles([]), 'd', 'ann'))).code).toBe(
+      'failed',
+    );
   });
 
   test('contains numeric owners if the node has no names for them', () => {
@@ -98,7 +100,7 @@ describe('the input for a node', () => {
   test.each(['etc/relative', '/', '/etc/../x', '/etc//x', '/etc/x/', '/etc/./x', '/etc/a\tb', '/etc/a\nb'])(
     'cannot contain the path %j',
     (path) => {
-      expect(() => revisionIndex(bundle([file(path, 'x')]), Buffer.from(''))).toThrow(/is not a valid file path/);
+      expect(() => revisionIndex(nodeFiles([file(path, 'x')]), Buffer.from(''))).toThrow(/is not a valid file path/);
     },
   );
 

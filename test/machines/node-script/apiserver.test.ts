@@ -3,13 +3,13 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
-import { apply, bundle, MANIFESTS, makeBox, manifest, program, put } from '../../support/node-box.ts';
+import { apply, MANIFESTS, makeBox, manifest, nodeFiles, program, put } from '../../support/node-box.ts';
 
 const PODS = ['etcd', 'kube-apiserver', 'kube-scheduler', 'kube-vip'];
 const ALL = PODS.map((pod) => `${pod}.yaml`);
 
 const revision = (changed = '') =>
-  bundle(
+  nodeFiles(
     PODS.map((pod) =>
       manifest(pod, `metadata:\n  name: ${pod}\n  namespace: kube-system\nspec:\n  new: ${pod === changed}\n`),
     ),

@@ -2,7 +2,7 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { replay } from '../../recorded/recorded.ts';
-import { apply, bundle, facts, file, makeBox, program } from '../../support/node-box.ts';
+import { apply, facts, file, makeBox, nodeFiles, program } from '../../support/node-box.ts';
 
 const TIMER = '/etc/systemd/system/bootstrap-backup.timer';
 const FOLDER = '/var/backups/etcd';
@@ -93,11 +93,11 @@ test('the timer exists as long as its files; snapshots are kept', async () => {
   const { box, backup, kept } = nodeWithEtcd();
   const told = () => box.systemctl().filter((line) => /backup|^daemon-reload/.test(line));
   const other = file('/etc/kubernetes/x', 'x');
-  await apply(box.agent(), bundle([other, file(TIMER, '[Timer]\nOnCalendar=daily\n')]));
+  await apply(box.agent(), nodeFiles([other, file(TIMER, '[Timer]\nOnCalendar=daily\n')]));
   expect(told().slice(-2)).toEqual(['daemon-reload', 'restart --no-block bootstrap-backup.timer']);
   expect((await facts(box.agent())).backup).toEqual({ taken: undefined, bytes: 0, due: DUE, problem: '' });
   await backup();
-  await apply(box.agent(), bundle([other]));
+  await apply(box.agent(), nodeFiles([other]));
   expect(told()).toEqual(['stop bootstrap-backup.timer bootstrap-backup.service', 'daemon-reload']);
   expect((await facts(box.agent())).backup).toBeUndefined();
   expect(kept()).toHaveLength(1);

@@ -7,12 +7,12 @@ import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import {
   apply,
   type Box,
-  bundle,
   facts,
   file,
   makeBox,
   manifest,
   NODE_SCRIPT,
+  nodeFiles,
   put,
   thrown,
   tree,
@@ -24,7 +24,7 @@ const WHO = 'bootstrap apply by ann@desk (process 1)';
 
 /** A bundle with a file of `kib` KiB. */
 const sample = (word: string, kib = 1) =>
-  bundle([
+  nodeFiles([
     file('/etc/kubernetes/pki/ca.key', `key ${word}\n`, { mode: 0o600 }),
     file('/etc/kubernetes/large', `${word}\n`.padEnd(kib * 1024, '.')),
     manifest('etcd', `etcd ${word}\n`),
@@ -153,7 +153,7 @@ describe('without permissions', () => {
     try {
       box.write('/etc/kubernetes/secret/file', 'x', 0o600);
       own(box.root);
-      const wanted = bundle([file('/etc/kubernetes/secret/file', 'y')], []);
+      const wanted = nodeFiles([file('/etc/kubernetes/secret/file', 'y')], []);
       chmodSync(box.at('/etc/kubernetes/secret'), 0);
       const agent = box.agent();
       expect((await thrown(facts(agent, wanted))).message).toContain('Permission denied');

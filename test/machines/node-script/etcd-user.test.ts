@@ -9,7 +9,17 @@ import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { RunOptions } from '../../../src/machines/transport.ts';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { showUnit } from '../../recorded/recorded.ts';
-import { apply, bundle, file, makeBox, manifest, NODE_SCRIPT, program, put, thrown } from '../../support/node-box.ts';
+import {
+  apply,
+  file,
+  makeBox,
+  manifest,
+  NODE_SCRIPT,
+  nodeFiles,
+  program,
+  put,
+  thrown,
+} from '../../support/node-box.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 
 const DATA = '/var/lib/etcd';
@@ -26,7 +36,7 @@ function node(user: number, name = 'etcd', rights = ''): NodeFiles {
   const context = user ? `    securityContext:\n      runAsGroup: ${user}\n      runAsUser: ${user}\n` : rights;
   const text = `metadata:\n  name: etcd\nspec:\n  containers:\n  - command:\n    - --data-dir=${DATA}\n${context}`;
   const owner = user ? `${user}:${user}` : 'root:root';
-  return bundle(
+  return nodeFiles(
     [
       manifest('etcd', text),
       manifest('kube-apiserver', `metadata:\n  name: kube-apiserver\n  annotations: {etcd: "${user}"}\n`),

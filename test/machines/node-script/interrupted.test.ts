@@ -8,13 +8,13 @@ import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-fi
 import {
   apply,
   type Box,
-  bundle,
   copyBox,
   facts,
   file,
   MANIFESTS,
   makeBox,
   manifest,
+  nodeFiles,
   put,
   tree,
   wholly,
@@ -25,7 +25,7 @@ import { stateOf } from './state-of.ts';
 // @module-tag slow: 80 s
 /** Small bundles that differ in all types of changes. */
 const sample = (word: 'one' | 'two'): NodeFiles =>
-  bundle(
+  nodeFiles(
     [
       file('/etc/kubernetes/pki/ca.crt', `certificate ${word}\n`),
       file('/etc/kubernetes/pki/ca.key', `key ${word}\n`, { mode: 0o600 }),

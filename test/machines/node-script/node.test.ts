@@ -22,7 +22,6 @@ import { showUnit } from '../../recorded/recorded.ts';
 import {
   apply,
   type Box,
-  bundle,
   copyBox,
   facts,
   file,
@@ -30,6 +29,7 @@ import {
   makeBox,
   manifest,
   NODE_SCRIPT,
+  nodeFiles,
   program,
   put,
   sample,
@@ -217,7 +217,7 @@ const onNodeWith = (shell: string) => () => {
     const ETCD = `${MANIFESTS}/etcd.yaml`;
     const pod = (word: string) =>
       `apiVersion: v1\nkind: Pod\nmetadata:\n  name: etcd\n  namespace: kube-system\nspec:\n  nodeName: ${word}\n`;
-    const of = (word: string) => bundle([manifest('etcd', pod(word))]);
+    const of = (word: string) => nodeFiles([manifest('etcd', pod(word))]);
 
     /** A node with a running pod, and others with similar names. */
     const running = async () => {
@@ -326,7 +326,7 @@ const onNodeWith = (shell: string) => () => {
       const agent = box.agent();
       const own = { [IDENTITY]: "600 the kubelet's own\n" };
       // as an earlier version installed it: created if missing, and never changed again
-      const old = bundle([...sample('one').files, file(IDENTITY, 'delivered\n', { mode: 0o600 })]);
+      const old = nodeFiles([...sample('one').files, file(IDENTITY, 'delivered\n', { mode: 0o600 })]);
       await agent.lock(WHO);
       const number = await agent.stage(old, nodeFilesDigest(old), 'ann@desk');
       const index = box.state(`revisions/${number}/index`);
@@ -435,7 +435,7 @@ const onNodeWith = (shell: string) => () => {
     const box = newBox();
     const agent = box.agent();
     const paths = ['/opt/a *', "/opt/it's", '/opt/back\\slash', '/opt/$(touch x)', '/opt/-rf', '/opt/ü', '/opt/.x '];
-    const odd = (word: string) => bundle(paths.map((path) => file(path, `${path} ${word}\n`)));
+    const odd = (word: string) => nodeFiles(paths.map((path) => file(path, `${path} ${word}\n`)));
     await apply(agent, odd('one'));
     const two = odd('two');
     await apply(agent, two);
@@ -481,7 +481,7 @@ const onNodeWith = (shell: string) => () => {
     const before = tree(box);
     const modes = box.mode('/etc/kubernetes/pki');
     await agent.lock(WHO);
-    const two = bundle(
+    const two = nodeFiles(
       [...sample('two').files, file('/etc/link.conf', 'no link\n')],
       [
         { path: MANIFESTS, mode: 0o700, owner: 'root:root' },
@@ -592,7 +592,7 @@ const onNodeWith = (shell: string) => () => {
     { timeout: 180_000 },
     async () => {
       const [before, after] = ['1', '2'].map((word) =>
-        bundle([manifest('etcd', `- --data-dir=/var/lib/etcd\n- --v=${word}\n`), manifest('kube-apiserver', word)]),
+        nodeFiles([manifest('etcd', `- --data-dir=/var/lib/etcd\n- --v=${word}\n`), manifest('kube-apiserver', word)]),
       );
       if (!before || !after) throw new Error('no bundles');
       for (const [state, confirmSeconds] of [
@@ -625,7 +625,7 @@ const onNodeWith = (shell: string) => () => {
   testOnce('a reboot with the etcd disk mounted again starts etcd again', async () => {
     const box = newBox();
     const etcd = manifest('etcd', '- --data-dir=/var/lib/etcd\n');
-    await apply(box.agent(), bundle([etcd]));
+    await apply(box.agent(), nodeFiles([etcd]));
     expect((await box.own('recover')).stderr).toBe('etcd is not started: its data is missing');
     expect((await box.own('recover')).stderr).toBe('etcd is not started: its data is missing');
     expect(readdirSync(box.at(MANIFESTS))).toEqual([]);
@@ -642,7 +642,7 @@ const onNodeWith = (shell: string) => () => {
     const box = newBox();
     const agent = box.agent();
     const [before, joining] = ['1', '2'].map((word) =>
-      bundle([manifest('etcd', `- --data-dir=/var/lib/etcd\n- --v=${word}\n`)]),
+      nodeFiles([manifest('etcd', `- --data-dir=/var/lib/etcd\n- --v=${word}\n`)]),
     );
     if (!before || !joining) throw new Error('no bundles');
     await apply(agent, before);
@@ -711,7 +711,7 @@ const onNodeWith = (shell: string) => () => {
 
   testOnce('five revisions are kept, always including the current one', async () => {
     const { box, agent } = await withOne();
-    const manifests = (n: number) => bundle([manifest('etcd', `${n}\n`)]);
+    const manifests = (n: number) => nodeFiles([manifest('etcd', `${n}\n`)]);
     for (let n = 2; n <= 7; n++) await apply(agent, manifests(n));
     expect((await facts(agent)).revisions.map(({ number }) => number)).toEqual([3, 4, 5, 6, 7]);
     await agent.lock(WHO);
@@ -724,7 +724,7 @@ const onNodeWith = (shell: string) => () => {
 
   testOnce('revisions that were never committed cannot be rolled back to, and do not replace others', async () => {
     const { box, agent } = await withOne();
-    const manifests = (n: number) => bundle([manifest('etcd', `${n}\n`)]);
+    const manifests = (n: number) => nodeFiles([manifest('etcd', `${n}\n`)]);
     const numbers = async () => (await facts(agent)).revisions.map(({ number }) => number);
     await agent.lock(WHO);
     for (let n = 2; n <= 7; n++) await agent.stage(manifests(n), nodeFilesDigest(manifests(n)), 'ann@desk');
@@ -743,7 +743,7 @@ const onNodeWith = (shell: string) => () => {
     await put(agent, sample('two'), 'none', 0);
     await agent.commit(2, 'unproven');
     expect((await facts(agent)).current).toBe(2);
-    await apply(agent, bundle([manifest('etcd', '3')]));
+    await apply(agent, nodeFiles([manifest('etcd', '3')]));
     const { revisions } = await facts(agent);
     expect(revisions.map(({ number, takenBack = false }) => [number, takenBack])).toEqual([
       [1, false],

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { apply, bundle, MANIFESTS, makeBox, manifest, program } from '../../support/node-box.ts';
+import { apply, MANIFESTS, makeBox, manifest, nodeFiles, program } from '../../support/node-box.ts';
 
 const UID = '0123456789abcdef';
 
@@ -13,7 +13,7 @@ async function nodeWithApiServer() {
   onTestFinished(() => box.remove());
   await apply(
     box.agent(),
-    bundle([manifest('kube-apiserver', 'metadata:\n  name: kube-apiserver\n  namespace: kube-system\n')]),
+    nodeFiles([manifest('kube-apiserver', 'metadata:\n  name: kube-apiserver\n  namespace: kube-system\n')]),
   );
   const path = join(box.dir, 'kube-apiserver');
   copyFileSync('/usr/bin/sleep', path);

@@ -5,12 +5,12 @@ import type { Holder } from '../../../src/machines/open-agent.ts';
 import {
   apply,
   type Box,
-  bundle,
   copyBox,
   file,
   MANIFESTS,
   makeBox,
   manifest,
+  nodeFiles,
   put,
   sample,
   tree,
@@ -27,7 +27,7 @@ const OTHERS = {
   '/var/lib/kubelet/plugins/x': 'x\n',
 };
 
-const wanted = bundle([
+const wanted = nodeFiles([
   ...sample('one').files.filter(({ path }) => path !== `${MANIFESTS}/etcd.yaml`),
   manifest('etcd', '    - --data-dir=/var/lib/etcd\n  volumes:\n    - hostPath:\n        path: /srv/log\n'),
   file('/etc/systemd/system/backup.timer', '[Timer]\n'),

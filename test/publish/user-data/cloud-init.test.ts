@@ -31,21 +31,21 @@ runcmd:
 const OWN_SCRIPT = '#!/bin/sh\necho "theirs ran before: $(ls -d /etc/kubernetes 2>&1)"\nexit 1\n';
 
 let cluster: Cluster;
-let bundle: NodeFiles;
+let fileSet: NodeFiles;
 beforeAll(async () => {
   const made = await realCluster(SINGLE);
-  const [first] = made.bundles;
+  const [first] = made.fileSets;
   if (!first) throw new Error('no bundle');
-  [cluster, bundle] = [made.cluster, first];
+  [cluster, fileSet] = [made.cluster, first];
 });
 
 /** The user-data of the only control-plane node. */
 async function userData(
   wish: Partial<UserDataSettings> = {},
-  of: Awaited<ReturnType<typeof realCluster>> = { cluster, bundles: [bundle] },
+  of: Awaited<ReturnType<typeof realCluster>> = { cluster, fileSets: [fileSet] },
 ): Promise<UserData> {
   const [node] = of.cluster.controlPlaneNodes;
-  const [first] = of.bundles;
+  const [first] = of.fileSets;
   if (!node || !first) throw new Error('no node');
   const all: UserDataSettings = {
     ...{ format: 'cloud-config', provider: 'nocloud', compress: 'gzip', secrets: { kind: 'inline' }, own: undefined },
@@ -159,13 +159,13 @@ function placed(machine: CloudMachine): Readonly<Record<string, string>> {
 }
 
 function expectMaster(machine: CloudMachine): void {
-  expect(placed(machine)).toEqual(filesOf(bundle));
-  for (const { path, mode } of bundle.directories)
+  expect(placed(machine)).toEqual(filesOf(fileSet));
+  for (const { path, mode } of fileSet.directories)
     expect(lstatSync(join(machine.dir, path)).mode & 0o7777, path).toBe(mode);
-  for (const { path } of bundle.files)
+  for (const { path } of fileSet.files)
     expect(lstatSync(join(machine.dir, path)), path).toMatchObject({ uid: 0, gid: 0 });
   expect(machine.tree('/var/lib/bootstrap/revisions/1')['/var/lib/bootstrap/revisions/1/index']).toBe(
-    `file 600 ${revisionIndex(bundle)}`,
+    `file 600 ${revisionIndex(fileSet)}`,
   );
   expect(machine.has('etc/bootstrap')).toBe(false);
   expect(machine.has('var/lib/cloud/scripts/per-boot/bootstrap')).toBe(false);
@@ -182,14 +182,14 @@ function readableByOthers(machine: CloudMachine): readonly (readonly [string, st
 
 /** Parts of the secrets, in each form in which they may be stored. */
 function traces(): readonly string[] {
-  const keys = bundle.files.filter(({ sensitive }) => sensitive).map(({ content }) => content.toString('latin1'));
+  const keys = fileSet.files.filter(({ sensitive }) => sensitive).map(({ content }) => content.toString('latin1'));
   const lines = keys.flatMap((text) =>
     text
       .split('\n')
       .filter((line) => /^[A-Za-z0-9+/]{60,}/.test(line))
       .slice(0, 1),
   );
-  return [...lines, packPayload(bundle).content.toString('base64').slice(1000, 1060)];
+  return [...lines, packPayload(fileSet).content.toString('base64').slice(1000, 1060)];
 }
 
 /** The directory must be inaccessible for other users before the first secret is written to it. */
@@ -320,7 +320,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
     expect(errors).toEqual([]);
     expect(output).toContain('bootstrap: the kubelet waits for the secrets: run `bootstrap apply`\n');
     expect(systemctl).toEqual(['stop kubelet.service', 'disable kubelet.service']);
-    expect(placed(machine)).toEqual(filesOf(withoutSecrets(bundle)));
+    expect(placed(machine)).toEqual(filesOf(withoutSecrets(fileSet)));
     expect(machine.has('etc/bootstrap')).toBe(false);
     const everything = readdirSync(machine.dir, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())

@@ -39,12 +39,12 @@ function file(path: string, mode: number, text: string, effect: FileEffect = { k
 }
 
 /** A machine in a local directory, whose user-data contains a URL to download its files. */
-export function fetchBox(bundle: NodeFiles, url: string, sealed: Sealed = sealedOf(bundle)) {
+export function fetchBox(fileSet: NodeFiles, url: string, sealed: Sealed = sealedOf(fileSet)) {
   const boot = scratchBoot();
   const bin = join(boot.beside, 'bin');
   const calls = join(boot.beside, 'calls');
   mkdirSync(bin);
-  const files = bootFiles(machineOf(bundle, { hostname: undefined }), { kind: 'fetch', url, sealed });
+  const files = bootFiles(machineOf(fileSet, { hostname: undefined }), { kind: 'fetch', url, sealed });
   boot.deliver(files);
   // like cloud-init: a link in this directory is executed at the next boot
   mkdirSync(boot.at('/var/lib/cloud/scripts/per-boot'), { recursive: true });
@@ -118,8 +118,8 @@ exec "\${0##*/}" "$@"
 
 export type FetchBox = ReturnType<typeof fetchBox>;
 
-export function sealedOf(bundle: NodeFiles): Sealed {
-  return seal(packPayload(bundle).content);
+export function sealedOf(fileSet: NodeFiles): Sealed {
+  return seal(packPayload(fileSet).content);
 }
 
 /** A CA and its certificate for loopback addresses; `later`: one that is not valid yet. */

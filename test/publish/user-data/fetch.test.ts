@@ -52,17 +52,17 @@ async function server(answer: Answer, tls?: ServerOptions, host?: string): Promi
 }
 
 /** A machine that downloads this file from this server. */
-function box(origin: string, bundle = FEW, fetched = sealed): FetchBox {
+function box(origin: string, fileSet = FEW, fetched = sealed): FetchBox {
   const url = urlFor(`${origin}/boot/{file}?X-Amz-Signature=${SIGNATURE}`, 'cp1', sealedName('cp1', fetched));
-  const made = fetchBox(bundle, url, fetched);
+  const made = fetchBox(fileSet, url, fetched);
   stops.push(() => made.remove());
   return made;
 }
 
-function expectInPlace(made: FetchBox, { status, stderr }: Tried, bundle = FEW): void {
+function expectInPlace(made: FetchBox, { status, stderr }: Tried, fileSet = FEW): void {
   expect(stderr).toMatch(/^bootstrap: all files are installed, the kubelet is starting$/m);
   expect(status).toBe(0);
-  expect(made.tree()).toMatchObject(filesOf(bundle));
+  expect(made.tree()).toMatchObject(filesOf(fileSet));
   expect(made.has('/etc/bootstrap')).toBe(false);
   expect(made.systemctl().at(-1)).toBe('restart --no-block kubelet.service');
   expectDiscreet(stderr);
@@ -95,9 +95,9 @@ async function expectUntouched(made: FetchBox, said: RegExp, env: NodeJS.Process
 
 /** The bundle that `bootstrap` renders for a control-plane node. */
 async function real(): Promise<NodeFiles> {
-  const [bundle] = await realBundles(SINGLE);
-  if (!bundle) throw new Error('no bundle');
-  return bundle;
+  const [fileSet] = await realBundles(SINGLE);
+  if (!fileSet) throw new Error('no bundle');
+  return fileSet;
 }
 
 const SHELLS = [['dash'], ['bash', '--posix'], ['busybox', 'sh']] as const;
@@ -106,11 +106,11 @@ for (const shell of SHELLS) {
   test.runIf(hasTools && needTool(shell[0]))(
     `in ${shell.join(' ')} a machine fetches its files byte for byte, mode for mode`,
     async () => {
-      const bundle = await real();
-      const fetched = sealedOf(bundle);
+      const fileSet = await real();
+      const fetched = sealedOf(fileSet);
       const source = await server(whole(fetched.content), certificates.current);
-      const made = box(source.origin, bundle, fetched);
-      expectInPlace(made, await made.run(trusting, shell), bundle);
+      const made = box(source.origin, fileSet, fetched);
+      expectInPlace(made, await made.run(trusting, shell), fileSet);
       expect(source.requests).toEqual([`/boot/${sealedName('cp1', fetched)}?X-Amz-Signature=${SIGNATURE}`]);
       expect(made.has('/var/lib/cloud/scripts/per-boot/bootstrap')).toBe(false);
     },

@@ -43,15 +43,17 @@ beforeAll(async () => {
     made(SPECS.ha, 'ECDSA-P256'),
   ]);
   // generating keys for three control-plane nodes takes too long: one of them uses those of the single one
-  const others = new Map(rsa.bundle.files.filter(({ path }) => !/\.yaml$/.test(path)).map((file) => [file.path, file]));
-  const files = ha.bundle.files.map((file) => others.get(file.path) ?? file);
+  const others = new Map(
+    rsa.fileSet.files.filter(({ path }) => !/\.yaml$/.test(path)).map((file) => [file.path, file]),
+  );
+  const files = ha.fileSet.files.map((file) => others.get(file.path) ?? file);
   machines.set('single, ECDSA', single).set('single, RSA', rsa).set('ha, ECDSA', ha);
-  machines.set('ha, RSA', machineOf(makeNodeFiles('cp1', ha.bundle.directories, files)));
+  machines.set('ha, RSA', machineOf(makeNodeFiles('cp1', ha.fileSet.directories, files)));
   // as with spec.leastPrivilege: Ignition cannot write units with this mode
-  const secretive = single.bundle.files.map((file) =>
+  const secretive = single.fileSet.files.map((file) =>
     /kubelet\.service/.test(file.path) ? { ...file, mode: 0o600 } : file,
   );
-  machines.set('secret units', machineOf(makeNodeFiles('cp1', single.bundle.directories, secretive)));
+  machines.set('secret units', machineOf(makeNodeFiles('cp1', single.fileSet.directories, secretive)));
 });
 
 class Key extends Secret {}
@@ -63,7 +65,7 @@ const SECRETS: Readonly<Record<Secrets['kind'], Secrets>> = {
 };
 
 function config(of: Machine, kind: Secrets['kind'] = 'inline', { compress = false, packed = false } = {}): Buffer {
-  const payload = packPayload(kind === 'none' ? withoutSecrets(of.bundle) : of.bundle);
+  const payload = packPayload(kind === 'none' ? withoutSecrets(of.fileSet) : of.fileSet);
   return ignitionConfig({ machine: of, secrets: SECRETS[kind], scripts: SCRIPTS, payload, compress, packed });
 }
 
@@ -142,7 +144,7 @@ describe('a machine that was set up by Ignition', () => {
   test.for(['fetch', 'packed'])('%s: has the first-boot script and a unit that runs it, but no kubelet yet', (how) => {
     const kind = how === 'fetch' ? 'fetch' : 'inline';
     const { root, enabled } = boot(config(machine(), kind, { packed: true }));
-    const files = firstBootFiles(machine(), SECRETS[kind], packPayload(machine().bundle), SCRIPTS);
+    const files = firstBootFiles(machine(), SECRETS[kind], packPayload(machine().fileSet), SCRIPTS);
     expect(without(treeOf(root), '/etc')).toEqual({});
     expect(treeOf(root)['/etc/bootstrap']).toBe('dir 700');
     expect(treeOf(root, '/etc/bootstrap')).toEqual(
@@ -180,11 +182,11 @@ describe('a machine that was set up by Ignition', () => {
 
   test('keeps the name from the cloud or the user if no other is required', () => {
     expect(treeOf(boot(config({ ...machine(), hostname: undefined })).root)).not.toHaveProperty('/etc/hostname');
-    const { bundle } = machine();
-    const [some] = bundle.files;
+    const { fileSet } = machine();
+    const [some] = fileSet.files;
     if (!some) throw new Error('an empty bundle');
     const own = { ...some, path: '/etc/hostname', content: Buffer.from('cp1.example.com\n'), mode: 0o644 };
-    const named = machineOf(makeNodeFiles('cp1', bundle.directories, [...bundle.files, own]));
+    const named = machineOf(makeNodeFiles('cp1', fileSet.directories, [...fileSet.files, own]));
     expect(treeOf(boot(config(named)).root)['/etc/hostname']).toBe('file 644 cp1.example.com\n');
   });
 
@@ -221,7 +223,7 @@ describe('a machine that was set up by Ignition', () => {
 });
 
 test('without secrets a config contains none; with secrets to download, only the key', () => {
-  const hidden = secretsIn(machine().bundle);
+  const hidden = secretsIn(machine().fileSet);
   expect(hidden.length).toBeGreaterThan(20);
   const shown = (kind: Secrets['kind']): string => {
     const { storage, systemd } = effectiveConfig(config(machine(), kind));
@@ -241,7 +243,7 @@ test('a copy directly follows its original, so that it compresses to almost noth
   const of = machine();
   const { storage } = effectiveConfig(config(of));
   const paths = storage.files.map(({ path }) => path);
-  for (const { path } of of.bundle.files) {
+  for (const { path } of of.fileSet.files) {
     if (paths.includes(path))
       expect(paths[paths.indexOf(path) + 1]).toBe(`/var/lib/bootstrap/revisions/1/files${path}`);
   }

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, afterEach, describe, expect, test } from 'vitest';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
-import { bundle, file, MANIFESTS, manifest } from '../../support/node-box.ts';
+import { file, MANIFESTS, manifest, nodeFiles } from '../../support/node-box.ts';
 import { leftOut, NO_MOUNT } from '../../support/tools.ts';
 import {
   bootFiles,
@@ -15,7 +15,7 @@ import {
   scratchBoot,
 } from '../../support/user-data-machine.ts';
 
-const SMALL = bundle([
+const SMALL = nodeFiles([
   file('/etc/kubernetes/pki/ca.crt', 'certificate\n'),
   file('/etc/kubernetes/pki/ca.key', 'key\n', { mode: 0o600 }),
   file('/var/lib/kubelet/config.yaml', 'kubelet\n'.padEnd(20_000, '.'), { kind: 'kubelet' }),

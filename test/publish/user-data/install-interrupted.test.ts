@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
-import { bundle, file, MANIFESTS, manifest, program } from '../../support/node-box.ts';
+import { file, MANIFESTS, manifest, nodeFiles, program } from '../../support/node-box.ts';
 import { seededRandom } from '../../support/random.ts';
 import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from '../../support/user-data-machine.ts';
 
@@ -34,7 +34,7 @@ const PROGRAMS = [
 ];
 
 const PEM = `-----BEGIN PRIVATE KEY-----\n${Buffer.alloc(90, 7).toString('base64').replace(/.{64}/, '$&\n')}\n-----END PRIVATE KEY-----\n`;
-const SMALL = bundle([
+const SMALL = nodeFiles([
   file('/etc/kubernetes/pki/ca.crt', 'certificate\n'),
   { ...file('/etc/kubernetes/pki/ca.key', PEM, { mode: 0o600 }), sensitive: true },
   manifest('etcd', 'etcd\n'),

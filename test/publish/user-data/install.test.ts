@@ -9,7 +9,7 @@ import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
 import { planNode } from '../../../src/rollout/plan/make-plan.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import { fakeContainerd } from '../../support/containerd.ts';
-import { apply, bundle, facts, file, MANIFESTS, makeBox, manifest, put, sample } from '../../support/node-box.ts';
+import { apply, facts, file, MANIFESTS, makeBox, manifest, nodeFiles, put, sample } from '../../support/node-box.ts';
 import {
   bootFiles,
   filesOf,
@@ -30,7 +30,7 @@ const SECRET = 'hunter2-key-material';
 const UNIT = '/etc/systemd/system/kubelet.service';
 
 /** Small files of every kind. */
-const SMALL = bundle([
+const SMALL = nodeFiles([
   file('/etc/kubernetes/pki/ca.crt', 'certificate\n'),
   { ...file('/etc/kubernetes/pki/ca.key', `${SECRET}\n`, { mode: 0o600 }), sensitive: true },
   { ...file('/etc/kubernetes/admin.conf', `${SECRET}\n`, { mode: 0o600 }), sensitive: true },
@@ -144,7 +144,7 @@ describe('a first boot', () => {
       expect(seen.revisions).toMatchObject([{ number: 1, digest: nodeFilesDigest(wanted), by: 'user-data' }]);
       expect(seen.lock).toBeUndefined();
       const plan = planNode({
-        bundle: wanted,
+        fileSet: wanted,
         facts: seen,
         contents: new Map(),
         now: Date.now(),
@@ -164,7 +164,7 @@ describe('a first boot', () => {
   });
 
   test('installs the unit of the kubelet if the image has none', () => {
-    const wanted = bundle([...SMALL.files, file(UNIT, '[Unit]\n', { kind: 'kubelet-unit' })]);
+    const wanted = nodeFiles([...SMALL.files, file(UNIT, '[Unit]\n', { kind: 'kubelet-unit' })]);
     const boot = machine(wanted, { unit: 'not-found' });
     expect(boot.run()).toMatchObject({ status: 0, stderr: DONE });
     expectWhole(boot, wanted);
@@ -406,7 +406,7 @@ describe('after a first boot', () => {
     boot.run();
     const box = makeBox({ root: boot.root });
     try {
-      const next = bundle([...SMALL.files.slice(1), file('/etc/kubernetes/new', 'new\n')]);
+      const next = nodeFiles([...SMALL.files.slice(1), file('/etc/kubernetes/new', 'new\n')]);
       const agent = box.agent();
       expect(await apply(agent, next, 'restart', 60)).toBe(2);
       expect(rest(boot)).toMatchObject(filesOf(next));

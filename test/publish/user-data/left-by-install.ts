@@ -41,10 +41,10 @@ const USERS: readonly Partial<NodeFile>[] = [
 ];
 
 /** The same bundle with unusual files of the user. */
-function withUsers(bundle: NodeFiles): NodeFiles {
+function withUsers(fileSet: NodeFiles): NodeFiles {
   const common = { mode: 0o644, owner: 'root:root', sensitive: false, effect: { kind: 'none' } } as const;
   const files = USERS.map((file) => ({ path: '', content: Buffer.alloc(0), ...common, ...file }));
-  return makeNodeFiles(bundle.node, bundle.directories, [...bundle.files, ...files]);
+  return makeNodeFiles(fileSet.node, fileSet.directories, [...fileSet.files, ...files]);
 }
 
 /** All secret texts in a bundle, except for those that are also in public files. */
@@ -58,7 +58,7 @@ export function secretsIn({ files }: NodeFiles): readonly string[] {
 }
 
 /** The first machine of a cluster, with unusual files. */
-export function cp1([bundle]: readonly NodeFiles[]): Machine {
-  if (!bundle) throw new Error('there is no node');
-  return machineOf(withUsers(bundle));
+export function cp1([fileSet]: readonly NodeFiles[]): Machine {
+  if (!fileSet) throw new Error('there is no node');
+  return machineOf(withUsers(fileSet));
 }

@@ -23,22 +23,22 @@ const bundleOf = (contents: readonly Buffer[]): NodeFiles =>
   );
 
 /** The files that install.sh unpacks with a real shell. */
-function installed(bundle: NodeFiles): Readonly<Record<string, string>> {
+function installed(fileSet: NodeFiles): Readonly<Record<string, string>> {
   const boot = scratchBoot();
   try {
-    boot.deliver(bootFiles(machineOf(bundle)));
+    boot.deliver(bootFiles(machineOf(fileSet)));
     const { status, stderr } = boot.run();
     expect(stderr).toBe('bootstrap: all files are installed, the kubelet is starting\n');
     expect(status).toBe(0);
-    return Object.fromEntries(bundle.files.map(({ path }) => [path, boot.tree()[path] ?? 'missing']));
+    return Object.fromEntries(fileSet.files.map(({ path }) => [path, boot.tree()[path] ?? 'missing']));
   } finally {
     boot.remove();
   }
 }
 
 /** Reports which files differ, and where, instead of printing them. */
-function expectSame(bundle: NodeFiles): void {
-  const [wanted, found] = [filesOf(bundle), installed(bundle)];
+function expectSame(fileSet: NodeFiles): void {
+  const [wanted, found] = [filesOf(fileSet), installed(fileSet)];
   const differing = Object.entries(wanted).filter(([path, text]) => found[path] !== text);
   expect(
     differing.map(([path, text]) => ({ path, wanted: text.slice(0, 300), found: found[path]?.slice(0, 300) })),
@@ -203,14 +203,14 @@ describe.each([
   ['control-plane nodes with etcd elsewhere', EXTERNAL, ['slow']],
 ])('%s', (_, spec, tags) => {
   test('are identical after unpacking', { tags }, async () => {
-    for (const bundle of await realBundles(spec)) expectSame(bundle);
+    for (const fileSet of await realBundles(spec)) expectSame(fileSet);
   });
 
   test('are always packed into the same bytes, which do not depend on the time or machine', async () => {
-    const [bundle] = await realBundles(spec);
-    if (!bundle) throw new Error('no bundle');
-    const packed = packPayload(bundle);
-    expect(packPayload(structuredCloneOf(bundle))).toEqual(packed);
+    const [fileSet] = await realBundles(spec);
+    if (!fileSet) throw new Error('no bundle');
+    const packed = packPayload(fileSet);
+    expect(packPayload(structuredCloneOf(fileSet))).toEqual(packed);
     // RFC 1952: no name, no time, no operating system
     expect([...packed.content.subarray(0, 10)]).toEqual([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 2, 255]);
     expect(gunzipSync(packed.content).subarray(0, 2).toString()).toBe('d\t');

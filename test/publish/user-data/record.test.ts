@@ -11,7 +11,7 @@ let machine: Machine;
 let other: Machine;
 const boxes: Box[] = [];
 beforeAll(async () => {
-  [machine, other] = [cp1(await realBundles(SINGLE)), cp1((await realCluster(SINGLE)).bundles)];
+  [machine, other] = [cp1(await realBundles(SINGLE)), cp1((await realCluster(SINGLE)).fileSets)];
 });
 afterEach(() => {
   for (const box of boxes.splice(0)) box.remove();
@@ -21,7 +21,7 @@ afterEach(() => {
 function bootedNode(): Box {
   const box = makeBox();
   boxes.push(box);
-  const payload = packPayload(machine.bundle);
+  const payload = packPayload(machine.fileSet);
   bootIgnition(
     ignitionConfig({ machine, secrets: { kind: 'inline' }, scripts: SCRIPTS, payload, compress: true }),
     box.root,
@@ -40,21 +40,21 @@ test('the record is the same as that of the first-boot script, except for the ti
 });
 
 test('the node has its revision, and all files match it', async () => {
-  const seen = await facts(bootedNode().agent(), machine.bundle);
+  const seen = await facts(bootedNode().agent(), machine.fileSet);
   expect(seen).toMatchObject({ current: 1, transaction: undefined, reverted: undefined });
   expect(seen.revisions).toEqual([{ number: 1, digest: machine.digest, at: '-', by: 'user-data' }]);
-  expect(seen.index).toHaveLength(machine.bundle.files.length);
+  expect(seen.index).toHaveLength(machine.fileSet.files.length);
   for (const { path, sha256, mode } of seen.index) expect(seen.files.get(path)).toMatchObject({ sha256, mode });
 });
 
 test('the next apply creates revision 2, and a rollback restores every byte of the first one', async () => {
   const box = bootedNode();
   const agent = box.agent();
-  expect(await apply(agent, other.bundle)).toBe(2);
-  expect(treeOf(box.root)).toMatchObject(filesOf(other.bundle));
+  expect(await apply(agent, other.fileSet)).toBe(2);
+  expect(treeOf(box.root)).toMatchObject(filesOf(other.fileSet));
   await agent.lock('bootstrap rollback by ann@desk (process 1)');
   await agent.activate(1, { kubelet: 'none', confirmSeconds: 0 });
   await agent.commit(1);
-  expect(treeOf(box.root)).toMatchObject(filesOf(machine.bundle));
+  expect(treeOf(box.root)).toMatchObject(filesOf(machine.fileSet));
   expect(await facts(agent)).toMatchObject({ current: 1 });
 });

@@ -26,15 +26,15 @@ nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: cp2, addresses: [10.0.0.12]}
 const bundles = new Map<Keys, NodeFiles>();
 beforeAll(async () => {
   for (const keys of Object.keys(KEYS) as Keys[]) {
-    const [bundle] = await realBundles(specOf(keys));
-    if (bundle) bundles.set(keys, bundle);
+    const [fileSet] = await realBundles(specOf(keys));
+    if (fileSet) bundles.set(keys, fileSet);
   }
 });
 
 function bundleOf(keys: Keys): NodeFiles {
-  const bundle = bundles.get(keys);
-  if (!bundle) throw new Error('no bundle');
-  return bundle;
+  const fileSet = bundles.get(keys);
+  if (!fileSet) throw new Error('no bundle');
+  return fileSet;
 }
 
 const WISH: UserDataSettings = {

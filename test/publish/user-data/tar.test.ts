@@ -91,7 +91,7 @@ test('without secrets it contains no secrets, no manifests and no revision', asy
   expect(tree).not.toHaveProperty('/var/lib/bootstrap');
   const text = tar.toString('latin1');
   expect(text).not.toContain('PRIVATE KEY');
-  expect(secretsIn(machine.bundle).filter((line) => text.includes(line))).toEqual([]);
+  expect(secretsIn(machine.fileSet).filter((line) => text.includes(line))).toEqual([]);
   expect(listed(tar).filter((name) => /manifests\/./.test(name))).toEqual([]);
 });
 

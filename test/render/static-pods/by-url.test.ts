@@ -42,7 +42,7 @@ const SERVE = { endpoint: 'pods.example.com:8443' };
 const spec = (staticPods: readonly object[], more: object = {}) =>
   specOf(3, { nodes: NODES, serve: SERVE, staticPods, ...more });
 
-const paths = ({ bundles }: Output, node: number) => bundles[node]?.files.map(({ path }) => path) ?? [];
+const paths = ({ fileSets }: Output, node: number) => fileSets[node]?.files.map(({ path }) => path) ?? [];
 const names = ({ served }: Output) =>
   served.map(({ node, pods }) => [node, ...pods.map((each) => (each['metadata'] as { name: string }).name)]);
 
@@ -66,7 +66,7 @@ staticPodURLHeader:
         sensitive: false,
         effect: { kind: 'kubelet' },
       });
-      expect(output.bundles[node]?.directories).toContainEqual({
+      expect(output.fileSets[node]?.directories).toContainEqual({
         path: '/etc/kubernetes/static-pods-ca',
         mode: 0o755,
         owner: 'root:root',
@@ -83,8 +83,8 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     const output = await render(spec([byUrl(pod('web'), { nodes: ['cp2'] })]));
     const without = await render(spec([]));
     const withoutNodeName = await render(spec([], { serve: undefined }));
-    for (const node of [0, 2, 3]) expect(output.bundles[node]).toEqual(without.bundles[node]);
-    expect(without.bundles).toEqual(withoutNodeName.bundles);
+    for (const node of [0, 2, 3]) expect(output.fileSets[node]).toEqual(without.fileSets[node]);
+    expect(without.fileSets).toEqual(withoutNodeName.fileSets);
     expect([output.served.length, without.served, withoutNodeName.served]).toEqual([1, [], []]);
   });
 
@@ -133,8 +133,8 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     const before = renderCluster(cluster, fakePki(cluster), context);
     const after = renderCluster(cluster, fakePki(cluster, ' new'), context);
     expect(after.served).toEqual(before.served);
-    const changed = after.bundles[3]?.files.filter(
-      ({ path, content }) => !before.bundles[3]?.files.find((file) => file.path === path)?.content.equals(content),
+    const changed = after.fileSets[3]?.files.filter(
+      ({ path, content }) => !before.fileSets[3]?.files.find((file) => file.path === path)?.content.equals(content),
     );
     expect(changed?.map(({ path, effect }) => `${effect.kind} ${path}`)).toContain(`kubelet ${TRUST}`);
     expect(changed?.filter(({ effect }) => effect.kind === 'manifest' || effect.kind === 'pods')).toEqual([]);
@@ -197,20 +197,20 @@ describe('a stopped pod', () => {
       sensitive: false,
       effect: { kind: 'none' },
     });
-    expect(output.bundles[3]?.directories).toContainEqual({
+    expect(output.fileSets[3]?.directories).toContainEqual({
       path: '/etc/kubernetes/stopped-pods',
       mode: 0o700,
       owner: 'root:root',
     });
     expect(paths(output, 3)).not.toContain('/etc/kubernetes/manifests/default_web.yaml');
     expect(fileOf(output, '/etc/web/a', 3).effect).toEqual({ kind: 'none' });
-    expect(output.bundles[1]).toEqual(running.bundles[1]);
+    expect(output.fileSets[1]).toEqual(running.fileSets[1]);
   });
 
   it('by URL is not served or stored, and the last one removes the settings', async () => {
     const output = await render(spec([byUrl(pod('web'), { stopped: ['w1'] })]));
     const without = await render(spec([]));
-    expect(output.bundles[3]).toEqual(without.bundles[3]);
+    expect(output.fileSets[3]).toEqual(without.fileSets[3]);
     expect(names(output)).toEqual([
       ['cp1', 'web'],
       ['cp2', 'web'],
@@ -218,7 +218,7 @@ describe('a stopped pod', () => {
     ]);
     const other = await render(spec([byUrl(pod('web'), { stopped: true }), byUrl(pod('other'), { nodes: ['w1'] })]));
     expect(names(other)).toEqual([['w1', 'other']]);
-    expect(other.bundles[0]).toEqual(without.bundles[0]);
+    expect(other.fileSets[0]).toEqual(without.fileSets[0]);
   });
 
   it('gives its port away and keeps its name', async () => {

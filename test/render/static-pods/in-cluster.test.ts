@@ -27,8 +27,8 @@ spec:
 
 const controlPlane = (staticPods: readonly object[], more: object = {}) => specOf(3, { staticPods, ...more });
 const named = (name: string, more: object = {}) => manifest({}, { name, ...more });
-const manifestsOf = ({ bundles }: Output) =>
-  bundles.map(({ files }) => files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : [])));
+const manifestsOf = ({ fileSets }: Output) =>
+  fileSets.map(({ files }) => files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : [])));
 
 /** What is said of a pod as the only one on cp1. */
 const told = async (pod: object, more: object = {}) =>
@@ -54,7 +54,7 @@ describe('a pod of the user', () => {
     const [cp1, cp2, cp3] = manifestsOf(output);
     expect(cp2).toEqual(['default/static-web', ...(cp1 ?? [])]);
     expect(cp1).toEqual(cp3);
-    const file = output.bundles[1]?.files.find(({ path }) => path === FILE);
+    const file = output.fileSets[1]?.files.find(({ path }) => path === FILE);
     expect(file).toMatchObject({ mode: 0o600, owner: 'root:root', sensitive: false });
     expect(parse(String(file?.content))).toMatchObject({
       metadata: {
@@ -67,15 +67,15 @@ describe('a pod of the user', () => {
       },
       spec: { containers: [{ name: 'web', image: 'nginx:1.29', ports: [{ containerPort: 80 }] }] },
     });
-    expect(output.bundles.map(({ files }) => files.filter(({ path }) => path !== FILE))).toEqual(
-      plain.bundles.map(({ files }) => files),
+    expect(output.fileSets.map(({ files }) => files.filter(({ path }) => path !== FILE))).toEqual(
+      plain.fileSets.map(({ files }) => files),
     );
   });
 
   test('keeps its digest if only the order of its keys changes', async () => {
     const digestOf = async (text: string) => {
-      const { bundles } = await render(controlPlane([{ manifest: parse(text) as object }]));
-      const content = String(bundles[0]?.files.find(({ path }) => path === FILE)?.content);
+      const { fileSets } = await render(controlPlane([{ manifest: parse(text) as object }]));
+      const content = String(fileSets[0]?.files.find(({ path }) => path === FILE)?.content);
       return /manifest-digest: "?([0-9a-f]{64})/.exec(content)?.[1];
     };
     const digest = await digestOf(WEB);
@@ -87,7 +87,7 @@ describe('a pod of the user', () => {
   test('is on all nodes where none is named, and in kube-system called by its name alone', async () => {
     const output = await render(controlPlane([{ manifest: named('agent', { namespace: 'kube-system' }) }]));
     for (const pods of manifestsOf(output)) expect(pods).toContain('agent');
-    expect(output.bundles[2]?.files.map(({ path }) => path)).toContain(
+    expect(output.fileSets[2]?.files.map(({ path }) => path)).toContain(
       '/etc/kubernetes/manifests/kube-system_agent.yaml',
     );
   });
@@ -109,7 +109,7 @@ describe('a pod of the user', () => {
     const text = async (hostPath: string, content: string) => {
       const files = [{ path: '/etc/web/index.html', content }];
       const output = await render(controlPlane([{ manifest: mounting(hostPath) }], { files }));
-      const found = output.bundles[0]?.files ?? [];
+      const found = output.fileSets[0]?.files ?? [];
       const effect = found.find(({ path }) => path === '/etc/web/index.html')?.effect;
       return { effect, text: String(found.find(({ path }) => path === FILE)?.content) };
     };

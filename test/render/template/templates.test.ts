@@ -71,8 +71,8 @@ describe("a template of the user's", () => {
     const templates = await withUserTemplates(builtinTemplates(), [
       { name: 'manifests/kube-scheduler.yaml', file: FILE, text },
     ]);
-    const { bundles } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster, templates));
-    return bundles[0]?.files.find((file) => file.path.endsWith('kube-scheduler.yaml'))?.content.toString() ?? '';
+    const { fileSets } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster, templates));
+    return fileSets[0]?.files.find((file) => file.path.endsWith('kube-scheduler.yaml'))?.content.toString() ?? '';
   }
 
   it('replaces the one of this program, in any YAML that the library reads', async () => {

@@ -10,8 +10,8 @@ import type { State } from '../../support/field-changes.ts';
 export function changeBetween(before: State, after: State): ClusterChange {
   const names = new Set(before.cluster.controlPlaneNodes.map(({ name }) => name));
   const runs = (node: string) => {
-    const bundle = before.bundles.find((each) => each.node === node);
-    return bundle && names.has(node) ? runningWith(bundle) : undefined;
+    const fileSet = before.fileSets.find((each) => each.node === node);
+    return fileSet && names.has(node) ? runningWith(fileSet) : undefined;
   };
   const members = [...names].flatMap((node): readonly EtcdMemberView[] => {
     const etcd = runs(node)?.processes.get('etcd');
@@ -22,8 +22,8 @@ export function changeBetween(before: State, after: State): ClusterChange {
   // a machine is identified by its position in the file, even if its name changes
   const controlPlane = after.cluster.controlPlaneNodes.flatMap(({ name: node, index }) => {
     const now = runs(before.cluster.controlPlaneNodes.find((each) => each.index === index)?.name ?? '');
-    const bundle = after.bundles.find((each) => each.node === node);
-    return now && bundle ? [{ node, now, wanted: runningWith(bundle), etcdData: [], isReturn: false }] : [];
+    const fileSet = after.fileSets.find((each) => each.node === node);
+    return now && fileSet ? [{ node, now, wanted: runningWith(fileSet), etcdData: [], isRollback: false }] : [];
   });
   const etcd = {
     answering: names,

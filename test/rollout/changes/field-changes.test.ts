@@ -2,7 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/field-changes.ts';
 import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../../src/config/schema.ts';
 import { parsePath } from '../../../src/config/set-option.ts';
-import { refusalsOf } from '../../../src/rollout/changes/reject-changes.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import { changed, restartsBetween, type States, startStates } from '../../support/field-changes.ts';
 import { ALONE, DANGERS, SAMPLES, SITES, type Site } from '../../support/field-samples.ts';
 import { changeBetween } from './change.ts';
@@ -64,7 +64,7 @@ describe('the documented effect is the actual effect', () => {
     const { document, first, next } = known(site);
     const segments = parsePath(path);
     const after = await next(changed(document, segments, value));
-    const refused = (await refusalsOf(changeBetween(first, after))).map(({ field }) => field);
+    const refused = (await rejectionsOf(changeBetween(first, after))).map(({ field }) => field);
     const { field, change } = fieldChange(segments) ?? { field: '', change: { restarts: [] } };
     if (change.refused && !change.refused.when) {
       expect(refused).toContain(field);
@@ -79,6 +79,6 @@ describe('the documented effect is the actual effect', () => {
   test.each(DANGERS)('and it is rejected on a %s cluster if %s becomes %j', async (site, path, value, field) => {
     const { document, first, next } = known(site);
     const after = await next(changed(document, parsePath(path), value));
-    expect((await refusalsOf(changeBetween(first, after))).map((refusal) => refusal.field)).toContain(field);
+    expect((await rejectionsOf(changeBetween(first, after))).map((refusal) => refusal.field)).toContain(field);
   });
 });

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { parsePath } from '../../../src/config/set-option.ts';
-import { refusalsOf, rejectAll } from '../../../src/rollout/changes/reject-changes.ts';
+import { rejectAll, rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Json } from '../../../src/util/json.ts';
 import { changed, type State, type States, startStates } from '../../support/field-changes.ts';
@@ -19,7 +19,7 @@ describe('a change is allowed', () => {
   afterAll(() => states.end());
   const state = (...changes: readonly (readonly [path: string, value: Json])[]): Promise<State> =>
     states.next(changes.reduce<Json>((now, [path, value]) => changed(now, parsePath(path), value), states.document));
-  const fields = async (change: ClusterChange) => [...new Set((await refusalsOf(change)).map(({ field }) => field))];
+  const fields = async (change: ClusterChange) => [...new Set((await rejectionsOf(change)).map(({ field }) => field))];
   /** The first control-plane node already has the change, the others do not. */
   const halfWay = (from: State, to: State, wanted: State): ClusterChange => {
     const [was, is] = [changeBetween(from, wanted), changeBetween(to, wanted)];
@@ -42,7 +42,7 @@ describe('a change is allowed', () => {
 
   test('if it reverts something that was never confirmed', async () => {
     const change = changeBetween(await state(['spec.etcd.local.dataDir', '/var/lib/other']), states.first);
-    const controlPlane = change.controlPlane.map((controlPlaneNode) => ({ ...controlPlaneNode, isReturn: true }));
+    const controlPlane = change.controlPlane.map((controlPlaneNode) => ({ ...controlPlaneNode, isRollback: true }));
     expect(await fields(change)).toEqual(['spec.etcd.local.dataDir']);
     expect(await fields({ ...change, controlPlane })).toEqual([]);
   });
@@ -88,7 +88,7 @@ describe('a change is allowed', () => {
     const dead = new Set(['cp1', 'cp2', 'cp3']);
     const repair = { ...change, controlPlane, etcd: { ...change.etcd, dead } };
     expect(await fields(repair)).toEqual([]);
-    const alive = await refusalsOf({ ...change, controlPlane });
+    const alive = await rejectionsOf({ ...change, controlPlane });
     expect(alive[0]?.what).toBe(
       'cp1: etcd stores its data in /var/lib/wrong; the data in /var/lib/etcd is older, or from another cluster',
     );
@@ -128,7 +128,7 @@ test('if the API does not report the current IP ranges, none of them may change'
     const { api, mishaps } = await objectsServer();
     mishaps.push(403, 403);
     const change = { ...changeBetween(states.first, states.first), api: async () => api };
-    await expect(refusalsOf(change)).rejects.toThrow(/^the apiserver does not return .* \(403 Mishap\)/);
+    await expect(rejectionsOf(change)).rejects.toThrow(/^the apiserver does not return .* \(403 Mishap\)/);
   } finally {
     states.end();
   }
@@ -176,7 +176,7 @@ describe('if a different load balancer takes over', () => {
     return changeBetween(before, after);
   };
   const said = async (change: ClusterChange) =>
-    (await refusalsOf(change)).flatMap(({ field, what }) => (field === 'spec.loadBalancer' ? [what] : []));
+    (await rejectionsOf(change)).flatMap(({ field, what }) => (field === 'spec.loadBalancer' ? [what] : []));
 
   test('keepalived may replace kube-vip, because the old endpoint works with both', async () => {
     expect(await said(between('kube-vip', 'haproxy-keepalived'))).toEqual([]);
@@ -185,7 +185,7 @@ describe('if a different load balancer takes over', () => {
   test('a machine that is offline would later take the address from the others', async () => {
     const change = { ...between('kube-vip', 'haproxy-keepalived'), unseen: ['cp3'] };
     expect(await said(change)).toEqual([expect.stringContaining('cp3 cannot be checked')]);
-    const ways = (await refusalsOf(change)).map(({ way }) => way);
+    const ways = (await rejectionsOf(change)).map(({ way }) => way);
     expect(ways).toContainEqual(expect.stringContaining('wipe its disk before it is connected to the network again'));
   });
 

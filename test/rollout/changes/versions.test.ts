@@ -49,7 +49,9 @@ function change(from: string | readonly string[], to: string, more: More = {}): 
   const running = new Map(NODES.map((node, i) => [node, runs(typeof from === 'string' ? from : (from[i] ?? ''))]));
   return {
     controlPlane: [...running].flatMap(([node, now]) =>
-      chosen.includes(node) ? [{ node, now, wanted: runs(to), isReturn: returning.includes(node), etcdData: [] }] : [],
+      chosen.includes(node)
+        ? [{ node, now, wanted: runs(to), isRollback: returning.includes(node), etcdData: [] }]
+        : [],
     ),
     running,
     unseen,
@@ -130,7 +132,7 @@ describe('Kubernetes', () => {
         node,
         now: each,
         wanted,
-        isReturn: false,
+        isRollback: false,
         etcdData: [],
       }));
       return verdict({ ...change('v1.36.2', 'v1.36.2'), running, controlPlane });

@@ -71,7 +71,7 @@ function seen({ members, up, data }: Model) {
 }
 
 const wanted = (names: readonly string[]) => ({
-  controlPlane: names.map((name) => ({ name, bundle: bundleOf(name) }) as ManagedNode),
+  controlPlane: names.map((name) => ({ name, fileSet: bundleOf(name) }) as ManagedNode),
   nodes: names,
   chosen: new Set(names),
 });
@@ -102,7 +102,7 @@ test('for any sequence of cluster files and any minority of lost disks, there is
       for (const { node } of changes.joining) {
         there.add(node);
         const own = flags.find(({ name }) => name === node);
-        const process = own && runningWith(own.bundle).processes.get('etcd');
+        const process = own && runningWith(own.fileSet).processes.get('etcd');
         const cluster = process && etcdSetting(process, 'initial-cluster');
         expect(cluster?.split(',').sort()).toEqual([...there].map((name) => `${name}=${urlOf(name)}`).sort());
         expect(process && etcdSetting(process, 'initial-cluster-state')).toBe('existing');

@@ -25,7 +25,7 @@ function controlPlaneNode(): {
     },
   } as unknown as ApiClient;
   const nodeClient = { node: 'cp1', learn: () => {}, api: async () => api } as unknown as NodeClient;
-  const bundle = makeNodeFiles(
+  const fileSet = makeNodeFiles(
     'cp1',
     [],
     [
@@ -41,7 +41,7 @@ function controlPlaneNode(): {
   );
   const it: ManagedNode = {
     ...base,
-    bundle,
+    fileSet,
     agent: { ...base.agent, pods: async () => [], kubelet: async () => 'active' },
   };
   return { asked, observer: liveObserver(new Map([['cp1', nodeClient]]), ['cp1']), it };
@@ -51,7 +51,7 @@ describe("a user's pod that is not ready", () => {
   test('fails the readiness checks of the step that starts it', async () => {
     const { asked, observer, it } = controlPlaneNode();
     await observer.begin(it, { stops: [], changed: ['default/static-web'], heartbeat: false });
-    const seen = checkReadiness(await observer.proofs(it));
+    const seen = checkReadiness(await observer.readiness(it));
     expect(seen).toEqual({ kind: 'pending', pending: ['default/static-web: the pod is not ready yet'] });
     expect(asked).toEqual(['/api/v1/namespaces/default/pods/static-web-cp1', '/api/v1/nodes/cp1/proxy/pods']);
   });
@@ -59,13 +59,13 @@ describe("a user's pod that is not ready", () => {
   test('does not fail a step that does not affect it', async () => {
     const { observer, it } = controlPlaneNode();
     await observer.begin(it, { stops: [], changed: ['etcd'], heartbeat: false });
-    expect(checkReadiness(await observer.proofs(it))).toEqual({ kind: 'good' });
+    expect(checkReadiness(await observer.readiness(it))).toEqual({ kind: 'good' });
   });
 
   test('that is removed is pending only until its mirror pod is gone', async () => {
     const { asked, observer, it } = controlPlaneNode();
     await observer.begin(it, { stops: ['default/static-web-cp1'], changed: [], heartbeat: false });
-    expect(checkReadiness(await observer.proofs(it))).toEqual({
+    expect(checkReadiness(await observer.readiness(it))).toEqual({
       kind: 'pending',
       pending: ['default/static-web-cp1: the pod is still there, but its manifest is gone'],
     });

@@ -140,7 +140,7 @@ describe('the checks of a running node', () => {
     if (!base) throw new Error('no control-plane node');
     const controlPlaneNode: ManagedNode = {
       ...base,
-      bundle: makeNodeFiles(
+      fileSet: makeNodeFiles(
         'cp1',
         [],
         [
@@ -174,7 +174,7 @@ describe('the checks of a running node', () => {
     } as unknown as NodeClient;
     const observer = liveObserver(new Map([['cp1', nodeClient]]), ['cp1']);
     const look = async () => {
-      const seen = checkReadiness(await observer.proofs(controlPlaneNode));
+      const seen = checkReadiness(await observer.readiness(controlPlaneNode));
       return seen.kind === 'good' ? [] : seen.pending;
     };
     return { state, observer, controlPlaneNode, look };
@@ -250,7 +250,7 @@ describe('the checks of a running node', () => {
     const run = (restarts: number) => [{ pod: 'kube-apiserver-cp1', uid: 'u', restarts }];
     state.runs = run(4);
     await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false });
-    const crashes = async () => (await observer.proofs(controlPlaneNode)).crashes.get('kube-apiserver-cp1');
+    const crashes = async () => (await observer.readiness(controlPlaneNode)).crashes.get('kube-apiserver-cp1');
     expect(await crashes()).toBe(0);
     state.runs = run(6);
     expect(await crashes()).toBe(2);

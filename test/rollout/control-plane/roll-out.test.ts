@@ -33,7 +33,7 @@ function site() {
     endpointAnswers: async () => false,
     now: () => 0,
     deliver: async () => 2,
-    livingApi: async () => undefined,
+    findRunningApi: async () => undefined,
   };
   const dead: ClusterView = {
     readyApis: new Set(),
@@ -84,7 +84,7 @@ test('new machines do not create a second cluster if the cluster runs on others'
   see(dead);
   for (const name of NAMES) facts.set(name, { etcdData: [], current: undefined });
   expect((await planAll(rolloutRequest, observer)).plan.mode).toBe('first-boot');
-  const planned = planAll({ ...rolloutRequest, livingApi: async () => 'api.example.com:6443' }, observer);
+  const planned = planAll({ ...rolloutRequest, findRunningApi: async () => 'api.example.com:6443' }, observer);
   await expect(planned).rejects.toThrow(
     /^an apiserver of this cluster responds at api.example.com:6443, but etcd has never/,
   );
@@ -114,7 +114,7 @@ test('machines that changed during the confirmation prompt must be planned again
 
 test('restored missing files are not removed again if the node does not work immediately', async () => {
   const { rolloutRequest, observer, context, facts, instead, changes, controlPlane } = site();
-  const index = (controlPlane[0]?.bundle.files ?? []).map(({ path, mode, owner }) => ({
+  const index = (controlPlane[0]?.fileSet.files ?? []).map(({ path, mode, owner }) => ({
     path,
     mode,
     owner,
@@ -124,7 +124,7 @@ test('restored missing files are not removed again if the node does not work imm
   instead.set('cp1 proofs', async () => ({ ...GOOD, apiServer: 'connection refused' }));
   const request = { ...rolloutRequest, chosen: new Set(['cp1']) };
   const planned = await planAll(request, observer);
-  const said = await failure(rollOutPlan({ ...context, proofSeconds: 0.1 }, request, planned));
+  const said = await failure(rollOutPlan({ ...context, readySeconds: 0.1 }, request, planned));
   expect(said).toContain('cp1 was not rolled back, because it has no working revision');
   expect(changes()).toEqual(['cp1 activate 2 0']);
 });
@@ -146,7 +146,8 @@ test('an unconfirmed revision is rolled back first, and its old pods must be run
 
 test('an unconfirmed revision on one of two etcd members is rolled back before a third one joins', async () => {
   const { rolloutRequest, observer, context, see, view, facts, instead, changes } = site();
-  const mayNotLose = (_: string, isReturn = false) => (isReturn || !facts.has('cp2') ? [] : ['cp3 is no member yet']);
+  const mayNotLose = (_: string, isRollback = false) =>
+    isRollback || !facts.has('cp2') ? [] : ['cp3 is no member yet'];
   see({ ...view, etcd: { ...view.etcd, mayNotLose } });
   facts.set('cp2', { transaction: { state: 'placed', to: 7, digest: 'of another', from: 1 } });
   instead.set('cp2 revert', async () => void facts.delete('cp2'));
@@ -174,8 +175,8 @@ test.each(['rolling', 'cold-start'] as const)(
     const takenBack = async (etcd: string | undefined) => {
       const { rolloutRequest, observer, context, facts, instead, changes, told, controlPlane, see, dead } = site();
       if (mode === 'cold-start') see(dead);
-      for (const { name, bundle } of controlPlane) {
-        const { files, index } = nodeWith(bundle, 1).facts;
+      for (const { name, fileSet } of controlPlane) {
+        const { files, index } = nodeWith(fileSet, 1).facts;
         facts.set(name, { files, index });
       }
       const as = facts.get('cp2');
@@ -199,16 +200,16 @@ test.each(['rolling', 'cold-start'] as const)(
 
 test('an etcd member that was rolled back is checked after the others were repaired', async () => {
   const { rolloutRequest, observer, context, facts, instead, changes, controlPlane } = site();
-  for (const { name, bundle } of controlPlane) {
-    const { files, index } = nodeWith(bundle, 1).facts;
+  for (const { name, fileSet } of controlPlane) {
+    const { files, index } = nodeWith(fileSet, 1).facts;
     // etcd.yaml of cp2 was held back at boot
     if (name !== 'cp2') facts.set(name, { files, index });
   }
   const as = facts.get('cp1');
   facts.set('cp1', { ...as, transaction: { state: 'placed', to: 7, digest: 'of another', from: 1 } });
   instead.set('cp1 revert', async () => void facts.set('cp1', as ?? {}));
-  const isMended = () => changes().some((call) => call.startsWith('cp2 activate'));
-  instead.set('cp1 proofs', async () => ({ ...GOOD, etcd: isMended() ? undefined : 'it has no leader' }));
+  const isFixedByApply = () => changes().some((call) => call.startsWith('cp2 activate'));
+  instead.set('cp1 proofs', async () => ({ ...GOOD, etcd: isFixedByApply() ? undefined : 'it has no leader' }));
   const planned = await planAll(rolloutRequest, observer);
   expect(await inNoTime(() => rollOutPlan(context, rolloutRequest, planned))).toBe('done');
   expect(changes()).toEqual(['cp1 revert', 'cp2 activate 2 600', 'cp2 commit 2']);
@@ -217,8 +218,8 @@ test('an etcd member that was rolled back is checked after the others were repai
 test('if several etcd members are rolled back one at a time, the first one may become healthy only after the second', async () => {
   const { rolloutRequest, observer, context, facts, instead, changes, controlPlane, told } = site();
   const isBack = () => changes().includes('cp2 revert');
-  for (const { name, bundle } of controlPlane) {
-    const { files, index } = nodeWith(bundle, 1).facts;
+  for (const { name, fileSet } of controlPlane) {
+    const { files, index } = nodeWith(fileSet, 1).facts;
     facts.set(name, { files, index, transaction: { state: 'placed', to: 7, digest: 'of another', from: 1 } });
     instead.set(`${name} revert`, async () => void facts.set(name, { files, index }));
     instead.set(`${name} proofs`, async () => ({ ...GOOD, etcd: isBack() ? undefined : 'it has no leader' }));
@@ -262,7 +263,7 @@ async function expiredSite() {
   const files = [file(SERVER, valid.certificate), file('/etc/kubernetes/pki/etcd/ca.crt', ca.ca)];
   const controlPlane = found.controlPlane.map((controlPlaneNode) => ({
     ...controlPlaneNode,
-    bundle: makeNodeFiles(controlPlaneNode.name, [], files),
+    fileSet: makeNodeFiles(controlPlaneNode.name, [], files),
   }));
   const onNode = (text: string) => {
     const state = (content: string) => ({
@@ -300,10 +301,10 @@ test('expired certificates are renewed on all control-plane nodes together and w
 test('nothing changes if the desired certificates have expired too', async () => {
   const { rolloutRequest, observer, see, silent, old, ca, changes } = await expiredSite();
   const controlPlane = rolloutRequest.controlPlane.map((controlPlaneNode) => {
-    const files = controlPlaneNode.bundle.files.map((file) =>
+    const files = controlPlaneNode.fileSet.files.map((file) =>
       file.path === SERVER ? { ...file, content: Buffer.from(old.certificate) } : file,
     );
-    return { ...controlPlaneNode, bundle: makeNodeFiles(controlPlaneNode.name, [], files) };
+    return { ...controlPlaneNode, fileSet: makeNodeFiles(controlPlaneNode.name, [], files) };
   });
   expect(ca.ca).toContain('CERTIFICATE');
   see(silent);

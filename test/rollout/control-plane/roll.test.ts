@@ -113,7 +113,7 @@ describe('control-plane nodes are updated one at a time', () => {
       throw new BootstrapError('unreachable', 'cp1: no response for 20 s: the connection broke');
     });
     const began = performance.now();
-    const patient = { ...context, proofSeconds: 300 };
+    const patient = { ...context, readySeconds: 300 };
     const said = textOf(await outcome(rollOut(patient, fleet, [stepOf('cp1'), stepOf('cp2')])));
     expect((performance.now() - began) / 1000).toBeLessThan(22);
     expect(said).toBe(
@@ -237,8 +237,8 @@ describe('control-plane nodes are updated one at a time', () => {
   test('a node whose older etcd could no longer start keeps the new revision and gets no automatic rollback', async () => {
     const { context, fleet, stepOf, instead, changes, told } = fakeCluster();
     instead.set('cp3 proofs', async () => CRASHING);
-    const leap = { from: { major: 3, minor: 6, patch: 16 }, isLast: true };
-    const said = textOf(await outcome(rollOut(context, fleet, [{ ...stepOf('cp3'), leap }])));
+    const minorUpgrade = { from: { major: 3, minor: 6, patch: 16 }, isLast: true };
+    const said = textOf(await outcome(rollOut(context, fleet, [{ ...stepOf('cp3'), minorUpgrade }])));
     expect(said).toContain('cp3 was not rolled back: all other members are newer than etcd 3.6');
     expect(changes()).toEqual(['cp3 activate 2 0', 'cp3 activate 2 0', 'cp3 commit 2 unproven']);
     expect(told.some(({ kind }) => kind === 'kept')).toBe(true);
@@ -253,8 +253,8 @@ describe('control-plane nodes are updated one at a time', () => {
       ['cp3', '3.6.16'],
     ]);
     const mixed = { ...observer, cluster: async () => ({ ...view, etcd: { ...view.etcd, versions } }) };
-    const leap = { from: { major: 3, minor: 6, patch: 16 }, isLast: false };
-    await outcome(rollOut({ ...context, observer: mixed }, fleet, [{ ...stepOf('cp1'), leap }]));
+    const minorUpgrade = { from: { major: 3, minor: 6, patch: 16 }, isLast: false };
+    await outcome(rollOut({ ...context, observer: mixed }, fleet, [{ ...stepOf('cp1'), minorUpgrade }]));
     expect(changes()).toEqual(['cp1 activate 2 600', 'cp1 revert']);
   });
 

@@ -21,7 +21,7 @@ function site(now: string, wanted: string) {
   const controlPlane = cluster.controlPlane.map((controlPlaneNode) => ({
     ...controlPlaneNode,
     node: { ...controlPlaneNode.node, etcd: { dataDir: '/var/lib/etcd' } } as typeof controlPlaneNode.node,
-    bundle: makeNodeFiles(
+    fileSet: makeNodeFiles(
       controlPlaneNode.name,
       [],
       [
@@ -51,7 +51,7 @@ function site(now: string, wanted: string) {
     isStored: async () => true,
     api: async () => undefined,
     endpointAnswers: async () => false,
-    livingApi: async () => undefined,
+    findRunningApi: async () => undefined,
     now: () => 0,
     deliver: async () => 2,
   };

@@ -41,18 +41,18 @@ interface CheckResult {
 }
 
 function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: CheckResult) {
-  const bundle: NodeFiles = makeNodeFiles(
+  const fileSet: NodeFiles = makeNodeFiles(
     'cp1',
     [],
     [...PATHS.map((path) => file(path, wanted[path] ?? valid)), file(`${PKI}/ca-bundle.crt`, ours.ca)],
   );
   const text = ({ path, content }: NodeFile) => onNode[path] ?? content.toString();
-  const states = bundle.files.map(
+  const states = fileSet.files.map(
     (each) => [each.path, { type: 'file', sha256: sha256(text(each)), mode: 0o644, owner: 'root:root' }] as const,
   );
   const facts: ExpiredInput['facts'] = { files: new Map(states), clock: Date.now() + ahead * 86_400_000 };
   const kubelet = { active: 'active', enabled: 'enabled' };
-  const paths = pathsToRead(bundle, {
+  const paths = pathsToRead(fileSet, {
     ...facts,
     kubelet,
     index: [],
@@ -61,7 +61,7 @@ function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: 
     transaction: undefined,
   });
   const contents = new Map(paths.map((path) => [path, Buffer.from(onNode[path] ?? '')]));
-  const { certificates, ...found } = expiredOn({ bundle, facts, contents, kubeletIdentity });
+  const { certificates, ...found } = expiredOn({ fileSet, facts, contents, kubeletIdentity });
   return {
     ...found,
     certificates: certificates.map(({ path }) => path.slice(PKI.length + 1)),

@@ -7,9 +7,9 @@ import { edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../suppor
 import { render, specOf } from '../../support/render-fixtures.ts';
 
 const ORIGIN = { clusterDigest: 'c1', at: '2026-07-28T12:00:00.000Z', by: 'ann@desk' };
-const before = (await render(specOf(3))).bundles;
-const after = (await render(specOf(3, { apiServer: { extraArgs: { v: 4 } } }))).bundles;
-const nodes = before.map((bundle) => nodeWith(bundle));
+const before = (await render(specOf(3))).fileSets;
+const after = (await render(specOf(3, { apiServer: { extraArgs: { v: 4 } } }))).fileSets;
+const nodes = before.map((fileSet) => nodeWith(fileSet));
 const plan = planOf(after, nodes);
 
 const moved = async (now: Plan, clusterDigest = ORIGIN.clusterDigest, then = plan) =>
@@ -46,7 +46,7 @@ describe('a plan file', () => {
 
   test('lists files whose desired content has changed, and the reason', async () => {
     const path = `${MANIFESTS}/kube-apiserver.yaml`;
-    const other = (await render(specOf(3, { apiServer: { extraArgs: { v: 5 } } }))).bundles;
+    const other = (await render(specOf(3, { apiServer: { extraArgs: { v: 5 } } }))).fileSets;
     expect(await moved(planOf(other, nodes), 'c2')).toEqual(
       ['cp2', 'cp3', 'cp1'].map((node) => `${node}: the desired files have changed, with the cluster file: ${path}`),
     );

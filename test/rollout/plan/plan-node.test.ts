@@ -10,12 +10,12 @@ const CONFIG = '/var/lib/kubelet/config.yaml';
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/20-bootstrap.conf';
 const KUBELET_KEY = '/etc/kubernetes/pki/kubelet/client.key';
 
-const first = ({ bundles: [bundle] }: Output): NodeFiles => {
-  if (!bundle) throw new Error('nothing was rendered');
-  return bundle;
+const first = ({ fileSets: [fileSet] }: Output): NodeFiles => {
+  if (!fileSet) throw new Error('nothing was rendered');
+  return fileSet;
 };
 const bundleOf = async (more: object = {}): Promise<NodeFiles> => first(await render(specOf(1, more)));
-const bundle = await bundleOf();
+const fileSet = await bundleOf();
 
 const paths = ({ changes }: NodePlan) => changes.map(({ kind, path }) => `${kind} ${path}`);
 const pods = (plan: NodePlan) => plan.pods.map(({ pod, kind, why }) => `${pod} ${kind}: ${why.join('; ')}`);
@@ -29,10 +29,10 @@ const contentOf = (of: NodeFiles, path: string): string =>
   of.files.find((file) => file.path === path)?.content.toString() ?? '';
 
 describe('a node without any revision', () => {
-  const plan = planned(bundle, bareNode());
+  const plan = planned(fileSet, bareNode());
 
   test('gets every file, starts the kubelet and all pods', () => {
-    expect(plan.changes.map(({ path }) => path)).toEqual(bundle.files.map(({ path }) => path));
+    expect(plan.changes.map(({ path }) => path)).toEqual(fileSet.files.map(({ path }) => path));
     expect(new Set(plan.changes.map(({ kind }) => kind))).toEqual(new Set(['create']));
     expect(plan.kubelet).toBe('start');
     expect(plan.kubeletWhy).toContain('first delivery');
@@ -46,43 +46,43 @@ describe('a node without any revision', () => {
 
   test('gets existing files replaced, and the plan says so', () => {
     const taken = edited(bareNode(), CONFIG, 'kind: Other\n');
-    const { changes } = planned(bundle, taken);
+    const { changes } = planned(fileSet, taken);
     expect(changes.find(({ path }) => path === CONFIG)).toMatchObject({ kind: 'change', rewritten: true });
   });
 });
 
 test('a kubelet that runs pods of another tool is restarted after these were replaced', () => {
   const found = (active: string) =>
-    planned(bundle, edited(bareNode({ kubelet: { active, enabled: 'enabled' } }), APISERVER, 'kind: Pod\n'));
+    planned(fileSet, edited(bareNode({ kubelet: { active, enabled: 'enabled' } }), APISERVER, 'kind: Pod\n'));
   expect(found('active')).toMatchObject({ kubelet: 'reload', currentRevision: undefined });
   expect(found('inactive').kubelet).toBe('start');
 });
 
 describe('a node with the desired files', () => {
   test('has an empty plan', () => {
-    const plan = planned(bundle, nodeWith(bundle));
+    const plan = planned(fileSet, nodeWith(fileSet));
     expect(plan).toMatchObject({ changes: [], drift: [], strays: [], kubelet: 'none', pods: [], recorded: true });
     expect(nodeChanges(plan)).toBe(false);
   });
 
   test('gets a newly issued certificate for its kubelet without any restart', () => {
-    const issued = replaced(bundle, KUBELET_KEY, { content: Buffer.from('another one') });
-    const plan = planned(issued, nodeWith(bundle));
+    const issued = replaced(fileSet, KUBELET_KEY, { content: Buffer.from('another one') });
+    const plan = planned(issued, nodeWith(fileSet));
     expect(paths(plan)).toEqual([`change ${KUBELET_KEY}`]);
     expect(plan).toMatchObject({ kubelet: 'none', pods: [] });
   });
 
   test('gets its kubelet started if it does not run or is disabled', () => {
-    const failed = planned(bundle, nodeWith(bundle, 3, { kubelet: { active: 'failed', enabled: 'enabled' } }));
+    const failed = planned(fileSet, nodeWith(fileSet, 3, { kubelet: { active: 'failed', enabled: 'enabled' } }));
     expect(failed).toMatchObject({ kubelet: 'start', kubeletWhy: ['it is failed'] });
-    const disabled = planned(bundle, nodeWith(bundle, 3, { kubelet: { active: 'active', enabled: 'disabled' } }));
+    const disabled = planned(fileSet, nodeWith(fileSet, 3, { kubelet: { active: 'active', enabled: 'disabled' } }));
     expect(disabled.kubelet).toBe('start');
     expect(disabled.kubeletWhy.join()).toContain('does not come up at boot');
   });
 
   test('gets its etcd restarted if that cannot read its data', () => {
     const shutOut = { path: '/var/lib/etcd', owner: '0:0', wanted: '232:232' };
-    const plan = planned(bundle, nodeWith(bundle, 3, { shutOut }));
+    const plan = planned(fileSet, nodeWith(fileSet, 3, { shutOut }));
     expect(nodeChanges(plan)).toBe(true);
     expect(paths(plan)).toEqual(['change /var/lib/etcd']);
     expect(pods(plan)).toEqual([
@@ -92,7 +92,7 @@ describe('a node with the desired files', () => {
   });
 
   test('does not change without systemd', () => {
-    expect(planned(bundle, nodeWith(bundle, 3, { kubelet: { active: 'unknown', enabled: 'unknown' } })).kubelet).toBe(
+    expect(planned(fileSet, nodeWith(fileSet, 3, { kubelet: { active: 'unknown', enabled: 'unknown' } })).kubelet).toBe(
       'none',
     );
   });
@@ -100,31 +100,31 @@ describe('a node with the desired files', () => {
 
 describe('every single file', () => {
   test('is listed, and no other, if it was changed on the node', () => {
-    for (const { path } of bundle.files) {
-      const plan = planned(bundle, edited(nodeWith(bundle), path, 'something else\n'));
+    for (const { path } of fileSet.files) {
+      const plan = planned(fileSet, edited(nodeWith(fileSet), path, 'something else\n'));
       expect(paths(plan), path).toEqual([`change ${path}`]);
       expect(plan.drift.map((drift) => drift.path)).toEqual([path]);
     }
   });
 
   test('is listed, and no other, if it was deleted on the node', () => {
-    for (const { path } of bundle.files) {
-      expect(paths(planned(bundle, edited(nodeWith(bundle), path, undefined)))).toEqual([`create ${path}`]);
+    for (const { path } of fileSet.files) {
+      expect(paths(planned(fileSet, edited(nodeWith(fileSet), path, undefined)))).toEqual([`create ${path}`]);
     }
   });
 
   test('is listed, and no other, if its desired content has changed', () => {
-    for (const { path } of bundle.files) {
-      const wanted = replaced(bundle, path, { content: Buffer.from('something else\n') });
-      const plan = planned(wanted, nodeWith(bundle));
+    for (const { path } of fileSet.files) {
+      const wanted = replaced(fileSet, path, { content: Buffer.from('something else\n') });
+      const plan = planned(wanted, nodeWith(fileSet));
       expect(paths(plan), path).toEqual([`change ${path}`]);
       expect(plan.drift).toEqual([]);
     }
   });
 
   test('is listed for a changed mode, without a restart', () => {
-    for (const { path, content, mode } of bundle.files) {
-      const plan = planned(bundle, edited(nodeWith(bundle), path, content, mode ^ 0o044));
+    for (const { path, content, mode } of fileSet.files) {
+      const plan = planned(fileSet, edited(nodeWith(fileSet), path, content, mode ^ 0o044));
       expect(paths(plan)).toEqual([`change ${path}`]);
       expect(plan).toMatchObject({ kubelet: 'none', pods: [] });
       expect(plan.drift.map(({ what }) => what)).toEqual(['mode']);
@@ -132,13 +132,13 @@ describe('every single file', () => {
   });
 
   test('is deleted if it is in the revision and no longer desired', () => {
-    for (const { path } of bundle.files) {
+    for (const { path } of fileSet.files) {
       const less = makeNodeFiles(
-        bundle.node,
-        bundle.directories,
-        bundle.files.filter((file) => file.path !== path),
+        fileSet.node,
+        fileSet.directories,
+        fileSet.files.filter((file) => file.path !== path),
       );
-      const plan = planned(less, nodeWith(bundle));
+      const plan = planned(less, nodeWith(fileSet));
       expect(paths(plan), path).toEqual([`remove ${path}`]);
     }
   });
@@ -158,7 +158,7 @@ describe('pods', () => {
       imageRepository: 'mirror.example.com',
       scheduler: { resources: { requests: { cpu: '7m' } } },
     });
-    const found = pods(planned(after, nodeWith(bundle)));
+    const found = pods(planned(after, nodeWith(fileSet)));
     expect(found).toContain(
       'kube-scheduler restart: image: registry.k8s.io/kube-scheduler:v1.36.2 → mirror.example.com/kube-scheduler:v1.36.2; its manifest changes (resources)',
     );
@@ -166,7 +166,7 @@ describe('pods', () => {
 
   test('restart for files that they only read at startup, and the reason lists them', async () => {
     const other = first(await render(specOf(1), 'another generation'));
-    const found = pods(planned(other, nodeWith(bundle)));
+    const found = pods(planned(other, nodeWith(fileSet)));
     expect(found.find((line) => line.startsWith('kube-controller-manager'))).toMatch(
       /restart: .*\/etc\/kubernetes\/pki\/sa\.key changes/,
     );
@@ -176,39 +176,39 @@ describe('pods', () => {
   });
 
   test('do not restart for a comment, white space or the order of keys', () => {
-    const text = contentOf(bundle, APISERVER);
+    const text = contentOf(fileSet, APISERVER);
     const same = `# a comment\n${text.replace('apiVersion: v1\nkind: Pod\n', 'kind:   Pod\napiVersion: "v1"\n')}`;
     expect(same).not.toBe(`# a comment\n${text}`);
-    const plan = planned(bundle, edited(nodeWith(bundle), APISERVER, same));
+    const plan = planned(fileSet, edited(nodeWith(fileSet), APISERVER, same));
     expect(paths(plan)).toEqual([`change ${APISERVER}`]);
     expect(plan.pods).toEqual([]);
   });
 
   test('restart if two texts differ only in YAML 1.1, which Go uses', () => {
-    const text = contentOf(bundle, APISERVER);
+    const text = contentOf(fileSet, APISERVER);
     const [a, b] = [`${text}x: yes\n`, `${text}x: "yes"\n`];
-    const wanted = replaced(bundle, APISERVER, { content: Buffer.from(a) });
+    const wanted = replaced(fileSet, APISERVER, { content: Buffer.from(a) });
     expect(planned(wanted, edited(nodeWith(wanted), APISERVER, b)).pods).toHaveLength(1);
   });
 
   test('stop with their manifest, start if it was unreadable, and restart if it moves', () => {
     const without = makeNodeFiles(
-      bundle.node,
+      fileSet.node,
       [],
-      bundle.files.filter(({ path }) => path !== APISERVER),
+      fileSet.files.filter(({ path }) => path !== APISERVER),
     );
-    expect(pods(planned(without, nodeWith(bundle)))).toEqual(['kube-apiserver stop: its manifest is removed']);
-    expect(pods(planned(bundle, edited(nodeWith(bundle), APISERVER, '{')))).toEqual([
+    expect(pods(planned(without, nodeWith(fileSet)))).toEqual(['kube-apiserver stop: its manifest is removed']);
+    expect(pods(planned(fileSet, edited(nodeWith(fileSet), APISERVER, '{')))).toEqual([
       'kube-apiserver start: its manifest could not be read',
     ]);
-    const moved = replaced(bundle, APISERVER, { path: `${MANIFESTS}/a.yaml` });
-    expect(pods(planned(moved, nodeWith(bundle)))).toEqual([
+    const moved = replaced(fileSet, APISERVER, { path: `${MANIFESTS}/a.yaml` });
+    expect(pods(planned(moved, nodeWith(fileSet)))).toEqual([
       `kube-apiserver restart: its manifest moves from ${APISERVER} to ${MANIFESTS}/a.yaml`,
     ]);
   });
 
   test('do not restart if a manually changed startup file is restored', () => {
-    const plan = planned(bundle, edited(nodeWith(bundle), '/etc/kubernetes/pki/sa.pub', 'x'));
+    const plan = planned(fileSet, edited(nodeWith(fileSet), '/etc/kubernetes/pki/sa.pub', 'x'));
     expect(plan).toMatchObject({ pods: [], kubelet: 'none' });
   });
 });
@@ -216,48 +216,48 @@ describe('pods', () => {
 describe('the kubelet', () => {
   test('restarts for its configuration, and reloads its unit for a drop-in', async () => {
     const config = await bundleOf({ kubelet: { config: { maxPods: 200 } } });
-    expect(planned(config, nodeWith(bundle))).toMatchObject({
+    expect(planned(config, nodeWith(fileSet))).toMatchObject({
       kubelet: 'restart',
       kubeletWhy: [`${CONFIG} changes`],
       pods: [],
     });
     const unit = await bundleOf({ kubelet: { extraArgs: { v: 4 } } });
-    expect(planned(unit, nodeWith(bundle))).toMatchObject({ kubelet: 'reload', kubeletWhy: [`${DROP_IN} changes`] });
+    expect(planned(unit, nodeWith(fileSet))).toMatchObject({ kubelet: 'reload', kubeletWhy: [`${DROP_IN} changes`] });
     const without = makeNodeFiles(
-      bundle.node,
+      fileSet.node,
       [],
-      bundle.files.filter(({ path }) => path !== DROP_IN),
+      fileSet.files.filter(({ path }) => path !== DROP_IN),
     );
-    expect(planned(without, nodeWith(bundle)).kubelet).toBe('reload');
+    expect(planned(without, nodeWith(fileSet)).kubelet).toBe('reload');
   });
 });
 
 describe('the observed state of a node', () => {
   test('drift is described as text', () => {
-    const node = edited(nodeWith(bundle), APISERVER, contentOf(bundle, APISERVER), 0o644);
-    expect(planned(bundle, node).drift).toEqual([
+    const node = edited(nodeWith(fileSet), APISERVER, contentOf(fileSet, APISERVER), 0o644);
+    expect(planned(fileSet, node).drift).toEqual([
       { path: APISERVER, what: 'mode', detail: 'mode 0644 instead of 0600' },
     ]);
   });
 
   test('no drift is reported during an unfinished change', () => {
-    const node = edited(nodeWith(bundle), APISERVER, 'new');
+    const node = edited(nodeWith(fileSet), APISERVER, 'new');
     const transaction = { state: 'placed', to: 4, digest: 'd', from: 3 } as const;
-    const plan = planned(bundle, { ...node, facts: { ...node.facts, transaction } });
+    const plan = planned(fileSet, { ...node, facts: { ...node.facts, transaction } });
     expect(plan.drift).toEqual([]);
     expect(plan.unfinished).toEqual({ revision: 4, state: 'placed' });
     expect(nodeChanges(plan)).toBe(true);
   });
 
   test('unmanaged manifests are listed, and those that replace a pod of bootstrap are marked', () => {
-    let node = edited(nodeWith(bundle), `${APISERVER}.bak`, contentOf(bundle, APISERVER));
+    let node = edited(nodeWith(fileSet), `${APISERVER}.bak`, contentOf(fileSet, APISERVER));
     node = edited(
       node,
       `${MANIFESTS}/a-copy`,
       JSON.stringify({ metadata: { name: 'etcd', namespace: 'kube-system' } }),
     );
     node = edited(node, `${MANIFESTS}/mine.yaml`, 'kind: Pod\nmetadata: {name: etcd}\n');
-    const plan = planned(bundle, node);
+    const plan = planned(fileSet, node);
     expect(plan.strays).toEqual([`${MANIFESTS}/a-copy`, `${APISERVER}.bak`, `${MANIFESTS}/mine.yaml`]);
     expect(plan.clashes).toEqual([
       { path: `${MANIFESTS}/a-copy`, pod: 'etcd', ours: `${MANIFESTS}/etcd.yaml`, wins: false },
@@ -267,15 +267,15 @@ describe('the observed state of a node', () => {
   });
 
   test('a revision is written if no revision contains the current files', () => {
-    const node = nodeWith(bundle);
-    const plan = planned(bundle, { ...node, facts: { ...node.facts, index: node.facts.index.slice(1) } });
+    const node = nodeWith(fileSet);
+    const plan = planned(fileSet, { ...node, facts: { ...node.facts, index: node.facts.index.slice(1) } });
     expect(plan).toMatchObject({ changes: [], recorded: false });
     expect(nodeChanges(plan)).toBe(true);
   });
 
   test('its digest depends on files, revision, index and unmanaged manifests, not on the clock', () => {
-    const node = nodeWith(bundle);
-    const observed = (one = node) => planned(bundle, one).observed;
+    const node = nodeWith(fileSet);
+    const observed = (one = node) => planned(fileSet, one).observed;
     const facts = (more: Partial<typeof node.facts>) => ({ ...node, facts: { ...node.facts, ...more } });
     const still = [
       facts({ clock: 5, bootId: 'b', kubelet: { active: 'failed', enabled: 'x' } }),
@@ -296,7 +296,7 @@ describe('the observed state of a node', () => {
 
 test('diffs have three lines of context and no digests', async () => {
   const after = await bundleOf({ apiServer: { extraArgs: { v: 4 } } });
-  const [change] = planned(after, nodeWith(bundle)).changes;
+  const [change] = planned(after, nodeWith(fileSet)).changes;
   const lines = change?.diff?.trimEnd().split('\n') ?? [];
   expect(lines).toHaveLength(1 + 3 + 1 + 3);
   expect(lines[4]).toBe('+    - --v=4');

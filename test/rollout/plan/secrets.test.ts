@@ -20,8 +20,8 @@ const shown = (plan: Plan): string =>
   ].join('\n');
 
 const output = await render(specOf(1));
-const [bundle] = output.bundles;
-if (!bundle) throw new Error('nothing was rendered');
+const [fileSet] = output.fileSets;
+if (!fileSet) throw new Error('nothing was rendered');
 
 const secret = () => randomBytes(24).toString('hex');
 
@@ -36,11 +36,11 @@ const withSecrets = (of: NodeFiles, text: string): NodeFiles =>
 describe('no secret is shown', () => {
   test('from sensitive files, before or after the change', () => {
     fc.assert(
-      fc.property(fc.subarray([...bundle.files]), fc.boolean(), (touched, isBare) => {
+      fc.property(fc.subarray([...fileSet.files]), fc.boolean(), (touched, isBare) => {
         const [old, fresh, odd] = [secret(), secret(), secret()];
-        let node: FakeNode = isBare ? bareNode() : nodeWith(withSecrets(bundle, old));
+        let node: FakeNode = isBare ? bareNode() : nodeWith(withSecrets(fileSet, old));
         for (const { path, sensitive } of touched) if (sensitive) node = edited(node, path, `odd ${odd}\n`, 0o644);
-        const text = shown(planOf([withSecrets(bundle, fresh)], [node]));
+        const text = shown(planOf([withSecrets(fileSet, fresh)], [node]));
         for (const one of [old, fresh, odd]) expect(text).not.toContain(one);
       }),
       { numRuns: 20 },
@@ -48,14 +48,14 @@ describe('no secret is shown', () => {
   });
 
   test('from deleted files', () => {
-    const gone = bundle.files.filter(({ sensitive }) => sensitive);
+    const gone = fileSet.files.filter(({ sensitive }) => sensitive);
     const less = makeNodeFiles(
-      bundle.node,
+      fileSet.node,
       [],
-      bundle.files.filter(({ sensitive }) => !sensitive),
+      fileSet.files.filter(({ sensitive }) => !sensitive),
     );
     const old = secret();
-    const text = shown(planOf([less], [nodeWith(withSecrets(bundle, old))]));
+    const text = shown(planOf([less], [nodeWith(withSecrets(fileSet, old))]));
     expect(text).toContain(`- ${gone[0]?.path}`);
     expect(text).not.toContain(old);
   });
@@ -87,7 +87,7 @@ describe('no secret is shown', () => {
       `${MANIFESTS}/etcd.yaml`,
     ]) {
       const text = secret();
-      const plan = planOf([bundle], [edited(nodeWith(bundle), path, content(text))]);
+      const plan = planOf([fileSet], [edited(nodeWith(fileSet), path, content(text))]);
       expect(plan.nodes[0]?.changes.map((change) => change.path)).toEqual([path]);
       expect(shown(plan)).not.toContain(text);
       expect(shown(plan)).not.toContain(Buffer.from(text).toString('base64').slice(4, 24));
@@ -101,8 +101,8 @@ describe('no secret is shown', () => {
         { name: 'PROXY_PASSWORD', value: password },
         { name: 'OTHER', value: same },
       ];
-      const [found] = (await render(specOf(1, { apiServer: { extraEnvs: env } }))).bundles;
-      return found ?? bundle;
+      const [found] = (await render(specOf(1, { apiServer: { extraEnvs: env } }))).fileSets;
+      return found ?? fileSet;
     };
     const [before, after] = [await bundleWith(old), await bundleWith(fresh)];
     const text = shown(planOf([after], [nodeWith(before)]));
@@ -111,8 +111,8 @@ describe('no secret is shown', () => {
     expect(text).toMatch(/- {6}value: \[secret\]\n +\+ {6}value: \[another secret\]\n/);
     const all = [
       planOf([after], [bareNode()]),
-      planOf([bundle], [nodeWith(before)]),
-      planOf([after], [nodeWith(bundle)]),
+      planOf([fileSet], [nodeWith(before)]),
+      planOf([after], [nodeWith(fileSet)]),
     ];
     for (const one of [old, fresh, same]) expect(all.map(shown).join()).not.toContain(one);
   });
@@ -127,17 +127,17 @@ describe('no secret is shown', () => {
     ['in what is no YAML', (text: string) => `spec: {containers: [{env: [{name: A, value: ${text}}\n`],
   ])('from environment variables that were added manually %s', (_, content) => {
     const text = secret();
-    const plan = planOf([bundle], [edited(nodeWith(bundle), `${MANIFESTS}/etcd.yaml`, content(text))]);
+    const plan = planOf([fileSet], [edited(nodeWith(fileSet), `${MANIFESTS}/etcd.yaml`, content(text))]);
     expect(plan.nodes[0]?.changes).toHaveLength(1);
     expect(shown(plan)).not.toContain(text);
   });
 
   test('from root-only files that a cluster file would replace', async () => {
     const [path, text] = ['/etc/shadow', secret()];
-    const [named = bundle] = (await render(specOf(1, { files: [{ path, content: 'x' }] }))).bundles;
+    const [named = fileSet] = (await render(specOf(1, { files: [{ path, content: 'x' }] }))).fileSets;
     const isShown = (node: FakeNode) => shown(planOf([named], [node])).includes(text);
-    expect(isShown(edited(nodeWith(bundle), path, text, 0o640))).toBe(false);
-    expect(isShown(edited(nodeWith(bundle), path, text, 0o644))).toBe(true);
+    expect(isShown(edited(nodeWith(fileSet), path, text, 0o640))).toBe(false);
+    expect(isShown(edited(nodeWith(fileSet), path, text, 0o644))).toBe(true);
     // a file of bootstrap that was changed on the node
     expect(isShown(edited(nodeWith(named), path, text, 0o600))).toBe(true);
   });
@@ -145,13 +145,13 @@ describe('no secret is shown', () => {
   test('from unmanaged manifests', () => {
     const text = secret();
     const manifest = `metadata: {name: etcd, namespace: kube-system}\nspec: {containers: [{env: [{name: A, value: ${text}}]}]}\n`;
-    const plan = planOf([bundle], [edited(nodeWith(bundle), `${MANIFESTS}/x`, manifest)]);
+    const plan = planOf([fileSet], [edited(nodeWith(fileSet), `${MANIFESTS}/x`, manifest)]);
     expect(plan.nodes[0]?.clashes).toHaveLength(1);
     expect(shown(plan)).not.toContain(text);
   });
 
   test('and only enough of its SHA-256 to distinguish two secrets', () => {
-    const plan = planOf([withSecrets(bundle, secret())], [nodeWith(withSecrets(bundle, secret()))]);
+    const plan = planOf([withSecrets(fileSet, secret())], [nodeWith(withSecrets(fileSet, secret()))]);
     const hashes = plan.nodes.flatMap(({ changes }) =>
       changes.filter(({ sensitive }) => sensitive).flatMap(({ before, after }) => [before?.sha256, after?.sha256]),
     );
@@ -164,6 +164,6 @@ describe('no secret is shown', () => {
 });
 
 test('no public rendered file is treated as a secret', () => {
-  for (const { path, content, sensitive } of bundle.files)
+  for (const { path, content, sensitive } of fileSet.files)
     if (!sensitive) expect(mayHoldSecret(content), path).toBe(false);
 });

@@ -10,7 +10,7 @@ import { manifest } from '../../support/static-pod-fixtures.ts';
 const FILE = '/etc/kubernetes/manifests/default_static-web.yaml';
 const pod = (spec: object = {}) => ({ manifest: manifest(spec, { name: 'static-web' }), nodes: ['cp2'] });
 const bundlesOf = async (...staticPods: readonly object[]): Promise<readonly NodeFiles[]> =>
-  (await render(specOf(3, { staticPods }))).bundles;
+  (await render(specOf(3, { staticPods }))).fileSets;
 
 const without = await bundlesOf();
 const withPod = await bundlesOf(pod());
@@ -20,7 +20,7 @@ const other = await bundlesOf({ ...pod(), name: 'other' });
 const podsOf = (wanted: readonly NodeFiles[], there: readonly NodeFiles[]) =>
   planOf(
     wanted,
-    there.map((bundle) => nodeWith(bundle)),
+    there.map((fileSet) => nodeWith(fileSet)),
   ).nodes.flatMap(({ node, pods }) => pods.map(({ pod, kind, why }) => `${node} ${pod} ${kind}: ${why.join('; ')}`));
 
 describe("a user's static pod in a plan", () => {
@@ -41,7 +41,7 @@ describe("a user's static pod in a plan", () => {
   test('is shown as starting', () => {
     const plan = planOf(
       withPod,
-      without.map((bundle) => nodeWith(bundle)),
+      without.map((fileSet) => nodeWith(fileSet)),
     );
     const text = planText(plan, { color: createColors(false), columns: 80, verbose: false, quiet: false });
     expect(text).toContain(`+ ${FILE}`);
@@ -57,17 +57,17 @@ describe("a user's static pod in a plan", () => {
   });
 
   test('is not unmanaged, but a copy of it is marked as a duplicate', () => {
-    const [, bundle] = withPod;
-    if (!bundle) throw new Error('no bundle');
-    const content = bundle.files.find(({ path }) => path === FILE)?.content;
-    const plan = planned(bundle, edited(nodeWith(bundle), `${FILE}.bak`, content));
+    const [, fileSet] = withPod;
+    if (!fileSet) throw new Error('no bundle');
+    const content = fileSet.files.find(({ path }) => path === FILE)?.content;
+    const plan = planned(fileSet, edited(nodeWith(fileSet), `${FILE}.bak`, content));
     expect(plan.strays).toEqual([`${FILE}.bak`]);
     expect(plan.clashes).toEqual([{ path: `${FILE}.bak`, pod: 'static-web', ours: FILE, wins: true }]);
   });
 
   test('is checked by the mirror pod in its own namespace', () => {
-    const [, bundle] = withPod;
-    const wanted = bundle ? desiredPods(bundle) : [];
+    const [, fileSet] = withPod;
+    const wanted = fileSet ? desiredPods(fileSet) : [];
     expect(wanted.map(({ component, name }) => `${component} ${name}`)).toEqual([
       'default/static-web default/static-web-cp2',
       'etcd etcd-cp2',

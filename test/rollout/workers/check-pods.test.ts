@@ -32,7 +32,7 @@ const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsSeen> = {})
 
 describe('a pod that a step starts or replaces', () => {
   test('is ready if its sandbox has the digests of the manifest and all its containers run', () => {
-    expect(judged([pod('web:2')])).toMatchObject({ pending: [], hasFailed: false, unproven: [] });
+    expect(judged([pod('web:2')])).toMatchObject({ pending: [], hasFailed: false, unchecked: [] });
     expect(judged([]).pending).toEqual(['default/web: does not run yet']);
     expect(judged([pod('web:1')]).pending).toEqual(['default/web: the pod is still the old one']);
     expect(judged([pod('web:2', { ready: false })]).pending).toEqual(['default/web: its sandbox is not up yet']);
@@ -95,7 +95,7 @@ describe('a pod that a step starts or replaces', () => {
     const blind = { ...old, uid: 'b', containers: [running('web', { state: 'unknown' })] };
     expect(judged([], { ...runtime(blind), before })).toMatchObject({
       pending: [],
-      unproven: [
+      unchecked: [
         'default/web: the pod runs, but its container web could not be checked (crictl is not installed on the node)',
       ],
     });
@@ -108,7 +108,7 @@ describe('a pod that a step starts or replaces', () => {
     expect(judged([], { runtime, before, runs: [run(0)] }).pending).toEqual(['default/web: has written no log yet']);
     expect(judged([], { runtime, before, runs: [run(0), run(0, 'b')] })).toMatchObject({
       pending: [],
-      unproven: ['default/web: it has written a log, but could not be checked (crictl: permission denied)'],
+      unchecked: ['default/web: it has written a log, but could not be checked (crictl: permission denied)'],
     });
     // after a stop and start it has its old UID and a new log
     expect(judged([], { runtime, before, runs: [run(1)] }).pending).toEqual([]);

@@ -303,7 +303,7 @@ describe('a step on a worker', () => {
     it.host.host.source = 'none';
     expect(await take(it)).toBe('done');
     expect(it.run.told).toContainEqual({
-      kind: 'unproven',
+      kind: 'unchecked',
       node: 'node01',
       what: ['default/web: it has written a log, but could not be checked (crictl is not installed on the node)'],
     });

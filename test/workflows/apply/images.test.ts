@@ -9,7 +9,7 @@ async function errorFor(
   address: string,
   endpoint: string,
 ): Promise<{ readonly message: string; readonly hint?: string }> {
-  const { cluster, bundles } = await render(
+  const { cluster, fileSets } = await render(
     specOf(1, {
       nodes: [{ name: 'cp1', addresses: [address] }],
       controlPlaneEndpoint: endpoint,
@@ -23,7 +23,7 @@ async function errorFor(
   const node = {
     name: 'cp1',
     node: cluster.controlPlaneNodes[0],
-    bundle: bundles[0],
+    fileSet: fileSets[0],
     agent: { pull },
   } as unknown as ManagedNode;
   const plan = { pods: [{ pod: 'kube-vip', kind: 'start' }] } as unknown as NodePlan;

@@ -33,10 +33,10 @@ test('a kubelet is upgraded to another minor version only after its node was dra
     },
   } as unknown as ApiClient;
 
-  const bundle = bundleOf('w1');
+  const fileSet = bundleOf('w1');
   const installed: string[] = [];
   const worker = {
-    ...fakeHost('w1', bundle, bundle).node,
+    ...fakeHost('w1', fileSet, fileSet).node,
     node: { kubelet: { criSocket: '' } },
     packages: {
       installed: async () => ({ versions: { kubelet: '1.35.6', containerd: '' }, stale: new Set() }),
@@ -61,7 +61,7 @@ test('a kubelet is upgraded to another minor version only after its node was dra
     const input = found as unknown as TaskInput;
     const task = await newPackages(input, []);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
-    const context = { run, signal, times: { proofSeconds: 0.1 } } as TaskContext;
+    const context = { run, signal, times: { readySeconds: 0.1 } } as TaskContext;
     return { task, said: await (await upgradedPackages(input, []))?.run?.(context).then(() => 'done', String) };
   };
   expect((await upgrade(interrupted.signal)).said).toContain('interrupted');

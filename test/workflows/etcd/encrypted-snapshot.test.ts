@@ -116,7 +116,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
         [{ ...secretbox, provider: 'kms', kms }],
       ] as const) {
         const lists = async () => (await ensureEncryption(wanted, undefined, store, randomBytes)).providers;
-        const rendered = { bundles: [], identities: {} as Pki };
+        const rendered = { fileSets: [], identities: {} as Pki };
         const unread = await unreadable(cluster, rendered, snapshot, [await lists()]);
         expect(unread).toEqual([{ provider, resources: ['secrets'] }]);
         const forget = await readAlso(store, unread);
@@ -140,7 +140,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
       const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const unread = async () => {
         const encryption = await ensureEncryption([], beginJournal(['encryption'], new Date(), {}), store, randomBytes);
-        const rendered = { bundles: [], identities: { encryption } as unknown as Pki };
+        const rendered = { fileSets: [], identities: { encryption } as unknown as Pki };
         return unreadable(cluster, rendered, snapshot, [encryption.providers]);
       };
       await expect(unread()).rejects.toThrow(

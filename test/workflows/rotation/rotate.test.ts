@@ -25,7 +25,7 @@ vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
   settingsDigest: () => '',
   hasSettingsDigest: () => false,
   withPhaseFiles: async (connections) => connections,
-  requirePhaseFiles: async () => void seen.done.push('compared with the phase'),
+  rejectOtherPhase: async () => void seen.done.push('compared with the phase'),
 }));
 vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
   ...(await original()),

@@ -191,9 +191,9 @@ function renewedData(rendered: RenderedDirectory, renewing: Renewing): { readonl
 }
 
 /** What restarts on each node when the files that were changed in this run are installed, by node name. */
-function restartsOf({ bundles, nodes }: RenderedDirectory): ReadonlyMap<string, readonly string[]> {
+function restartsOf({ fileSets, nodes }: RenderedDirectory): ReadonlyMap<string, readonly string[]> {
   const changed = new Set(nodes.changes.map(({ path }) => path));
-  const found = bundles.map(({ node, files }) => {
+  const found = fileSets.map(({ node, files }) => {
     const restarts = files.filter(({ path }) => changed.has(node + path)).flatMap(restartsBy);
     return [node, [...new Set(restarts)].sort()] as const;
   });

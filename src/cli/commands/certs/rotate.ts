@@ -33,7 +33,7 @@ import {
   confirm,
   consentFor,
   type RolloutOptions,
-  requireTerminal,
+  rejectWithoutTerminal,
   rolloutTimes,
 } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
@@ -80,7 +80,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   }
 
   const consent = consentFor(space, loaded.cluster, all, options.yes);
-  if (options.apply) requireTerminal(io, consent);
+  if (options.apply) rejectWithoutTerminal(io, consent);
   const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
   const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} --apply\` to resume; press Ctrl-C again to exit immediately`;
   return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {

@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import { BootstrapError } from '../../../util/errors.ts';
 import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
 import type { CommonOptions } from '../../command-parts.ts';
-import { confirm, consentFor, requireConfirmation } from '../../rollout/rollout-request.ts';
+import { confirm, consentFor, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
 import { openRendered, withRun } from '../../run.ts';
 
 export async function etcdRestore(
@@ -17,7 +17,7 @@ export async function etcdRestore(
   }
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
-  requireConfirmation(io, consent);
+  rejectIfCannotAsk(io, consent);
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
   const kept = await withRun(io, { command: 'bootstrap etcd restore', locked: space, saying }, (run) =>
     restore(run, {

@@ -180,7 +180,7 @@ export function initReport(
   const subject = lostKeys ? 'the cluster directory' : adopted ? 'a control plane' : files;
   const head = `${verb} ${subject} in ${color.bold(where)} (${what})`;
   if (quiet) return head;
-  const counts = [...new Set(rendered.placed.map((bundle) => bundle.files.length))];
+  const counts = [...new Set(rendered.placed.map((fileSet) => fileSet.files.length))];
   const perNode =
     counts.length === 1 ? count(counts[0] ?? 0, 'file') : `${Math.min(...counts)} to ${Math.max(...counts)} files`;
   const { authorities, nodes } = rendered.identities;
@@ -197,7 +197,10 @@ export function initReport(
       created ? `cluster file; after changes, run \`bootstrap render${clusterFlags}\`` : 'your cluster file',
     ],
     ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
-    ['nodes/', `${names}: ${perNode}${rendered.bundles.length > 1 ? ' each' : ''}, with the same paths as on the node`],
+    [
+      'nodes/',
+      `${names}: ${perNode}${rendered.fileSets.length > 1 ? ' each' : ''}, with the same paths as on the node`,
+    ],
     ...(hasControlPlane ? [['admin.conf', 'kubeconfig for administrators; super-admin.conf works without RBAC']] : []),
   ];
   return [

@@ -11,7 +11,7 @@ import {
   confirm,
   consentFor,
   maxUnavailable,
-  requireConfirmation,
+  rejectIfCannotAsk,
   withRollout,
 } from '../../rollout/rollout-request.ts';
 import { openRendered } from '../../run.ts';
@@ -87,7 +87,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
       hint: `run \`bootstrap nodes drain ${here.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${here.name}\``,
     });
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
-  if (!dryRun) requireConfirmation(io, consent);
+  if (!dryRun) rejectIfCannotAsk(io, consent);
   const installsUpdates = verb === 'update';
   const confirmPending = async (pending: readonly PendingUpdate[]) => {
     const due = pending.map(({ node }) => node);

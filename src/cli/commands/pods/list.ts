@@ -8,7 +8,7 @@ import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, timeInWords } from '../../../util/text.ts';
 import { podOfName } from '../../../workflows/static-pods/entries.ts';
-import { lookAround, type PodsContext, podsSite } from '../../../workflows/static-pods/inspect.ts';
+import { observeStaticPods, type PodsContext, podsContext } from '../../../workflows/static-pods/inspect.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { type Data, type Io, pick, type TextOptions, yamlText } from '../../io.ts';
 import { reportFaults, table, wrap } from '../../output/format.ts';
@@ -205,13 +205,13 @@ export async function openPods(options: CommonOptions): Promise<PodsContext & { 
   const { io, space, loaded, cluster, rendered } = await openRendered(options);
   const chosen = chosenNodes(cluster, options.node);
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
-  return { io, ...podsSite(space, cluster, rendered, chosen) };
+  return { io, ...podsContext(space, cluster, rendered, chosen) };
 }
 
 /** The current state of the user's pods on the chosen nodes; `isBlind`: none of them is reachable. */
 async function podsNow(site: PodsContext & { readonly io: Io }) {
   const { io, nodes, wanted } = site;
-  const seen: ObservedPods = await withRun(io, { command: 'bootstrap pods' }, (run) => lookAround(run, site));
+  const seen: ObservedPods = await withRun(io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, site));
   io.progress('');
   return { truth: comparePods(wanted, seen), isBlind: nodes.length > 0 && !seen.nodes.some(isReached) };
 }

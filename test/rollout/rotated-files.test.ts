@@ -25,9 +25,9 @@ async function rendered(spec: object, generation: string, caKey = true): Promise
   const cluster = clusterOf(specOf(1, spec));
   const encryption = { settings: cluster.encryption, providers: new Map(), keys: new Map(), plugins: new Map() };
   const pki = { ...fakePki(cluster, generation, { caKey }), encryption } as unknown as Pki;
-  const [bundle] = renderCluster(cluster, pki, await contextFor(cluster)).bundles;
-  if (!bundle) throw new Error('nothing was rendered');
-  return bundle;
+  const [fileSet] = renderCluster(cluster, pki, await contextFor(cluster)).fileSets;
+  if (!fileSet) throw new Error('nothing was rendered');
+  return fileSet;
 }
 
 /** All files except certificates and keys, without the digests in manifests. */

@@ -42,7 +42,7 @@ type PlainFile = Omit<NodeFile, 'effect'>;
 
 /** The result of rendering a node's plan. */
 interface NodeOutput {
-  readonly bundle: NodeFiles;
+  readonly fileSet: NodeFiles;
   /** Pods that its kubelet gets by URL. */
   readonly served: readonly JsonMap[];
 }
@@ -84,7 +84,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
     ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
   ];
   return {
-    bundle: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
+    fileSet: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
     served: own
       .filter(({ via, isStopped }) => via === 'http' && !isStopped)
       .sort((a, b) => (a.podName < b.podName ? -1 : 1))

@@ -2,7 +2,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeFile, NodeFiles } from '../../src/node-files/node-files.ts';
 import { hasSameFiles, renewedFiles, withCertificates } from '../../src/rollout/renewed-files.ts';
-import { apply, type makeBox as Box, bundle, file, makeBox, manifest, tree, wholly } from '../support/node-box.ts';
+import { apply, type makeBox as Box, file, makeBox, manifest, nodeFiles, tree, wholly } from '../support/node-box.ts';
 
 const CONFIG = '/var/lib/kubelet/config.yaml';
 const pod = (name: string, flag: string) =>
@@ -13,7 +13,7 @@ const pod = (name: string, flag: string) =>
 
 /** The files of a node as rendered by a release, with certificates issued at the same time. */
 function rendered(release: string, issue: string, more: readonly NodeFile[] = []): NodeFiles {
-  return bundle([
+  return nodeFiles([
     file('/etc/kubernetes/pki/apiserver.crt', `certificate ${issue}\n`),
     file('/etc/kubernetes/pki/apiserver.key', `key ${issue}\n`, { mode: 0o600 }),
     file('/etc/kubernetes/admin.conf', `kubeconfig ${issue}\n`, { mode: 0o600 }),
@@ -27,7 +27,7 @@ function rendered(release: string, issue: string, more: readonly NodeFile[] = []
 const managed = (box: ReturnType<typeof Box>, wanted: NodeFiles) =>
   ({
     name: 'cp1',
-    bundle: wanted,
+    fileSet: wanted,
     agent: box.agent(),
     node: { files: [], etcd: { dataDir: '/var/lib/etcd' } },
   }) as unknown as ManagedNode;
@@ -61,7 +61,7 @@ test('a pod restarts only if it reads a renewed certificate at startup, with its
     const pods = ['etcd', 'kube-scheduler'].map((name): NodeFile => {
       return { ...pod(name, release), effect: { kind: 'manifest', pod: name } };
     });
-    return bundle([file('/etc/kubernetes/pki/etcd/ca-bundle.crt', issue, { kind: 'pods' }), ...pods]);
+    return nodeFiles([file('/etc/kubernetes/pki/etcd/ca-bundle.crt', issue, { kind: 'pods' }), ...pods]);
   };
   const [etcd, scheduler, certificate] = withCertificates(node('old', 'first'), node('new', 'second')).files;
   expect(certificate?.content.toString()).toBe('second');
