@@ -201,7 +201,7 @@ export function unreachableNode(node: string, error: unknown): NodeState {
 }
 
 /**
- * The certificates in files of a node, by path, including CA file sets. Other files are ignored, also damaged ones, which are
+ * The certificates in files of a node, by path, including CA bundles. Other files are ignored, also damaged ones, which are
  * reported as changed files.
  */
 export function certificatesSeen(files: ReadonlyMap<string, Buffer>): readonly CertificateSeen[] {
