@@ -157,6 +157,17 @@ test('warns about a containerd that the Kubernetes version does not support, or 
   expect(findings(debian, withVersion('2.1')).join()).toContain('containerd 2.1 is not supported');
 });
 
+test('warns if containerd ignores the mirrors, or takes the pause image from the internet', () => {
+  const settings = {
+    imageRepository: 'harbor.example.com/k8s',
+    registryMirrors: { 'quay.io': 'harbor.example.com/quay' },
+  };
+  const found = findings({ cp1: lookAt(READY) }, clusterOf(specOf(3, settings))).join('\n');
+  expect(found).toContain('containerd does not read /etc/containerd/certs.d');
+  expect(found).toContain('containerd pulls registry.k8s.io/pause:3.10, not from spec.imageRepository');
+  expect(findings({ cp1: lookAt(READY) }).join()).not.toMatch(/certs\.d|pause/);
+});
+
 test('asks the container runtime whether it is ready', () => {
   const withOther = (more: Readonly<Record<string, string>>, of = cluster) =>
     findings({ cp1: lookAt({ ...READY, ...more }) }, of).join('\n');

@@ -21,8 +21,8 @@ const tokenAttributes: FieldCheck = (provider, settings) => {
   );
   if (!textAt(provider, 'apiVersion').endsWith('/v1'))
     return 'has tokenAttributes; write apiVersion: credentialprovider.kubelet.k8s.io/v1';
-  if (required?.length && below(attributes, 'rejectUnknownAccount') === false)
-    return 'has requiredServiceAccountAnnotationKeys; write rejectUnknownAccount: true';
+  if (required?.length && below(attributes, 'requireServiceAccount') === false)
+    return 'has requiredServiceAccountAnnotationKeys; write requireServiceAccount: true';
   return required?.some((key) => optional?.includes(key)) && 'has an annotation that is both required and optional';
 };
 

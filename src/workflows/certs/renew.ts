@@ -1,11 +1,11 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
-import { withChange } from '../../operation/change.ts';
+import { beginChange } from '../../operation/change.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { type Connections, withDesiredFiles } from '../../operation/connections.ts';
+import { type Connections, withConnections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import { machinesFor } from '../../operation/nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -78,7 +78,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
   showRenewed(renewed);
   const again = (endpoints: Endpoints) => renderClusterDirectory(space, loaded, { onKey, endpoints, ...ONLY_CHOSEN });
   const machines = machinesFor(cluster, chosen);
-  return withChange(run, { space, cluster, rendered: renewed, needed, machines }, async (connections, change) => {
+  return withConnections(run, { space, cluster, rendered: renewed, needed, machines }, async (connections) => {
     const pending = new Set<string>();
     await run.step('reading the nodes', () =>
       mapConcurrent(managed(connections, chosen), async (node) => {
@@ -87,16 +87,19 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
       }),
     );
     const deployed = new Set([...chosen].filter((name) => !pending.has(name)));
+    // before the locks, which would be the first files on these machines
     if (!deployed.size) throw notDeployed();
-    const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
-    const fileSets = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
-      const fileSet = (await renewedFiles(node)) ?? node.fileSet;
-      if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
-      return fileSet;
+    return beginChange(run, { space, rendered: renewed }, connections, async (change) => {
+      const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
+      const fileSets = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
+        const fileSet = (await renewedFiles(node)) ?? node.fileSet;
+        if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
+        return fileSet;
+      });
+      const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
+      const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
+      return { ...applied, renewed, pending: [...pending].sort() };
     });
-    const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
-    const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
-    return { ...applied, renewed, pending: [...pending].sort() };
   });
 }
 

@@ -87,6 +87,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(world.dir, ['nodes', 'reboot', '--yes'], { status: 64 }).stderr).toContain('no machine selected');
     });
 
+    test('images collect adds the images of running pods to the cluster file, once', async () => {
+      const world = given();
+      const containers = [{ name: 'node', image: 'quay.io/calico/node:v3.30.0' }];
+      const body = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'calico' }, spec: { containers } };
+      await world.api('cp1').request('/api/v1/namespaces/default/pods', { method: 'POST', body });
+      expect(ok('images', 'collect').stdout).toContain('1 image added to spec.extraImages');
+      expect(ok('images', 'list').stdout).toContain('quay.io/calico/node:v3.30.0\n');
+      expect(ok('images', 'collect').stdout).toContain('no image is missing');
+    });
+
     test('as long as the others need a control-plane node, it is neither drained nor restarted', async () => {
       const world = given();
       const reboots = () =>

@@ -43,6 +43,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       'nodes drain w1',
       'nodes uncordon w1',
       'nodes reboot w1 --yes',
+      'nodes update w1 --yes',
       'certs renew --apply --yes',
       'certs rotate-ca etcd --apply --yes',
       'certs rotate-sa-key --apply --yes',

@@ -449,7 +449,7 @@ const provider = {
   matchImages: ['*.example.com'],
   defaultCacheDuration: '0s',
 };
-const token = { serviceAccountTokenAudience: 'a', rejectUnknownAccount: true, cacheType: 'Token' };
+const token = { serviceAccountTokenAudience: 'a', requireServiceAccount: true, cacheType: 'Token' };
 
 each(
   'CredentialProviderConfig',
@@ -467,8 +467,8 @@ each(
     [
       'providers.0.tokenAttributes',
       token,
-      { ...token, rejectUnknownAccount: false, requiredServiceAccountAnnotationKeys: ['a'] },
-      'rejectUnknownAccount: true',
+      { ...token, requireServiceAccount: false, requiredServiceAccountAnnotationKeys: ['a'] },
+      'requireServiceAccount: true',
     ],
   ],
 );
