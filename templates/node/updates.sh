@@ -32,7 +32,7 @@ apt_upgrade() {
     -o Dpkg::Options::=--force-confold --with-new-pkgs --no-remove upgrade
   status=$?
   rm -f "$pins"
-  return $status
+  return "$status"
 }
 
 apt_list() {
@@ -77,12 +77,12 @@ verb=${1:-}
 [ $# = 0 ] || shift
 case $verb in
   look)
-    "${manager}_list" "$@"
+    if [ "$manager" = apt ]; then apt_list "$@"; else dnf_list "$@"; fi
     echo end ;;
   install)
     # a broken connection or Ctrl-C must not interrupt the installation
     trap '' HUP PIPE INT TERM
-    "${manager}_install" "$@" ;;
+    if [ "$manager" = apt ]; then apt_install "$@"; else dnf_install "$@"; fi ;;
   *) exit 64 ;;
 esac
 exit 0
