@@ -34,8 +34,8 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
         ...endpoints,
       ]
     : endpoints;
-  const unseen = (plan.unchecked ?? []).flatMap((text) => label('unknown', text));
-  const below = [...rows, ...unseen];
+  const unchecked = (plan.unchecked ?? []).flatMap((text) => label('unknown', text));
+  const below = [...rows, ...unchecked];
   return [
     ...nodeSections(told, plan.unchecked !== undefined, io),
     ...(below.length ? [below.join('\n')] : []),
@@ -82,10 +82,10 @@ function expiredLines({ expired }: Plan): readonly string[] {
   return [...grouped(texts)].map(([text, nodes]) => `certificates of ${nodes.join(', ')}: ${text}`);
 }
 
-function orderText({ mode, nodes, leader, unhealthy: unwell, unchecked: unseen }: Plan): readonly string[] {
+function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonly string[] {
   const changed = nodes.filter(nodeChanges).map(({ node }) => node);
   // the order depends on the etcd leader, which is not visible through the API
-  if (!changed.length || unseen) return [];
+  if (!changed.length || unchecked) return [];
   if (mode === 'first-boot') return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (new cluster)`] : [];
   if (mode === 'cold-start') {
     return [`in parallel: ${changed.join(', ')} (no component responds, so there is no quorum to protect)`];
@@ -95,18 +95,18 @@ function orderText({ mode, nodes, leader, unhealthy: unwell, unchecked: unseen }
     return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (${why})`] : [];
   }
   const names = changed.map((node) => {
-    const fault = unwell.get(node);
+    const fault = unhealthy.get(node);
     return fault === undefined ? node : `${node} (${fault})`;
   });
-  if (changed.length === 1 && !unwell.has(changed[0] ?? '')) return [];
+  if (changed.length === 1 && !unhealthy.has(changed[0] ?? '')) return [];
   const isLast = changed.length > 1 && changed.at(-1) === leader;
   return [`${changed.length > 1 ? 'one at a time: ' : ''}${names.join(', ')}${isLast ? ' (etcd leader last)' : ''}`];
 }
 
 /** Workers are updated after the control-plane nodes: first one as a test, then a few at a time. */
-function workerOrderText({ nodes, workers, unchecked: unseen }: Plan): readonly string[] {
+function workerOrderText({ nodes, workers, unchecked }: Plan): readonly string[] {
   const [first, ...others] = workers.filter(nodeChanges).map(({ node }) => node);
-  if (first === undefined || unseen) return [];
+  if (first === undefined || unchecked) return [];
   const after = nodes.some(nodeChanges) ? 'after the control-plane nodes ' : '';
   if (!others.length) return after ? [`${after}${first}`] : [];
   return [`${after}${first}, then a few at a time: ${others.join(', ')}`];
@@ -120,10 +120,10 @@ function memberLines({ members }: Plan): readonly string[] {
   );
 }
 
-function noDowngradeWarnings({ emulationEnd: leaves }: Plan): readonly string[] {
-  return leaves === undefined
+function noDowngradeWarnings({ emulationEnd }: Plan): readonly string[] {
+  return emulationEnd === undefined
     ? []
-    : [`afterwards, only restoring an etcd snapshot can undo the upgrade from ${leaves.from}`];
+    : [`afterwards, only restoring an etcd snapshot can undo the upgrade from ${emulationEnd.from}`];
 }
 
 function quorumText(plan: Plan): readonly string[] {

@@ -141,9 +141,9 @@ async function checkRolledBack(
     back.get(node) || (await isHealthyAfterRollback(controlPlaneChecks(observer, named(request, node), false), signal));
   // in parallel: etcd members may need each other
   const seen = await Promise.all(returned.map(async (plan) => ({ ...plan, well: await isWell(plan) })));
-  const unwell = seen.filter(({ well }) => !well);
-  if (unwell.length)
-    throw new BootstrapError('failed', unwell.map(({ node }) => unhealthyAfterRollback(node, signal)).join('\n'));
+  const unhealthy = seen.filter(({ well }) => !well);
+  if (unhealthy.length)
+    throw new BootstrapError('failed', unhealthy.map(({ node }) => unhealthyAfterRollback(node, signal)).join('\n'));
   const seconds = (performance.now() - began) / 1000;
   for (const { node, currentRevision: revision } of seen)
     if (revision !== undefined) onEvent({ kind: 'committed', node, revision, seconds });

@@ -51,7 +51,7 @@ export function makePlan({ cluster, situation, nodes, objects, unknown, ...input
     members,
     warnings,
     leader: mode === 'rolling' ? situation.etcd?.leader : undefined,
-    unhealthy: order.unwell,
+    unhealthy: order.unhealthy,
     expired: expiredIn(situation.nodes),
     objects,
     unknown,

@@ -136,7 +136,7 @@ function memberMissing(emptied: readonly string[], nodes: readonly NodeSituation
 }
 
 /** Why a node is unhealthy; undefined if it is healthy. */
-function unwell({ node, facts }: NodeSituation, { etcd, readyApis }: Situation): string | undefined {
+function unhealthy({ node, facts }: NodeSituation, { etcd, readyApis }: Situation): string | undefined {
   const { active } = facts.kubelet;
   if (active !== 'active' && active !== 'unknown') return active === 'absent' ? 'no kubelet' : `kubelet ${active}`;
   if (etcd && !etcd.healthy.has(node))
@@ -154,12 +154,12 @@ function unwell({ node, facts }: NodeSituation, { etcd, readyApis }: Situation):
 export function orderNodes(
   mode: Mode,
   situation: Situation,
-): { readonly nodes: readonly string[]; readonly unwell: ReadonlyMap<string, string> } {
+): { readonly nodes: readonly string[]; readonly unhealthy: ReadonlyMap<string, string> } {
   const { nodes, etcd } = situation;
-  if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unwell: new Map() };
+  if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unhealthy: new Map() };
   const faults = new Map(
     nodes.flatMap((each) => {
-      const fault = unwell(each, situation);
+      const fault = unhealthy(each, situation);
       return fault === undefined ? [] : [[each.node, fault] as const];
     }),
   );
@@ -171,7 +171,7 @@ export function orderNodes(
     return node === etcd?.leader ? 4 : 3;
   };
   const names = [...nodes].sort((a, b) => rank(a) - rank(b)).map(({ node }) => node);
-  return { nodes: names, unwell: faults };
+  return { nodes: names, unhealthy: faults };
 }
 
 /**

@@ -13,7 +13,7 @@ type Data = { readonly [key: string]: Json };
 
 /** A plan as data, for scripts and the plan file. Its keys are stable. It contains no secrets. */
 export function planData(plan: Plan) {
-  const { cluster, mode, quorum, leader, unhealthy: unwell, expired, nodes, workers, endpoints, objects } = plan;
+  const { cluster, mode, quorum, leader, unhealthy, expired, nodes, workers, endpoints, objects } = plan;
   return {
     ...{ forgets: {}, departs: [], packages: [], served: [] },
     ...Object.fromEntries(plan.parts.flatMap(({ data }) => Object.entries(data))),
@@ -26,7 +26,7 @@ export function planData(plan: Plan) {
     quorum: { ...quorum },
     members: plan.members.map((each) => ({ ...each })),
     leader: leader ?? null,
-    unwell: Object.fromEntries(unwell),
+    unwell: Object.fromEntries(unhealthy),
     expired: Object.fromEntries(
       [...expired].map(([node, { certificates, kubelet }]) => [
         node,

@@ -36,7 +36,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
   const { space, loaded, chosen } = input;
   const { cluster } = loaded;
   return withReader(run, input, (context) =>
-    run.step('comparing the cluster with the cluster file', async () => {
+    run.step('comparing the cluster with the cluster file', async (): Promise<Plan> => {
       const { api, fileSets, outdated, trust } = context;
       const diff = await loadUnifiedDiff();
       const reissued = certificateChanges(input, context);
@@ -68,7 +68,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
           ...(await planAddons(api, loaded, desired.objects, { onHidden, warn: run.warn })),
           ...(hasKubeVip(cluster) ? [] : await formerRights(api)),
         ],
-        unseen: [
+        unchecked: [
           ...context.unseen,
           `${NO_POD}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
           ...(knowsFormer ? [] : ['which workers would be removed: only a directory with pki/ lists previous workers']),

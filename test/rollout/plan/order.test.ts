@@ -224,9 +224,9 @@ describe('the order', () => {
 
   test('starts with unfinished changes, then a control-plane node without its API server', () => {
     expect(order(three({ underWay: true }), membersSeen(NAMES)).nodes).toEqual(['cp1', 'cp2', 'cp3']);
-    const { nodes, unwell } = order(three({}, {}, { underWay: true }), membersSeen(NAMES), ['cp1', 'cp3']);
+    const { nodes, unhealthy } = order(three({}, {}, { underWay: true }), membersSeen(NAMES), ['cp1', 'cp3']);
     expect(nodes).toEqual(['cp3', 'cp2', 'cp1']);
-    expect([...unwell]).toEqual([['cp2', 'apiserver not ready']]);
+    expect([...unhealthy]).toEqual([['cp2', 'apiserver not ready']]);
   });
 
   test('ends with the leader and otherwise follows the file', () => {
@@ -238,8 +238,10 @@ describe('the order', () => {
   test('starts with unhealthy nodes, and reports the reason', () => {
     const found = order(three({}, {}, { active: 'failed' }), membersSeen(NAMES));
     expect(found.nodes).toEqual(['cp3', 'cp2', 'cp1']);
-    expect([...found.unwell]).toEqual([['cp3', 'kubelet failed']]);
-    expect([...order(three(), membersSeen(['cp1', 'cp2'])).unwell]).toEqual([['cp3', 'etcd member does not respond']]);
+    expect([...found.unhealthy]).toEqual([['cp3', 'kubelet failed']]);
+    expect([...order(three(), membersSeen(['cp1', 'cp2'])).unhealthy]).toEqual([
+      ['cp3', 'etcd member does not respond'],
+    ]);
     // the others have to wait for this one
     expect(order(three(), membersSeen(['cp1', 'cp2']), ['cp1']).nodes).toEqual(['cp3', 'cp2', 'cp1']);
   });
