@@ -53,8 +53,9 @@ describe('the command is killed between activation and confirmation', { timeout:
     );
     const { status, stdout } = await bootstrap('status', '-o', 'json');
     expect(status).toBe(2);
-    // the shutdown delay of the API server is added, unless an earlier scenario has removed it
-    const said = expect.stringMatching(`it was not confirmed within (${confirm}|${confirm + 30}) seconds`);
+    const manifest = await inHost(node, 'cat /etc/kubernetes/manifests/kube-apiserver.yaml');
+    const delay = Number(/--shutdown-delay-duration=(\d+)s/.exec(manifest)?.[1] ?? 0);
+    const said = expect.stringContaining(`it was not confirmed within ${confirm + delay} seconds`);
     expect(JSON.parse(stdout).problems).toContainEqual(expect.objectContaining({ code: 'reverted', node, what: said }));
     must(await bootstrap('apply', '--yes'));
     await waitUntilHealthy();
