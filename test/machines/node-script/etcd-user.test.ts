@@ -56,12 +56,15 @@ function machine(shell: string) {
     box.remove();
     execFileSync('rm', ['-rf', packageDir]);
   });
-  mkdirSync(join(packageDir, 'templates/node'), { recursive: true });
-  const script = NODE_SCRIPT.complete.toString();
   // wait less time for a pod that does not terminate
-  const write = (text: string) =>
-    writeFileSync(join(packageDir, 'templates/node/node.sh'), text.replace(/^ENDING=.*/m, 'ENDING=3'));
-  write(script);
+  const script = NODE_SCRIPT.complete.toString().replace(/^ENDING=.*/m, 'ENDING=3');
+  const earlierDir = join(packageDir, 'earlier');
+  const write = (dir: string, text: string) => {
+    mkdirSync(join(dir, 'templates/node'), { recursive: true });
+    writeFileSync(join(dir, 'templates/node/node.sh'), text);
+  };
+  write(packageDir, script);
+  write(earlierDir, script.replace('give_data_to_etcd "$1" && ', ''));
   for (const dir of [
     'usr',
     'proc',
@@ -99,12 +102,7 @@ function machine(shell: string) {
     kubelet,
     agent: () => openAgent(transport, { packageDir }),
     /** An agent of the version in which etcd always ran as root. */
-    earlierAgent: () => {
-      write(script.replace('give_data_to_etcd "$1" && ', ''));
-      const agent = openAgent(transport, { packageDir });
-      write(script);
-      return agent;
-    },
+    earlierAgent: () => openAgent(transport, { packageDir: earlierDir }),
     /** An action that the node runs automatically. */
     own: (verb: string) => run(['sh', '/var/lib/bootstrap/node.sh', verb], { seconds: 60 }),
   };
