@@ -49,8 +49,8 @@ describe('a flag that makes the API server crash', { timeout: 15 * 60_000 }, () 
 
   test('leaves a healthy cluster after it is removed from the cluster file', async () => {
     edit(NO_FLAGS);
-    // the kubelet reports this at its next sync
-    await until('all pods are Ready', async () => (await staticPods()).every(({ ready }) => ready) || undefined, 30);
+    // the kubelet reports this at one of its next syncs
+    await until('all pods are Ready', async () => (await staticPods()).every(({ ready }) => ready) || undefined, 90);
     const again = must(await bootstrap('apply', '--yes'));
     expect(again.stdout).toContain('nothing to do');
     expect(await bootstrap('status')).toMatchObject({ status: 0 });
