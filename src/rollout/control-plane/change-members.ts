@@ -2,9 +2,9 @@ import { addLearner, promoteMember, removeMember, updateMember } from '../../cli
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { checkResult, waitFor } from '../../util/wait.ts';
+import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { desiredMembers, isAt, type PendingMember } from './members.ts';
-import type { ApplyContext } from './observer.ts';
+import type { ApplyContext, Observer } from './observer.ts';
 
 /** Adds the etcd member of a node as a learner. A learner does not count for the quorum. */
 export async function addMember(
@@ -14,20 +14,22 @@ export async function addMember(
   const { members } = (await observer.cluster()).etcd;
   // added by an earlier run, or by a request whose response was lost
   if (members.some((member) => member.peerUrls.some((url) => peerUrls.includes(url)))) return;
-  const add = async () => {
-    try {
-      await observer.changeMembers((etcd) => addLearner(etcd, peerUrls));
-      return checkResult([]);
-    } catch (error) {
-      // rejected until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval)
-      if (!(error instanceof BootstrapError) || !error.message.includes('unhealthy cluster')) throw error;
-      return checkResult([error.message]);
-    }
-  };
+  const add = () => tryChange(observer, (etcd) => addLearner(etcd, peerUrls));
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'gate', node, pending });
   const pending = await waitFor(add, { seconds: gateSeconds, signal, onPending });
   if (pending.length) throw new BootstrapError('failed', `${node} cannot join etcd: ${pending.join('; ')}`);
   onEvent({ kind: 'member', node, state: 'learner' });
+}
+
+/** etcd rejects it until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval). */
+async function tryChange(observer: Observer, change: Parameters<Observer['changeMembers']>[0]): Promise<CheckResult> {
+  try {
+    await observer.changeMembers(change);
+    return checkResult([]);
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || !error.message.includes('unhealthy cluster')) throw error;
+    return checkResult([error.message]);
+  }
 }
 
 /** Promotes the learner of a node if it has caught up. Call it repeatedly until then. @returns whether it is a voter */
@@ -102,6 +104,8 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
       hint: 'run the command again: it creates a new plan',
     });
   await moveLeader(context, node);
-  await observer.changeMembers((etcd) => removeMember(etcd, id));
+  const remove = () => tryChange(observer, (etcd) => removeMember(etcd, id));
+  const [why] = await waitFor(remove, { seconds: gateSeconds, signal, onPending });
+  if (why !== undefined) throw new BootstrapError('failed', why);
   onEvent({ kind: 'member', node, state: 'removed' });
 }
