@@ -16,7 +16,7 @@ export interface Disruption {
   readonly controlPlane?: ControlPlaneRole | undefined;
   /** An earlier run has made the change, so nothing stops: only the readiness checks are left. */
   readonly isMade?: boolean;
-  /** @throws BootstrapError if the node is no longer as it was planned */
+  /** @throws BootstrapError if the node has changed since the plan was made */
   readonly verify?: () => Promise<void>;
   /** Called once the cluster can do without the node. */
   readonly begin: () => Promise<NodeChange>;

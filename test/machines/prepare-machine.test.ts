@@ -145,7 +145,7 @@ test.each(['1.6.20', '1.7.24', '2.1.9'] as const)(
     expect(box.read(CONFIG).match(/sandbox(_image)? = .*/g)).toEqual([
       expect.stringContaining('"harbor.example.com/k8s/pause:3.10"'),
     ]);
-    // the tag of a later Kubernetes version is no reason for a restart
+    // a newer pause tag does not restart containerd
     const configured = box.read(CONFIG);
     await prepare('mirrors', 'pause=harbor.example.com/k8s/pause:3.11');
     expect(box.read(CONFIG)).toBe(configured);

@@ -59,6 +59,6 @@ export function secretsIn({ files }: NodeFiles): readonly string[] {
 
 /** The first machine of a cluster, with unusual files. */
 export function cp1([fileSet]: readonly NodeFiles[]): Machine {
-  if (!fileSet) throw new Error('there is no node');
+  if (!fileSet) throw new Error('no node was rendered');
   return machineOf(withUsers(fileSet));
 }
