@@ -2,6 +2,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { withSpec } from '../config/edit-lists.ts';
 import { at } from '../config/tree.ts';
 import { KNOWN_MINORS, newestPatch, parseVersion } from '../kubernetes/version.ts';
+import type { HistoryEntry } from '../operation/history.ts';
 import type { ClusterOptions } from '../operation/load-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import type { EmulationEnd } from '../rollout/changes/versions.ts';
@@ -89,6 +90,18 @@ export function undoUpgrade(input: ChangeInput): Change {
   const said = `Kubernetes goes back from ${version.text} to ${upgradedFrom.text}`;
   return changed(input, { kubernetesVersion: upgradedFrom.text, from: undefined }, said);
 }
+
+/** The two commands that end an upgrade, as the history records them. */
+export const [UNDO, FINISH] = ['upgrade --undo', 'upgrade --finish'];
+
+/** Whether this command was the last change of the cluster, and did not succeed. It has already edited the cluster file. */
+export function wasInterrupted(history: readonly HistoryEntry[], command: string): boolean {
+  const last = history.findLast((entry) => entry.command !== undefined);
+  return last?.command === command && (last.ended === undefined || last.error !== undefined);
+}
+
+/** Continues an interrupted `--undo` or `--finish`. */
+export const resumeUpgrade = (input: ChangeInput): Change => upgradeTo(input, input.cluster.version.text, false);
 
 function nothingOpen(): BootstrapError {
   const hint = 'run `bootstrap apply` to resume an interrupted one; `bootstrap upgrade` shows the available versions';
@@ -195,8 +208,12 @@ export async function applyWithEmulation(
 /** Applies `--finish`. */
 export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<Applied> {
   const check = rejectUntried(change.loaded.cluster, 'run `bootstrap apply` first');
-  return applyChange(run, { ...request, check }, change);
+  return applyChange(run, { ...request, check, command: FINISH }, change);
 }
+
+/** Applies `--undo`. */
+export const applyUndo: typeof applyChange = (run, request, change) =>
+  applyChange(run, { ...request, command: UNDO }, change);
 
 /** Rejects the end of the emulation while the new minor version does not run on all control-plane nodes. */
 const rejectUntried =

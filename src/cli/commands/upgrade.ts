@@ -1,6 +1,7 @@
 import { releaseOf } from '../../kubernetes/version.ts';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import { readHistory } from '../../operation/history.ts';
+import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import { applyCluster } from '../../workflows/apply/apply.ts';
@@ -8,19 +9,24 @@ import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import {
   applyFinish,
+  applyUndo,
   applyWithEmulation,
+  FINISH,
   finishUpgrade,
   guardEmulation,
+  resumeUpgrade,
+  UNDO,
   undoUpgrade,
   upgradeTo,
   versionsAhead,
   WITHOUT_PACKAGES,
+  wasInterrupted,
   wayTo,
 } from '../../workflows/upgrade.ts';
 import { table } from '../output/format.ts';
 import { type ChangeOptions, changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
-import { type OpenedCluster, openCluster } from '../workspace.ts';
+import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
 
 interface UpgradeOptions extends ChangeOptions {
   readonly to?: string;
@@ -34,12 +40,16 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
   const { to, check, finish, undo, apply: willApply = true } = options;
   const change = { ...options, dryRun: Boolean(check || options.dryRun) };
   if (finish) {
-    const status = await changeFile(change, 'upgrade', (input) => finishUpgrade(input, !willApply), applyFinish);
+    const decide = (await isResumed(change, FINISH)) ? resumeUpgrade : finishUpgrade;
+    const status = await changeFile(change, 'upgrade', (input) => decide(input, !willApply), applyFinish);
     if (willApply && !change.dryRun && status === 0) await adviseKubelets(await openCluster(options));
     return status;
   }
-  // newer kubelets work with the older API server, and updating them could delay the rollback
-  if (undo) return changeFile({ ...change, tasks: WITHOUT_PACKAGES }, 'upgrade', undoUpgrade);
+  if (undo) {
+    const decide = (await isResumed(change, UNDO)) ? resumeUpgrade : undoUpgrade;
+    // newer kubelets work with the older API server, and updating them could delay the rollback
+    return changeFile({ ...change, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
+  }
   if (to === undefined) return whatThereIs(options);
   const { io, space, cluster } = await openCluster(options);
   const way = wayTo(cluster, to);
@@ -81,6 +91,22 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
       `\`bootstrap upgrade --undo\` returns to ${now.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
     );
   return worst;
+}
+
+async function isResumed(options: UpgradeOptions, command: string): Promise<boolean> {
+  const { cluster } = await loadChecked(workspace(options), options);
+  if (cluster.upgradedFrom || options.apply === false) return false;
+  const opened = await openCluster(options);
+  const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });
+  const history = withRun(opened.io, { command: 'bootstrap upgrade' }, (run) =>
+    readHistory(run, { ...opened, rendered }),
+  );
+  // without the history, the error names `apply`, which resumes too
+  return history.then(
+    ({ entries }) => wasInterrupted(entries, command),
+    (error: unknown) =>
+      error instanceof BootstrapError && error.code === 'unreachable' ? false : Promise.reject(error),
+  );
 }
 
 const minorOf = (version = ''): number => releaseOf(version)?.minor ?? 0;

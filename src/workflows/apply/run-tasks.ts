@@ -20,6 +20,8 @@ export interface ApplyRequest extends PlanRequest {
   readonly confirm: () => Promise<void>;
   /** @throws if the plan does something the user did not request */
   readonly check?: (plan: Plan, rendered: RenderedDirectory) => void;
+  /** The command in the history, if an option tells what it does. */
+  readonly command?: string;
   /** Called after the tasks that only prepare, before the first one that changes the cluster. */
   readonly onConfirmed?: () => Promise<void>;
 }
@@ -87,7 +89,8 @@ export async function runTasks(
     objects: results.objects.length,
   });
   const { onFailure } = desired.connections;
-  await (planChanges(plan) ? change.record(runChanges, { changes, onFailure }) : runChanges());
+  const details = { changes, onFailure, ...(request.command && { command: request.command }) };
+  await (planChanges(plan) ? change.record(runChanges, details) : runChanges());
   return { ...results, plan, unreached: input.unreached };
 }
 

@@ -34,6 +34,19 @@ test.runIf(HAS_TOOLS)(
   },
 );
 
+test.runIf(HAS_TOOLS)(
+  '`upgrade --undo`, killed half way, finishes when it is run again',
+  { timeout: 15 * 60_000 },
+  async () => {
+    const upgrade = { command: 'upgrade', variant: 1, call: 448, node: 0 } as const;
+    const failure = await play([
+      { ...upgrade, fault: undefined },
+      { ...upgrade, fault: 'killed' },
+    ]);
+    expect(failure?.error).toBeUndefined();
+  },
+);
+
 test('a failing sequence is shortened to the steps and faults that it needs', async () => {
   const steps = sequenceOf(1, 5).map((step, call) => ({ ...step, call }));
   const [, needed, , , last] = steps;

@@ -54,7 +54,7 @@ async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>,
   const stopWatching = watchMembers(world, () => (isRolling ? membersOf(cluster).filter(isWatched) : []));
   const stopWriting = isRolling ? writes.start() : undefined;
   try {
-    if (!(await runWithFault(cluster, args, step, victim))) await done(running(world.dir, ...args));
+    if (!(await runWithFault(cluster, args, step, victim))) await runAgain(world.dir, args);
   } finally {
     await stopWriting?.();
     expect(await stopWatching(), 'members that were stopped together').toEqual([]);
@@ -68,6 +68,14 @@ async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>,
     ).toEqual([]);
     await expect.poll(() => writes.lost(name), { timeout: 60_000, message: `writes lost on ${name}` }).toEqual([]);
   }
+}
+
+/** `upgrade --undo` finds its interrupted run in the history. If it has just begun or already ended, the error names `apply`. */
+async function runAgain(dir: string, args: readonly string[]): Promise<void> {
+  const run = running(dir, ...args);
+  if ((await run.ended).status !== 64 || !args.includes('--undo')) return void (await done(run));
+  expect(await done(running(dir, 'history'))).not.toMatch(/upgrade --undo.*(not finished|failed)/);
+  await done(running(dir, 'apply', '--yes'));
 }
 
 /** @returns whether the command has finished anyway */
