@@ -155,6 +155,8 @@ function showProgress(io: Io): Run['onEvent'] {
         return line(event.node, `etcd leadership transferred to ${event.to}`);
       case 'member':
         return line(event.node, MEMBER[event.state]);
+      case 'runtime':
+        return line(event.node, 'containerd runs with its new settings');
       case 'activated':
         return line(event.node, `${count(event.files, 'file')} installed${KUBELET[event.kubelet] ?? ''}`);
       case 'readiness':

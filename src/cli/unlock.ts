@@ -88,11 +88,16 @@ async function askSecret(io: Io, message: string): Promise<SecretText> {
       ].join('\n  '),
     });
   }
+  return promptSecret(message, 'passphrase');
+}
+
+/** Prompts on the terminal, without showing the answer. */
+export async function promptSecret(message: string, what: string): Promise<SecretText> {
   const { password, isCancel } = await import('@clack/prompts');
   const answer = await password({
     message,
     output: process.stderr,
-    validate: (text) => (text ? undefined : 'The passphrase must not be empty.'),
+    validate: (text) => (text ? undefined : `The ${what} must not be empty.`),
   });
   if (isCancel(answer)) throw new Interrupted('Nothing was changed.');
   return new SecretText(answer);

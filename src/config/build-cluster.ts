@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import { cidrsIn, parseEndpoint } from '../kubernetes/addresses.ts';
+import { cidrsIn, contains, parseEndpoint } from '../kubernetes/addresses.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
@@ -31,6 +31,8 @@ import {
   type Taint,
 } from './cluster.ts';
 import { parseJumpHost } from './formats.ts';
+import { groupOf } from './node-groups.ts';
+import { buildRegistries } from './registries.ts';
 import {
   asBoolean,
   asList,
@@ -73,6 +75,9 @@ export interface SpecContents {
     /** Absolute paths of the `source`s that are files. */
     readonly files: ReadonlyMap<string, string>;
   };
+  /** The CA files of registries and the user's settings for containerd, by their names in the cluster file. */
+  readonly registryCas: ReadonlyMap<string, string>;
+  readonly containerdConfigs: ReadonlyMap<string, string>;
   /** Absolute path of the offline bundle. */
   readonly bundle: string | undefined;
 }
@@ -125,7 +130,8 @@ export function buildCluster(
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
     extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
-    registryMirrors: { ...checked<Readonly<Record<string, string>>>(at(spec, ['registryMirrors'])) },
+    registries: buildRegistries(spec, contents.registryCas),
+    httpProxy: at(spec, ['httpProxy']) && { url: text('httpProxy', 'url'), noProxy: noProxy(spec, endpoint, nodes) },
     packages: buildPackages(at(spec, ['packages']), contents.packages),
     checksKubelets: [common, ...nodes].every(({ kubelet }) => kubelet.serverCertificates),
     common,
@@ -150,6 +156,21 @@ export function buildCluster(
 /** The value of a part that the schema has checked, with the type that the schema describes. */
 function checked<T>(tree: Tree | undefined): T {
   return asObject(tree) as T;
+}
+
+/** Everything that a node connects to directly. */
+function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: readonly ClusterNode[]): string[] {
+  const own = asStrings(at(spec, ['httpProxy', 'noProxy']));
+  const networking = (field: string) => asText(at(spec, ['networking', field]));
+  // a new node in one of the user's subnets restarts nothing on the others
+  const isCovered = (address: string) => own.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
+  return [
+    ...['localhost', '127.0.0.1', '::1', '.svc', `.${networking('dnsDomain')}`],
+    ...['serviceSubnet', 'podSubnet'].flatMap((field) => cidrsIn(networking(field) ?? '').map(({ text }) => text)),
+    ...('host' in endpoint ? [endpoint.host] : []),
+    ...nodes.flatMap(({ name, addresses }) => (addresses.every(isCovered) ? [] : [name, ...addresses])),
+    ...own,
+  ];
 }
 
 function buildEtcd(etcd: Tree | undefined): ClusterEtcd {
@@ -203,6 +224,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
   const name = asText(at(node, ['name'])) ?? '';
   const [first = '', ...others] = asStrings(at(node, ['addresses']));
   const blocks = blocksOf(spec, node);
+  const group = groupOf(spec, node);
   const isForThis = ({ nodes }: ForNodes) => nodes?.includes(name) ?? true;
   return {
     name,
@@ -215,6 +237,11 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     labels: checked<Record<string, string>>(at(node, ['labels'])),
     taints: asList(at(node, ['taints'])).map(checked<Taint>),
     ...settingsOf(blocks),
+    sysctls: checked<ClusterNode['sysctls']>(at(group, ['sysctls'])),
+    kernelModules: asStrings(at(group, ['kernelModules'])),
+    containerdConfigs: [spec, group].flatMap(
+      (owner) => contents.containerdConfigs.get(asText(at(owner, ['containerd', 'config'])) ?? '') ?? [],
+    ),
     patches: contents.patches.filter(isForThis),
     files: contents.files.filter(isForThis),
     staticPods: contents.staticPods.filter(isForThis).map(({ source, stopped }) => ({

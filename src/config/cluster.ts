@@ -3,6 +3,7 @@ import type { Component } from '../kubernetes/component.ts';
 import type { KubernetesVersion } from '../kubernetes/version.ts';
 import type { Located } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
+import type { Registries } from './registries.ts';
 import { asList, asText, at, type MapTree, type Tree } from './tree.ts';
 
 /** The cluster file after profiles, defaults and validation. Immutable; every leaf can be located. */
@@ -42,8 +43,9 @@ export interface Cluster {
   readonly packages: PackageSettings | undefined;
   /** Images that no manifest shows. */
   readonly extraImages: readonly string[];
-  /** Registry → repository from which containerd pulls its images instead. */
-  readonly registryMirrors: Readonly<Record<string, string>>;
+  readonly registries: Registries;
+  /** `noProxy` includes the cluster's own names and addresses. */
+  readonly httpProxy: { readonly url: string; readonly noProxy: readonly string[] } | undefined;
   /** Images and packages for machines without internet access; a file from `bundle create`. */
   readonly bundle: BundleSettings | undefined;
   /** Whether API servers accept only kubelet serving certificates of the cluster CA. */
@@ -208,6 +210,11 @@ export interface ClusterNode extends NodeSettings {
   readonly ssh: SshSettings;
   readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly Taint[];
+  /** Of its group. */
+  readonly sysctls: Readonly<Record<string, string | number>>;
+  readonly kernelModules: readonly string[];
+  /** The user's settings for containerd, as TOML: those for all nodes, then those of its group. */
+  readonly containerdConfigs: readonly string[];
   readonly patches: readonly Patch[];
   readonly files: readonly NodeFile[];
   readonly staticPods: readonly NodeStaticPods[];

@@ -5,9 +5,11 @@ import type { SpecContents } from './build-cluster.ts';
 import { controlPlaneTrees, type PatchTarget } from './cluster.ts';
 import { FORMATS } from './formats.ts';
 import { isSensitiveFile } from './masked.ts';
+import { groupOf } from './node-groups.ts';
 import { asUtf8, readBytes, readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
-import { asBoolean, asList, asStrings, asText, at, type Tree, toJson } from './tree.ts';
+import { readCaFile, readContainerdConfig } from './registries.ts';
+import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from './tree.ts';
 
 /** etcd's own limit for a value, and far more than fits into user-data. */
 const MAX_FILE_BYTES = 1024 * 1024;
@@ -57,12 +59,12 @@ export function readContents(
     throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
   };
   /** Reads the entries of a list. Each has either its content or, as `source`, the name of a file with it. */
-  const entriesOf = <T>(
-    list: string,
+  const readEntries = <T>(
+    list: Tree | undefined,
     inline: string,
     read: (entry: Tree, content: Tree, source: string | undefined) => T,
   ): readonly T[] =>
-    asList(at(spec, [list])).flatMap((entry) =>
+    asList(list).flatMap((entry) =>
       attempt(entry, () => {
         const [own, source] = [at(entry, [inline]), at(entry, ['source'])];
         const content = own ?? source;
@@ -72,7 +74,7 @@ export function readContents(
       }),
     );
   const controlPlane = controlPlaneTrees(spec).flatMap((node) => asText(at(node, ['name'])) ?? []);
-  const patches = entriesOf('patches', 'patch', (patch, content, source) => {
+  const patches = readEntries(at(spec, ['patches']), 'patch', (patch, content, source) => {
     const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
     const tree = source === undefined ? content : readPatch(placeOf(content, source), source);
     const expected = type === 'json' ? 'a JSON patch is a list of operations' : 'a merge patch is a map';
@@ -81,27 +83,44 @@ export function readContents(
     const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
     return { target, type, patch: toJson(tree), nodes, at: content } as const;
   });
-  const files = entriesOf('files', 'content', (file, content, source) => {
-    const path = asText(at(file, ['path'])) ?? '';
-    const read =
-      source === undefined
-        ? Buffer.from(asText(content) ?? '')
-        : readBytes(placeOf(content, source), source, MAX_FILE_BYTES);
-    const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
-    const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
-    return {
-      path,
-      content: bytes,
-      mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
-      owner: asText(at(file, ['owner'])) ?? 'root:root',
-      sensitive,
-      // files for control-plane nodes can contain their secrets, so workers get only files that list them by name
-      nodes: nodesOf(file) ?? (controlPlane.length ? controlPlane : undefined),
-      at: file,
-    };
-  });
-  const staticPods = entriesOf(
-    'staticPods',
+  const readFiles = (owner: Tree, byDefault: readonly string[] | undefined) =>
+    readEntries(at(owner, ['files']), 'content', (file, content, source) => {
+      const path = asText(at(file, ['path'])) ?? '';
+      const read =
+        source === undefined
+          ? Buffer.from(asText(content) ?? '')
+          : readBytes(placeOf(content, source), source, MAX_FILE_BYTES);
+      const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
+      const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
+      return {
+        path,
+        content: bytes,
+        mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
+        owner: asText(at(file, ['owner'])) ?? 'root:root',
+        sensitive,
+        nodes: nodesOf(file) ?? byDefault,
+        at: file,
+      };
+    });
+  const groups = entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group);
+  const membersOf = (group: Tree) =>
+    asList(at(spec, ['nodes'])).flatMap((node) =>
+      groupOf(spec, node) === group ? (asText(at(node, ['name'])) ?? []) : [],
+    );
+  const files = [
+    // files for control-plane nodes can contain their secrets, so workers get only files that list them by name
+    ...readFiles(spec, controlPlane.length ? controlPlane : undefined),
+    ...groups.flatMap((group) => readFiles(group, membersOf(group))),
+  ];
+  /** Reads the text files that these fields name. */
+  const readNamed = (places: readonly Tree[], read: (text: string, place: Tree) => string) => {
+    const entry = (place: Tree, name = '') => [name, read(readTextFile(placeOf(place, name), name), place)] as const;
+    return new Map(places.flatMap((place) => attempt(place, () => entry(place, asText(place)))));
+  };
+  const caFiles = entriesOf(at(spec, ['registries'])).flatMap(([, entry]) => at(entry, ['caFile']) ?? []);
+  const configs = [spec, ...groups].flatMap((owner) => at(owner, ['containerd', 'config']) ?? []);
+  const staticPods = readEntries(
+    at(spec, ['staticPods']),
     'manifest',
     (entry, content, source): SpecContents['staticPods'][number] => {
       const path = source === undefined ? '' : placeOf(content, source);
@@ -161,6 +180,8 @@ export function readContents(
     faults,
     sshConfigs: new Map(sshConfigs),
     packages: { key: keyRead, files: new Map(packages) },
+    registryCas: readNamed(caFiles, readCaFile),
+    containerdConfigs: readNamed(configs, readContainerdConfig),
     bundle: bundleFile,
   };
 }

@@ -2,7 +2,7 @@ import type { Component } from '../kubernetes/component.ts';
 import type { Segment } from './tree.ts';
 
 /** What a change can restart. `static pods`: the user's own pods. `load balancer`: the one that runs on the cluster's machines. */
-export type RestartedProcess = Component | 'static pods' | 'load balancer' | 'CoreDNS' | 'kube-proxy';
+export type RestartedProcess = Component | 'containerd' | 'static pods' | 'load balancer' | 'CoreDNS' | 'kube-proxy';
 
 /** The effect of changing a field on a running cluster. */
 export interface FieldChange {
@@ -23,6 +23,12 @@ export interface FieldChange {
 }
 
 const CONTROL_PLANE = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
+const KEEPS_PODS = 'pods keep running; the node is rolled back if it cannot pull images or start a pod afterwards';
+const GROUP_CHANGE = {
+  restarts: ['kubelet', 'containerd'],
+  only: 'on the nodes of the group, if their settings change',
+  note: 'a removed kernel parameter or module stays in effect until the next reboot',
+} as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
@@ -169,6 +175,11 @@ export const FIELD_CHANGES = {
   },
   'spec.extraImages': { restarts: [], note: 'copied to the nodes if a bundle contains them' },
   'spec.registryMirrors': { restarts: [], note: 'applies to images that are pulled afterwards' },
+  'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS },
+  'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS },
+  'spec.containerd': { restarts: ['containerd'], note: KEEPS_PODS },
+  'spec.nodeGroups': GROUP_CHANGE,
+  'spec.nodes[].group': GROUP_CHANGE,
   'spec.imageRepository': { restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'] },
 
   'spec.apiServer': { restarts: ['kube-apiserver'] },

@@ -1,4 +1,4 @@
-import { isAddress, parseCidrList, parseEndpoint } from '../kubernetes/addresses.ts';
+import { isAddress, parseCidr, parseCidrList, parseEndpoint } from '../kubernetes/addresses.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { isImageReference } from '../kubernetes/image-references.ts';
 import { isDnsLabel, isDnsName, isHostname, isLabelValue, isObjectName, isQualifiedName } from '../kubernetes/names.ts';
@@ -104,6 +104,22 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   image: fitting(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
   'image-tag': matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag'),
   registry: matching(/^[a-z0-9][a-z0-9.-]*(?::[0-9]{1,5})?$/, 'a registry such as docker.io'),
+  // this and the proxy's URL are not quoted, because they may contain a password
+  mirror: (text) =>
+    /^(?:https?:\/\/)?[a-z0-9][a-z0-9.-]*(?::\d{1,5})?(?:\/[\w.-]+)*\/?$/.test(text)
+      ? undefined
+      : 'is not a mirror such as https://harbor.example.com/hub; a login belongs in "credentials"',
+  'proxy-url': (text) =>
+    /^https?:\/\/(?:[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)
+      ? undefined
+      : 'is not a URL such as http://proxy.example.com:3128; a proxy with a login is not supported',
+  'no-proxy': fitting((text) => !('error' in parseCidr(text)) || /^[\w.:-]+$/.test(text), 'a host, domain or subnet'),
+  'login-name': matching(/^[a-z0-9][a-z0-9.-]{0,99}$/, 'the name of a login (lowercase letters, digits, "-" and ".")'),
+  'login-user': matching(/^[^\s:]+$/, 'a user name'),
+  'group-name': fitting(isDnsLabel, 'a group name (lowercase letters, digits and "-")'),
+  'kernel-module': matching(/^\w[\w-]*$/, 'the name of a kernel module'),
+  'sysctl-name': matching(/^[a-z]+(?:\.[\w-]+(?:\/[\w-]+)*)+$/, 'a kernel parameter such as vm.max_map_count'),
+  'sysctl-value': matching(/^[!-~](?:[ -~]*[!-~])?$/, 'one line of text'),
   interface: matching(/^[A-Za-z0-9][A-Za-z0-9._:@-]{0,14}$/, 'the name of a network interface'),
   'kms-endpoint': matching(/^unix:\/\/(\/[\w.@+-]+){2,}$/, 'a socket such as unix:///run/kms/vault.sock'),
   'kms-name': matching(/^[A-Za-z0-9][\w.-]*$/, 'a name of letters, digits, "-", "_" and "."'),

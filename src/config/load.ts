@@ -9,9 +9,11 @@ import type { Cluster } from './cluster.ts';
 import { type GivenSources, readContents } from './contents.ts';
 import { withDefaults, withName } from './defaults.ts';
 import { wrongFileKind } from './mistaken-file.ts';
+import { checkGroups, withGroups } from './node-groups.ts';
 import { checkRequires, type Profile, type ProfileFolder, resolveProfiles } from './profiles.ts';
 import { checkNewClusterFile, readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
+import { checkRegistries } from './registries.ts';
 import { applySet, parsePath } from './set-option.ts';
 import {
   asList,
@@ -93,6 +95,8 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkNodes(spec),
     ...checkNetworking(spec),
     ...checkSettings(spec),
+    ...checkRegistries(sound),
+    ...checkGroups(spec),
     ...checkRequires(spec, profiles),
     ...checkCertificateLinks(sound, contents),
     ...contents.faults,
@@ -170,5 +174,5 @@ function mergedSpec(profiles: readonly Profile[], document: Tree): MapTree {
   const empty = fromJson({}, 'spec', document.origin);
   const layers = [...profiles.map((p) => p.spec), own ?? empty];
   const merged = pruneNulls(layers.reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty));
-  return merged.kind === 'map' ? merged : (empty as MapTree);
+  return merged.kind === 'map' ? withGroups(merged) : (empty as MapTree);
 }

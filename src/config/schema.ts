@@ -1,6 +1,6 @@
 import { grouped } from '../util/text.ts';
 import schema from './cluster.schema.json' with { type: 'json' };
-import { childPath, type Segment, type Tree } from './tree.ts';
+import { childPath, fromJson, type Segment, type Tree } from './tree.ts';
 
 /** The parts of JSON Schema that this program reads directly. */
 export interface SchemaNode {
@@ -10,6 +10,7 @@ export interface SchemaNode {
   readonly description?: string;
   readonly properties?: Readonly<Record<string, SchemaNode>>;
   readonly additionalProperties?: boolean | SchemaNode;
+  readonly propertyNames?: SchemaNode;
   readonly items?: SchemaNode;
   readonly enum?: readonly unknown[];
 }
@@ -43,7 +44,7 @@ export function schemaAt(node: SchemaNode, segments: readonly Segment[]): Schema
   return segments.reduce<SchemaNode | undefined>((here, segment) => here && schemaChild(here, segment), resolved(node));
 }
 
-/** Yields every scalar that has a format in the schema. */
+/** Yields every scalar and key that has a format in the schema. */
 export function* formattedScalars(
   tree: Tree,
   node: SchemaNode,
@@ -55,6 +56,11 @@ export function* formattedScalars(
   }
   const children: Iterable<readonly [Segment, Tree]> = tree.kind === 'map' ? tree.entries : tree.items.entries();
   for (const [segment, value] of children) {
+    if (here.propertyNames && tree.kind === 'map')
+      yield* formattedScalars(
+        fromJson(segment, value.path, tree.keys?.get(String(segment)) ?? value.origin),
+        here.propertyNames,
+      );
     const below = schemaChild(here, segment);
     if (below) yield* formattedScalars(value, below);
   }

@@ -167,6 +167,10 @@ export function asList(tree: Tree | undefined): readonly Tree[] {
   return tree?.kind === 'list' ? tree.items : [];
 }
 
+export function entriesOf(tree: Tree | undefined): readonly (readonly [string, Tree])[] {
+  return tree?.kind === 'map' ? [...tree.entries] : [];
+}
+
 export function asStrings(tree: Tree | undefined): readonly string[] {
   return asList(tree).flatMap((item) => asText(item) ?? []);
 }

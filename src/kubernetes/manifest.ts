@@ -1,6 +1,6 @@
 import { readOwnYaml } from '../util/block-yaml.ts';
 import { newCache } from '../util/cache.ts';
-import { isList, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../util/json.ts';
+import { isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../util/json.ts';
 import { firstDocument } from './yaml/data.ts';
 
 /** The kubelet's limit is ten times as high (pkg/kubelet/config/file.go), but no real manifest is that long. */
@@ -72,20 +72,16 @@ export const registryOf = (image: string): string => image.replace(/\/.*/, '');
 /** All containers below `value`. */
 export function containersIn(value: Json): readonly Json[] {
   if (typeof value !== 'object' || value === null) return [];
-  return [
-    ...listAt(value, 'initContainers'),
-    ...listAt(value, 'containers'),
-    ...Object.values(value).flatMap(containersIn),
-  ];
+  return [...ownContainers(value), ...Object.values(value).flatMap(containersIn)];
 }
+
+const ownContainers = (spec: Json) => [...listAt(spec, 'initContainers'), ...listAt(spec, 'containers')];
 
 /** The images of all containers and image volumes below `value`: in a pod, a workload, or a custom resource with a pod template. */
 export function imagesIn(value: Json | undefined): readonly string[] {
-  if (isList(value)) return value.flatMap(imagesIn);
-  if (!isMap(value)) return [];
-  const containers = [...listAt(value, 'initContainers'), ...listAt(value, 'containers')];
+  if (typeof value !== 'object' || value === null) return [];
   const own = [
-    ...containers.map((container) => textAt(container, 'image')),
+    ...ownContainers(value).map((container) => textAt(container, 'image')),
     ...listAt(value, 'volumes').map((volume) => textAt(volume, 'image', 'reference')),
   ];
   return [...own.filter(Boolean), ...Object.values(value).flatMap(imagesIn)];

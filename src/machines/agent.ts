@@ -1,3 +1,4 @@
+import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/generation.ts';
 import type { NodeFacts } from './node-facts.ts';
@@ -67,10 +68,16 @@ export interface NodeAgent {
   runtimePods(): Promise<RuntimePods>;
   /** Exit states of containers of these pods, latest first; empty without crictl. */
   ends(uids: readonly string[]): Promise<readonly ContainerEnd[]>;
-  /** Checks which of these images are missing. @param endpoint the socket of the runtime. @param mirrors that `apply` installs */
-  images(images: readonly string[], endpoint: string, mirrors?: Readonly<Record<string, string>>): Promise<NodeImages>;
+  /** Checks which of these images are missing. @param endpoint the socket of the runtime. @param settings that `apply` installs */
+  images(
+    images: readonly string[],
+    endpoint: string,
+    settings?: Pick<Cluster, 'registries' | 'httpProxy'>,
+  ): Promise<NodeImages>;
   /** Makes the container runtime pull missing images. @param endpoint the socket of the runtime */
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
+  /** Checks that containerd can pull images and start a pod with its installed settings. @returns the lines by their first word */
+  checkRuntime(endpoint: string): Promise<(word: string) => readonly (readonly string[])[]>;
   /**
    * Copies an etcd snapshot to the node, where it stays until it is verified or restored.
    * @param onSent called with the number of bytes sent so far
@@ -190,6 +197,8 @@ interface ActivateOptions {
   readonly later?: boolean;
   /** The etcd member is a learner, so the API server is not started yet: `apiServer('start')` or the next activation does that. */
   readonly isLearner?: boolean | undefined;
+  /** Installs only the files of containerd, and restarts it. */
+  readonly onlyRuntime?: boolean;
   /** The node rolls back automatically if the revision is not committed within this time; 0 = never. */
   readonly confirmSeconds: number;
 }

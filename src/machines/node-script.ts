@@ -90,6 +90,8 @@ export interface ScriptOptions {
   /** The root of this package, which contains `templates/`. */
   readonly packageDir: string;
   readonly signal: AbortSignal;
+  /** Shell commands that run before the script. */
+  readonly preamble?: string;
 }
 
 interface ScriptCall {
@@ -112,10 +114,10 @@ export type Records = ReadonlyMap<string, readonly (readonly string[])[]>;
  */
 export async function runScript(
   transport: Transport,
-  { packageDir, signal }: Partial<ScriptOptions> & Pick<ScriptOptions, 'packageDir'>,
+  { packageDir, signal, preamble = '' }: Partial<ScriptOptions> & Pick<ScriptOptions, 'packageDir'>,
   { name, verb, args, payload, seconds }: ScriptCall,
 ): Promise<Records> {
-  const script = Buffer.from(readScript(join(packageDir, 'templates', 'node', name)));
+  const script = Buffer.from(preamble + readScript(join(packageDir, 'templates', 'node', name)));
   const { argv, input } = scriptCommand(script, verb, args, payload);
   const { status, stdout, stderr } = await logged(
     `${transport.node}: ${name} ${verb} ${args.join(' ')}`.slice(0, 150),

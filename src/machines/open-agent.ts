@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { type Registries, urlOf } from '../config/registries.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
 import { generationsText } from '../pki/generation.ts';
 import { batchRequests } from '../util/concurrency.ts';
@@ -46,6 +47,7 @@ const TIMEOUT_SECONDS = {
   images: 60,
   // for a new node, this pulls about 400 MB
   pull: 900,
+  'check-runtime': 900,
   logs: 30,
   'container-logs': 30,
   'take-snapshot': 600,
@@ -169,10 +171,10 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       ]);
       return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },
-    async activate(revision, { kubelet, later, isLearner, confirmSeconds }) {
+    async activate(revision, { kubelet, later, isLearner, onlyRuntime, confirmSeconds }) {
       const action = `${kubelet}${later ? '-later' : ''}`;
       const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
-      const answer = await call('activate', isLearner ? [...args, 'learner'] : args);
+      const answer = await call('activate', [...args, ...(onlyRuntime ? ['runtime'] : isLearner ? ['learner'] : [])]);
       const records = recordsIn(answer);
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
@@ -204,11 +206,12 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     },
     runtimePods: () => ask('runtime', (output) => parseRuntimePods(String(output))),
     ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
-    async images(images, endpoint, mirrors = {}) {
-      const args = [endpoint, ...Object.entries(mirrors).map((entry) => entry.join('='))];
+    async images(images, endpoint, settings) {
+      const args = [endpoint, ...(settings?.httpProxy ? ['proxy'] : settings ? registryUrls(settings.registries) : [])];
       return parseImages(await call('images', args, pathLines(node, images)));
     },
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
+    checkRuntime: async (endpoint) => recordsIn(await call('check-runtime', [endpoint])),
     async takeSnapshot({ read, size, sha256 }, onSent) {
       await sendInParts(read(), async (offset, part) => {
         await call('take-snapshot', [sha256, String(offset), String(size)], part);
@@ -377,3 +380,9 @@ export function parseContainerLogs(output: string): readonly ContainerLog[] {
   }
   return logs;
 }
+
+/** `REGISTRY=URL` for each place that its images can come from. */
+const registryUrls = (all: Registries): readonly string[] =>
+  [...all.mirrors, ...[...all.hosts.keys()].map((host) => [host, [host]] as const)].flatMap(([name, places]) =>
+    places.map((place) => `${name}=${urlOf(all, place)}`),
+  );

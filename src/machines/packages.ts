@@ -63,9 +63,9 @@ const TIMEOUT_SECONDS = {
   ready: 600,
 } as const;
 
-export function openPackages(transport: Transport, { packageDir, signal }: ScriptOptions): MachinePackages {
+export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): MachinePackages {
   const call = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => {
-    const options = verb === 'install' || verb === 'back' ? { packageDir } : { packageDir, signal };
+    const options = verb === 'install' || verb === 'back' ? scripts : { ...scripts, signal };
     return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: TIMEOUT_SECONDS[verb] });
   };
   return {
@@ -147,14 +147,14 @@ export interface MachineUpdates {
   install(kept: readonly string[]): Promise<unknown>;
 }
 
-export function openUpdates(transport: Transport, { packageDir, signal }: ScriptOptions): MachineUpdates {
+export function openUpdates(transport: Transport, { signal, ...scripts }: ScriptOptions): MachineUpdates {
   const name = 'updates.sh';
   return {
     async list(args) {
-      const records = await runScript(transport, { packageDir, signal }, { name, verb: 'look', args, seconds: 900 });
+      const records = await runScript(transport, { ...scripts, signal }, { name, verb: 'look', args, seconds: 900 });
       const all = (word: string) => (records.get(word) ?? []).map(([text = '']) => text);
       return { packages: all('update'), warnings: all('warning') };
     },
-    install: (args) => runScript(transport, { packageDir }, { name, verb: 'install', args, seconds: 3600 }),
+    install: (args) => runScript(transport, scripts, { name, verb: 'install', args, seconds: 3600 }),
   };
 }

@@ -45,6 +45,7 @@ function effectOf({ effect, path }: IndexEntry): FileEffect {
       return { kind: 'pods', pods: [] };
     case 'pods+kubelet':
       return { kind: 'pods', pods: [], kubelet: true };
+    case 'runtime':
     case 'kubelet':
     case 'kubelet-unit':
       return { kind: effect };

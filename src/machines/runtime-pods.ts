@@ -157,7 +157,8 @@ export function runtimeWords(line: string): string {
   const [, logged] = /\bmsg="((?:[^"\\]|\\.)*)"/.exec(line) ?? [];
   const text = (logged?.replaceAll('\\"', '"') ?? line.replace(/^[A-Z]+\[\d+\]\s*/, ''))
     .replace(/^.*\brpc error: code = \w+ desc = /, '')
-    .replace(/^(?:failed to [^:"]*(?:"[^"]*")?: )+/, '')
+    .replace(/^(?:pulling image: )?(?:failed to [^:"]*(?:"[^"]*")?: )+/, '')
+    .replace(/unable to retrieve OCI runtime error \(.*?\): /, '')
     .replace(/^connection error: desc = "transport: Error while dialing: (.*)"$/, '$1');
   return oneLine(text);
 }

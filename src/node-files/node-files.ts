@@ -14,6 +14,8 @@ export type FileEffect =
    * the kubelet itself reads it only at start as well.
    */
   | { readonly kind: 'pods'; readonly pods: readonly string[]; readonly kubelet?: true }
+  /** containerd is restarted and checked, before any pod changes. */
+  | { readonly kind: 'runtime' }
   /** The kubelet reads it only at start. */
   | { readonly kind: 'kubelet' }
   /** A systemd unit or drop-in of the kubelet: daemon-reload, then restart it. */

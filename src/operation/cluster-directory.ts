@@ -16,6 +16,7 @@ import { GENERATIONS, noteGeneration, trustOf } from '../pki/generation.ts';
 import { importPki, type PkiSource } from '../pki/import.ts';
 import { type Inventory, pkiInventory } from '../pki/inventory.ts';
 import { generateKey } from '../pki/keys.ts';
+import { readLogins } from '../pki/logins.ts';
 import type { Pki } from '../pki/pki.ts';
 import { currentRecord, JOURNAL } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
@@ -137,7 +138,9 @@ export async function renderClusterDirectory(
     renewal: options.renewal,
   });
   const encryption = await ensureEncryption(cluster.encryption, readJournal(onDisk), store, randomBytes);
-  const identities: Pki = { ...ensured.pki, encryption, ...(endpoints && { endpoints }) };
+  // a missing login must not prevent a renewal, which does not install it
+  const logins = context.onlyCertificates ? new Map() : readLogins(cluster.registries, store);
+  const identities: Pki = { ...ensured.pki, encryption, logins, ...(endpoints && { endpoints }) };
   const trust = trustOf(identities);
   const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(cluster)]), {
     since: new Date().toISOString(),

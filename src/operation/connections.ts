@@ -13,6 +13,7 @@ import { type ProbeTarget, probeFrom } from '../machines/probe.ts';
 import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import { type NodeFiles, nodeFilesDigest } from '../node-files/node-files.ts';
+import { proxyExport } from '../render/containerd.ts';
 import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
@@ -73,6 +74,7 @@ export async function withConnections<T>(
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const { machines = new Set(names) } = input;
   const scripts = { packageDir: space.packageDir, signal };
+  const downloading = { ...scripts, preamble: proxyExport(cluster) };
   return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
     const nodeClients = new Map<string, NodeClient>();
     let through: Promise<ApiClient> | undefined;
@@ -90,8 +92,8 @@ export async function withConnections<T>(
             digest: nodeFilesDigest(fileSet),
             transport,
             agent: openAgent(transport, scripts),
-            packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, scripts),
-            updates: openUpdates(transport, scripts),
+            packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, downloading),
+            updates: openUpdates(transport, downloading),
             look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
             kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
             monitor: transport.monitor.bind(transport),

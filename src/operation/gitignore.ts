@@ -41,7 +41,7 @@ function plainKeysIn(root: string): readonly string[] {
   return readdirSync(root, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => join(entry.parentPath, entry.name))
-    .filter((file) => holdsKey(readFileSync(file, 'latin1')))
+    .filter((file) => file.endsWith('.login') || holdsKey(readFileSync(file, 'latin1')))
     .sort();
 }
 

@@ -9,10 +9,13 @@ import { type Endpoints, parseEndpoints } from '../pki/endpoints.ts';
 import { GENERATIONS, readGenerations } from '../pki/generation.ts';
 import type { PkiSource } from '../pki/import.ts';
 import { AUTHORITY_PATHS, type Inventory, pkiInventory } from '../pki/inventory.ts';
+import { loginFile } from '../pki/logins.ts';
 import { unlessDamaged } from '../pki/pem-blocks.ts';
 import type { AuthorityName, NodeLeaf } from '../pki/pki.ts';
 import type { PkiFile, PkiStore } from '../pki/store.ts';
+import { loginsIn } from '../render/containerd.ts';
 import {
+  CONTAINERD_LOGINS,
   ENCRYPTION_CONFIG,
   ENCRYPTION_PROVIDERS,
   ENDPOINTS_FILE,
@@ -41,7 +44,7 @@ const RECORDS = `${NODE_STATE}/${GENERATIONS}`;
 const CA_FILES = Object.values(AUTHORITY_PATHS).flatMap((ca) => [`${ca}.crt`, `${ca}-bundle.crt`, `${ca}.key`]);
 const SHARED = [
   ...[...CA_FILES, 'sa.key', 'sa.pub'].map((file) => `${PKI}/${file}`),
-  ...[RECORDS, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS],
+  ...[RECORDS, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, CONTAINERD_LOGINS],
 ];
 
 /**
@@ -75,6 +78,10 @@ export async function readPkiOnNodes(
   const others: readonly PkiFile[] = [
     ...(newest?.generations.length ? [{ path: GENERATIONS, content: shared.get(RECORDS) ?? '' }] : []),
     ...encryptionFiles(readProviders(shared.get(ENCRYPTION_PROVIDERS) ?? ''), encryptionKeys(shared)),
+    ...loginsIn(shared.get(CONTAINERD_LOGINS) ?? '', cluster.registries).map(([name, login]) => ({
+      path: loginFile(name),
+      content: new SecretText(`${login}\n`),
+    })),
   ];
   return {
     endpoints: parseEndpoints(shared.get(ENDPOINTS_FILE) ?? ''),

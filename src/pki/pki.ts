@@ -60,6 +60,8 @@ export interface Pki {
     | undefined;
   /** The current and previous API endpoints; undefined if the endpoint has never changed. */
   readonly endpoints?: Endpoints;
+  /** Logins for registries by name, as `USER:PASSWORD`; undefined if the caller needs only identities. */
+  readonly logins?: ReadonlyMap<string, SecretText>;
   /** Undefined if the caller needs only identities. */
   readonly encryption?: Encryption;
 }

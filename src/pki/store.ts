@@ -189,7 +189,7 @@ export function withoutKeys(store: PkiStore): PkiStore {
   return {
     ...store,
     read: (path) => {
-      if (!/\.(key|token)$/.test(path)) return store.read(path);
+      if (!/\.(key|token|login)$/.test(path)) return store.read(path);
       return isSealed && !store.read(path) ? undefined : locked(`${store.shown(path)}: not read here`);
     },
   };

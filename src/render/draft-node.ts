@@ -10,10 +10,12 @@ import {
   checkLabels,
   checkPorts,
   checkReach,
+  checkRuntime,
   checkWorker,
 } from './check/node.ts';
 import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
+import { containerdFiles } from './containerd.ts';
 import { inSettings, type NodeInput, type PlannedPod, type RenderContext } from './context.ts';
 import { type FlagUse, flagUses } from './flag-use.ts';
 import { type ProcessKubeconfig, processKubeconfigs } from './kubeconfig.ts';
@@ -78,7 +80,8 @@ export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
   const documents = [...kubeconfigs, ...policies];
   const read = dataReader(new Map(documents.map(({ path, data }) => [path, data])), node.files);
   const pki = [...whole, ...pkiParts(pods, whole, read)];
-  const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit)];
+  const runtime = plan(() => containerdFiles(input)) ?? [];
+  const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit), ...runtime];
   const listeners = [
     ...pods.flatMap((pod) => podListeners(input, pod)),
     ...(kubelet ? kubeletListeners(input, kubelet.config, kubelet.flags) : []),
@@ -105,6 +108,7 @@ export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
     faults: [
       ...(isControlPlaneNode ? [...checkDataDir(input), ...checkEtcdImage(input)] : checkWorker(input)),
       ...checkLabels(input),
+      ...checkRuntime(input),
       ...faults,
       ...inSettings(input, [
         ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),

@@ -38,7 +38,7 @@ import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
 import { podUrl } from './view/kubelet.ts';
 
-type PlainFile = Omit<NodeFile, 'effect'>;
+type PlainFile = Omit<NodeFile, 'effect'> & Partial<Pick<NodeFile, 'effect'>>;
 
 /** The result of rendering a node's plan. */
 interface NodeOutput {
@@ -80,7 +80,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
     ...running.map(({ pod, podName, data }) => manifest(manifestFile(pod), emitYaml(data), podName)),
   ];
   const withEffects = [
-    ...files.map((file): NodeFile => ({ ...file, effect: effectOf(file.path, starts, kubelet) })),
+    ...files.map((file): NodeFile => ({ ...file, effect: file.effect ?? effectOf(file.path, starts, kubelet) })),
     ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
   ];
   return {

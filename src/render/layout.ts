@@ -93,3 +93,13 @@ export interface ServedNode {
   /** With their digests, sorted by namespace and name. Never empty. */
   readonly pods: readonly JsonMap[];
 }
+
+/** The settings that are added to containerd's own, and the script that does it. */
+export const CONTAINERD_DIR = '/etc/containerd/bootstrap';
+export const CONTAINERD_LOGINS = `${CONTAINERD_DIR}/20-logins.toml`;
+/** It must sort after the machine's own drop-ins, which may set ExecStart too. */
+export const CONTAINERD_DROP_IN = '/etc/systemd/system/containerd.service.d/zz-bootstrap.conf';
+export const REGISTRY_HOSTS = '/etc/containerd/certs.d';
+/** Also in templates/node/parts/runtime.sh. */
+export const SYSCTLS_FILE = '/etc/sysctl.d/99-zz-bootstrap.conf';
+export const MODULES_FILE = '/etc/modules-load.d/bootstrap.conf';

@@ -14,6 +14,7 @@ export function refusesSwap({ kubelet: { config, extraArgs } }: ClusterNode): bo
 /** Arguments of `prepare_machine` (templates/node/machine.sh). */
 export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSwap: boolean): readonly string[] {
   const { packages, networking } = cluster;
+  const isManaged = managesContainerd(cluster, node);
   const firewalld = () => [
     `address=${advertiseAddress(node)}`,
     ...inboundTraffic(cluster, node),
@@ -22,13 +23,20 @@ export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSw
   return [
     ...(disablesSwap ? ['swap'] : []),
     ...(cgroupDriver(node) === 'cgroupfs' ? ['cgroupfs'] : []),
-    ...(node.kubelet.criSocket.includes('containerd') ? [] : ['other-runtime']),
-    ...(Object.keys(cluster.registryMirrors).length ? ['mirrors'] : []),
-    ...(hasOwnPause(cluster) ? [`pause=${pauseImage(cluster)}`] : []),
+    ...(usesContainerd(node) ? [] : ['other-runtime']),
+    ...(!isManaged && cluster.registries.mirrors.size ? ['mirrors'] : []),
+    ...(!isManaged && hasOwnPause(cluster) ? [`pause=${pauseImage(cluster)}`] : []),
     ...(packages?.permissiveSelinux ? ['permissive'] : []),
     ...(packages?.openFirewalld ? firewalld() : []),
   ];
 }
+
+/** bootstrap does not manage other container runtimes. */
+export const usesContainerd = ({ kubelet }: ClusterNode): boolean => kubelet.criSocket.includes('containerd');
+
+/** Whether the node's revision has settings for containerd. Then they include its directory for registries and the pause image. */
+export const managesContainerd = ({ registries }: Cluster, node: ClusterNode): boolean =>
+  usesContainerd(node) && registries.hosts.size + node.containerdConfigs.length > 0;
 
 export const pauseImage = ({ imageRepository, version }: Cluster): string =>
   `${imageRepository}/pause:${minorFacts(version.minor).pauseTag}`;

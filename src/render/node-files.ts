@@ -1,4 +1,4 @@
-import type { NodeFile } from '../node-files/node-files.ts';
+import type { FileEffect, NodeFile } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type JsonMap, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
@@ -6,7 +6,15 @@ import type { NodeInput, PlannedPod } from './context.ts';
 import { backupUnits } from './etcd-backup.ts';
 import { userDeclaration } from './etcd-user.ts';
 import { authorityOf, keyPairOf, personKubeconfig, tokenOf } from './kubeconfig.ts';
-import { ETCD_USER_FILE, KUBELET_CONFIG, KUBELET_DROP_IN, KUBELET_UNIT, KUBERNETES } from './layout.ts';
+import {
+  ETCD_USER_FILE,
+  KUBELET_CONFIG,
+  KUBELET_DROP_IN,
+  KUBELET_UNIT,
+  KUBERNETES,
+  MODULES_FILE,
+  SYSCTLS_FILE,
+} from './layout.ts';
 import { emitUnit, type Unit } from './systemd-unit.ts';
 import { machinesPlace } from './view/common.ts';
 import { bearer, podUrl } from './view/kubelet.ts';
@@ -15,6 +23,8 @@ import { bearer, podUrl } from './view/kubelet.ts';
 export interface DraftFile extends Omit<NodeFile, 'content' | 'effect'> {
   /** Undefined if the file is not needed, such as the key of an external CA. */
   readonly content: (pki: Pki) => string | undefined;
+  /** By default, it follows from the processes that read the file. */
+  readonly effect?: FileEffect;
 }
 
 export const ROOT = 'root:root';
@@ -43,6 +53,7 @@ export function configurationFiles(
   // systemd reads it as root
   const unitMode = cluster.leastPrivilege ? 0o600 : 0o644;
   const user = userDeclaration(pods);
+  const sysctls = Object.entries(node.sysctls).map((entry) => entry.join(' = '));
   return [
     ...(node.role === 'control-plane'
       ? [draftFile(ADMIN_KUBECONFIG, 0o600, (pki) => adminKubeconfig(input, pki), true)]
@@ -52,21 +63,16 @@ export function configurationFiles(
       ? [kubeletConfig(input, kubelet.config), draftFile(KUBELET_DROP_IN, unitMode, () => emitUnit(kubelet.dropIn))]
       : []),
     ...[...balancer].map(([path, text]) => draftFile(path, path.endsWith('.sh') ? 0o755 : 0o644, () => text)),
-    ...Object.entries(cluster.registryMirrors).map(([registry, mirror]) =>
-      draftFile(`/etc/containerd/certs.d/${registry}/hosts.toml`, 0o644, () => mirrorText(mirror)),
-    ),
+    ...listFile(SYSCTLS_FILE, sysctls),
+    ...listFile(MODULES_FILE, node.kernelModules),
     ...backupUnits(cluster, node).map(([path, text]) => draftFile(path, 0o644, () => text)),
     ...(user === undefined ? [] : [draftFile(ETCD_USER_FILE, 0o644, () => user)]),
     ...(unit === undefined ? [] : [draftFile(KUBELET_UNIT, unitMode, () => unit)]),
   ];
 }
 
-/** https://github.com/containerd/containerd/blob/main/docs/hosts.md */
-function mirrorText(mirror: string): string {
-  // for a host without a path, containerd adds /v2 itself
-  const override = mirror.includes('/') ? 'override_path = true\n' : '';
-  return `[host."https://${mirror.replace('/', '/v2/')}"]\ncapabilities = ["pull", "resolve"]\n${override}`;
-}
+const listFile = (path: string, lines: readonly string[]): readonly DraftFile[] =>
+  lines.length ? [draftFile(path, 0o644, () => `${lines.join('\n')}\n`)] : [];
 
 function adminKubeconfig(input: NodeInput, pki: Pki): string {
   const pair = keyPairOf(pki, input.node.name, 'admin');

@@ -9,6 +9,8 @@ export type ApplyEvent =
   | { readonly kind: 'leader-moved'; readonly node: string; readonly to: string }
   /** The new state of the node's etcd member. */
   | { readonly kind: 'member'; readonly node: string; readonly state: 'learner' | 'voter' | 'removed' }
+  /** containerd was restarted, and has passed its checks. */
+  | { readonly kind: 'runtime'; readonly node: string }
   | { readonly kind: 'activated'; readonly node: string; readonly files: number; readonly kubelet: string }
   /** Readiness checks that still fail after a step. */
   | { readonly kind: 'readiness'; readonly node: string; readonly pending: readonly string[] }

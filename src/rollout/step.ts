@@ -13,6 +13,7 @@ import { type Action, type NodeChange, NotReady } from './disrupt-node.ts';
 import type { OnEvent } from './events.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan/types.ts';
+import { changesRuntime, checkRuntime } from './runtime.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
@@ -95,7 +96,10 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
   const { node, revision } = step;
   const began = performance.now();
   return {
-    actions: turnsOf(step).map((turn) => activation(context, checks, step, turn)),
+    actions: [
+      ...runtimeActions(context, checks, step),
+      ...turnsOf(step).map((turn) => activation(context, checks, step, turn)),
+    ],
     commit: async () => {
       const what = checks.unchecked?.() ?? [];
       if (what.length) onEvent({ kind: 'unchecked', node: node.name, what });
@@ -192,6 +196,26 @@ function turnsOf({ plan, hasBefore }: Step): readonly Turn[] {
   // a revision that an earlier run has activated may still need the kubelet restart
   const hasBoth = (isRestarted && plan.pods.length > 0) || plan.unfinished !== undefined;
   return replacesPods && hasBoth && !plan.givesUpIdentity ? ['pods', 'kubelet'] : ['all'];
+}
+
+/** If the settings of containerd change: installs them before anything else, restarts it and checks it. */
+export function runtimeActions(
+  { onEvent, readySeconds, confirmSeconds }: StepContext,
+  checks: NodeChecks,
+  step: Step,
+): readonly Action[] {
+  if (!changesRuntime(step)) return [];
+  const { node, plan, revision } = step;
+  const action: Action = {
+    before: () => checks.begin({ stops: [], changed: [], heartbeat: false }),
+    run: () => node.agent.activate(revision, { kubelet: plan.kubelet, onlyRuntime: true, confirmSeconds }),
+    isRepeatable: true,
+    isReady: () => checkRuntime(onEvent, step),
+    onReady: async () => onEvent({ kind: 'runtime', node: node.name }),
+    seconds: readySeconds,
+    monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal),
+  };
+  return [action];
 }
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */

@@ -20,8 +20,9 @@ import { type Connections, refreshAll, withTransports } from '../operation/conne
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { nodeNamed } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
+import { proxyExport } from '../render/containerd.ts';
 import { imagesByNode, usedImages } from '../render/images.ts';
-import { prepareArguments } from '../render/machine-options.ts';
+import { managesContainerd, prepareArguments } from '../render/machine-options.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { withoutNodeName } from '../util/wait.ts';
@@ -90,10 +91,10 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
       node: nodeNamed(cluster, name),
       look: async (questions: PreflightQuestions) => {
         const report = await inspectMachine(transport, questions, { packageDir, signal });
-        pauseOn.set(name, pauseOfRuntime(cluster, report));
+        if (!managesContainerd(cluster, nodeNamed(cluster, name))) pauseOn.set(name, pauseOfRuntime(cluster, report));
         return report;
       },
-      packages: openPackages(transport, { packageDir, signal }),
+      packages: openPackages(transport, { packageDir, signal, preamble: proxyExport(cluster) }),
       agent: openAgent(transport, { packageDir, signal }),
     }));
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
@@ -104,9 +105,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
         const unavailable = async ({ node, agent }: (typeof machines)[number]) => {
           // an unreachable machine is already in `found`
           const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
-          const look = await agent
-            .images([...needed], node.kubelet.criSocket, cluster.registryMirrors)
-            .catch(() => undefined);
+          const look = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
           return look ? unavailableImages(node.name, look, bundle) : [];
         };
         return [...found, ...(await mapConcurrent(machines, unavailable, MACHINES_AT_ONCE)).flat()];

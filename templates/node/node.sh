@@ -10,6 +10,8 @@
 #   transaction/       a revision that is being installed or waits for its commit:
 #     state-S            S is preparing, placing, placed or committed. It is changed by a rename, which works on a full disk
 #     kubelet-K          K is due, begun or done: whether the kubelet was restarted
+#     runtime-K          K is begun or done: whether containerd was restarted
+#     sysctls            the previous values of kernel parameters
 #     meta               to, from, digest, action, seconds until the rollback
 #     changes            the changes in their order; undo/K is the file that change K replaced
 #     deadline           boot ID and uptime of the automatic rollback
@@ -205,6 +207,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/manifests.sh"
 . "${0%/*}/parts/place.sh"
 . "${0%/*}/parts/timers.sh"
+. "${0%/*}/parts/runtime.sh"
 . "${0%/*}/parts/rollback.sh"
 . "${0%/*}/parts/activate.sh"
 . "${0%/*}/parts/boot.sh"

@@ -5,7 +5,7 @@
 # /etc/bootstrap (mode 0700) is created by the user-data and deleted at the end:
 #   install.sh   this script
 #   settings     name='value' lines: secrets (inline, none, fetch), digest (of the bundle), etcd (data directory, or ''),
-#                prepare (arguments of prepare_machine), sha256 (of the unpacked payload), by
+#                prepare (arguments of prepare_machine), sha256 (of the unpacked payload), by, restart (units with new files)
 #   payload      see src/publish/user-data/payload.ts
 #   fetch.sh     instead of a payload that has to be downloaded
 #   bundle.sh    for machines without internet access
@@ -238,6 +238,8 @@ else
   place
   # shellcheck disable=SC2086 # words
   { prepare_machine $prepare || :; } 2>&1 | while read -r line; do say "$line"; done
+  # shellcheck disable=SC2086 # words
+  [ ! "${restart:-}" ] || { systemd daemon-reload && systemd restart $restart; } || say "$restart cannot be restarted"
   if [ "$secrets" = none ]; then
     systemd disable kubelet.service
     finish

@@ -16,6 +16,7 @@ import { inMemory, openPkiStore, type PkiStore } from '../../src/pki/store.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectName } from '../../src/render/cluster/object.ts';
 import { renderCluster } from '../../src/render/render.ts';
+import { restartsRuntime } from '../../src/rollout/plan/has-changes.ts';
 import { below, type Json } from '../../src/util/json.ts';
 import { BESIDE, type Block } from './field-samples.ts';
 import { ensure } from './pki-tools.ts';
@@ -89,7 +90,8 @@ export function restartsBetween(before: State, after: State): ReadonlySet<Restar
   const found = new Set<RestartedProcess>();
   for (const fileSet of after.fileSets) {
     const had = before.fileSets.find(({ node }) => node === fileSet.node);
-    const { pods, kubelet } = planned(fileSet, had ? nodeWith(had) : bareNode());
+    const { pods, kubelet, changes } = planned(fileSet, had ? nodeWith(had) : bareNode());
+    if (restartsRuntime({ changes })) found.add('containerd');
     if (kubelet !== 'none') found.add('kubelet');
     for (const { pod } of pods) found.add(processOf(pod));
   }

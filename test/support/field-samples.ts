@@ -147,8 +147,23 @@ const BALANCED: Block = {
   loadBalancer: { type: 'haproxy-keepalived' },
 };
 
+const COMPANY: Block = {
+  ...PLAIN,
+  nodes: [node(1), node(2), node(3), { ...WORKER, group: 'gpu' }],
+  httpProxy: { url: 'http://proxy.example.com:3128' },
+  nodeGroups: { gpu: {}, other: { kubelet: { config: { maxPods: 50 } } } },
+};
+
 /** Running clusters by their spec. */
-export const SITES = { full: FULL, plain: PLAIN, external: EXTERNAL, single: SINGLE, held: HELD, balanced: BALANCED };
+export const SITES = {
+  full: FULL,
+  plain: PLAIN,
+  external: EXTERNAL,
+  single: SINGLE,
+  held: HELD,
+  balanced: BALANCED,
+  company: COMPANY,
+};
 export type Site = keyof typeof SITES;
 
 /** Files next to the cluster file. */
@@ -157,6 +172,7 @@ export const BESIDE: Readonly<Record<string, string>> = {
   'ssh-2': 'Host *\n  Compression no\n',
   'patch-1.yaml': 'metadata: {labels: {team: b}}\n',
   'patch-2.yaml': 'metadata: {labels: {team: c}}\n',
+  'containerd.toml': 'oom_score = -900\n',
   'file-1': 'one\n',
   'file-2': 'two\n',
   'pod-1.yaml': 'apiVersion: v1\nkind: Pod\nmetadata: {name: one}\nspec: {containers: [{name: one, image: one:1}]}\n',
@@ -283,6 +299,14 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.extraImages': ['quay.io/calico/node:v3.30.0'],
     'spec.registryMirrors': { 'docker.io': 'mirror.example.com/docker.io' },
   },
+  company: below('spec', {
+    registries: { 'docker.io': { mirrors: ['mirror.example.com'] } },
+    'httpProxy.url': 'http://other.example.com:3128',
+    'httpProxy.noProxy': ['.example.com'],
+    'containerd.config': 'containerd.toml',
+    nodeGroups: { gpu: { labels: { gpu: 'yes' }, containerd: { config: 'containerd.toml' } } },
+    'nodes[3].group': 'other',
+  }),
   external: {
     'spec.nodes[0].role': 'node',
     'spec.etcd.external.endpoints': ['https://10.0.1.2:2379', 'https://10.0.1.3:2379'],

@@ -209,6 +209,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
         ),
       ends: async () => [],
       images: async () => ({ missing: [], unreachable: new Set(), architecture: 'amd64' }),
+      checkRuntime: async () => () => [],
       pull: async () => ({ missing: new Map() }),
       runtimePods: () =>
         act('runtime', () => ({

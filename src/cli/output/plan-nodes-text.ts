@@ -2,8 +2,8 @@ import { posix } from 'node:path';
 import { octal } from '../../health/drift.ts';
 import { type CertificateFacts, hostIn } from '../../pki/facts.ts';
 import { day, daysLeft } from '../../pki/life.ts';
-import { nodeChanges } from '../../rollout/plan/has-changes.ts';
-import { fingerprint } from '../../rollout/plan/plan-data.ts';
+import { nodeChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
+import { fingerprint, hasFingerprint } from '../../rollout/plan/plan-data.ts';
 import type { CertificatesChange, FileChange, NodePlan, PodChange } from '../../rollout/plan/types.ts';
 import { count, grouped, isoTime } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
@@ -125,7 +125,7 @@ function oneFile(
   { color, columns, verbose = false }: TextOptions,
 ): readonly string[] {
   const text = fileText(change, pods, verbose);
-  const prints = text.opaque ? fingerprintWords(change.path, group) : [];
+  const prints = text.opaque && hasFingerprint(change) ? fingerprintWords(change.path, group) : [];
   const first = text.below.length ? shown.get(text.key) : undefined;
   if (text.below.length && first === undefined) shown.set(text.key, node);
   const [subject, ...rest] = text.words;
@@ -156,6 +156,7 @@ function restartTexts(plan: NodePlan): readonly string[] {
   const isFresh = ({ kind }: PodChange) => currentRevision === undefined && kind === 'start';
   const fresh = pods.filter(isFresh).map(({ pod }) => pod);
   const lines = [
+    ...(restartsRuntime(plan) ? ['containerd restarts: its settings change; pods keep running'] : []),
     ...(fresh.length
       ? [`starts ${[...(kubelet === 'start' ? ['the kubelet'] : []), ...fresh].join(', ')}`]
       : kubelet === 'none'

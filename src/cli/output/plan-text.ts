@@ -1,6 +1,6 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import { staleDirectoryHint, staleDirectoryLines } from '../../health/generations.ts';
-import { allPlans, nodeChanges, planChanges } from '../../rollout/plan/has-changes.ts';
+import { allPlans, nodeChanges, planChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { count, grouped } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
@@ -167,7 +167,8 @@ function summary(plan: Plan): string {
 }
 
 function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
-  const found = nodes.flatMap(({ node, kubelet, pods }) => [
+  const found = nodes.flatMap(({ node, kubelet, pods, changes }) => [
+    ...(restartsRuntime({ changes }) ? [{ kind: 'restart', what: 'containerd', node }] : []),
     ...(kubelet === 'none' ? [] : [{ kind: kubelet === 'start' ? 'start' : 'restart', what: 'kubelet', node }]),
     ...pods.map(({ pod, kind }) => ({ kind, what: pod, node })),
   ]);

@@ -110,6 +110,8 @@ export function restartsBy({ effect }: Pick<PlacedFile, 'effect'>): readonly str
     case 'kubelet':
     case 'kubelet-unit':
       return ['kubelet'];
+    case 'runtime':
+      return ['containerd'];
     case 'none':
       return [];
   }

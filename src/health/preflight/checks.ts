@@ -12,6 +12,7 @@ import {
   cgroupDriver,
   FLEX_VOLUME_HINT,
   hasOwnPause,
+  managesContainerd,
   needsWritableUsr,
   pauseImage,
   refusesSwap,
@@ -232,7 +233,8 @@ function checkContainerd(context: CheckContext): void {
   const [hosts = 'yes', pause = ''] = all('containerd-images')[0] ?? [];
   const ignoresMirrors = 'containerd does not read /etc/containerd/certs.d, so spec.registryMirrors has no effect';
   const configPath = 'set config_path = "/etc/containerd/certs.d" for the registries';
-  if (Object.keys(cluster.registryMirrors).length && hosts !== 'yes')
+  const isManaged = managesContainerd(cluster, node);
+  if (cluster.registries.mirrors.size && hosts !== 'yes' && !isManaged)
     if (hosts === 'no') change('warning', ignoresMirrors, configPath);
     else
       say(
@@ -240,7 +242,7 @@ function checkContainerd(context: CheckContext): void {
         ignoresMirrors,
         `move the settings for registries from ${file} to that directory, and ${configPath}`,
       );
-  if (hasOwnPause(cluster) && /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(pause))
+  if (!isManaged && hasOwnPause(cluster) && /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(pause))
     change(
       'warning',
       `containerd pulls ${pause}, not from spec.imageRepository`,

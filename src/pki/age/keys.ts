@@ -49,8 +49,8 @@ export interface Sealed {
   readonly before: readonly string[];
 }
 
-/** Secret files under `pki/`: keys, and the tokens of nodes. Other files are never encrypted. */
-const SECRET = /\.(key|token)(\.tmp-[0-9a-f]+)?$/;
+/** Secret files under `pki/`: keys, the tokens of nodes, and logins for registries. Other files are never encrypted. */
+const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
 
 /** Relative to `pki/`: an identity that is encrypted with a passphrase, for users without their own identity. */
 const OWN_IDENTITY = `identity${SEALED}`;

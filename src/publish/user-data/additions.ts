@@ -1,7 +1,8 @@
 import { type Cluster, type ClusterNode, holdsAddress } from '../../config/cluster.ts';
 import { type Generation, generationsText } from '../../pki/generation.ts';
+import { proxyExport } from '../../render/containerd.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
-import { FLEX_VOLUME_HINT, needsWritableUsr } from '../../render/machine-options.ts';
+import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render/machine-options.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
@@ -22,30 +23,33 @@ export interface PackageInstaller {
 
 /** @returns undefined if the cluster has no spec.packages, or the machine cannot download them */
 export function packageInstaller(
-  { packages, version, upgradedFrom, bundle }: Cluster,
+  cluster: Cluster,
   node: ClusterNode,
   scripts: InstallScripts,
 ): PackageInstaller | undefined {
+  const { packages, version, upgradedFrom, bundle } = cluster;
   if (!packages || bundle) return undefined;
   const { kubelet, containerd, containerdVersion } = packages;
   // until an upgrade is finished, kubelets keep the previous minor version
   const { text, minor } = upgradedFrom ?? version;
-  const usesContainerd = node.kubelet.criSocket.includes('containerd');
   const key = kubelet.kind === 'repository' && kubelet.key ? { 'packages.asc': kubelet.key } : {};
   if (kubelet.kind === 'repository' && containerd.kind === 'repository') {
     const settings = {
       ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
-      ...{ runtime: usesContainerd ? containerd.name : '', runtime_version: containerdVersion },
+      ...{ runtime: usesContainerd(node) ? containerd.name : '', runtime_version: containerdVersion },
       runtime_repo: containerd.dnfRepository ?? '',
     };
-    return { files: { 'packages.sh': scripts.packages, ...key }, settings };
+    return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
   }
   // single files need the script of `apply`, which is larger
   const programs = [
-    ...(usesContainerd ? [['containerd', containerdVersion, containerd] as const] : []),
+    ...(usesContainerd(node) ? [['containerd', containerdVersion, containerd] as const] : []),
     ['kubelet', text.slice(1), kubelet] as const,
   ];
-  const lines = ["what='containerd and the kubelet cannot be installed'", ': >>"$here/packages.asc"'];
+  const lines = [
+    `${proxyExport(cluster)}what='containerd and the kubelet cannot be installed'`,
+    ': >>"$here/packages.asc"',
+  ];
   for (const [program, wanted, origin] of programs) {
     if (origin.kind === 'bundle' || origin.kind === 'file') return undefined;
     const prepare =

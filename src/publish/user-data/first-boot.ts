@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { onlyFunctions, readScript } from '../../machines/node-script.ts';
+import { CONTAINERD_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Payload } from './payload.ts';
 import { BY, type Machine, type Secrets } from './seal.ts';
@@ -50,7 +51,15 @@ export function firstBootFiles(
   ];
 }
 
+/** Files of a node, and the units that have read their directories before the first-boot script runs. */
+const READERS = [
+  [MODULES_FILE, 'systemd-modules-load.service'],
+  [SYSCTLS_FILE, 'systemd-sysctl.service'],
+  [CONTAINERD_DROP_IN, 'containerd.service'],
+] as const;
+
 function settings(machine: Machine, secrets: Secrets, payload: Payload): string {
+  const readers = READERS.filter(([file]) => machine.fileSet.files.some(({ path }) => path === file));
   const values = {
     secrets: secrets.kind,
     digest: machine.digest,
@@ -58,6 +67,7 @@ function settings(machine: Machine, secrets: Secrets, payload: Payload): string 
     prepare: machine.prepare,
     sha256: payload.sha256,
     by: BY,
+    ...(readers.length > 0 && { restart: readers.map(([, unit]) => unit).join(' ') }),
     ...machine.offline,
     ...machine.packages?.settings,
     ...(secrets.kind === 'fetch' && { encrypted: secrets.sealed.sha256 }),

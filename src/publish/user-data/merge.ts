@@ -92,9 +92,9 @@ function isCommand(item: Tree): boolean {
  * @param paths of the file set's files
  * @throws BootstrapError `usage` with each conflicting setting
  */
-export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>): string {
+export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>, isGroup = false): string {
   if (!own.config) return withParts(cloudConfigText(ours), [own]);
-  const faults = [...conflicts(ours, own.config, paths)];
+  const faults = [...conflicts(ours, own.config, paths), ...(isGroup ? fixedNames(own.config) : [])];
   const [first] = faults;
   if (first?.at && 'place' in first.at.origin)
     throw new BootstrapError('usage', `${first.at.origin.place.file}: conflicts with the cluster`, { faults });
@@ -106,6 +106,13 @@ export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>
 
 /** Directories that are reserved for bootstrap. */
 const OUR_DIRS = [FIRST_BOOT_DIR, NODE_STATE];
+
+/** The machines of a group register with their host names, so these must differ. */
+function fixedNames(config: MapTree): readonly Diagnostic[] {
+  const names = ['hostname', 'fqdn'].flatMap((field) => at(config, [field]) ?? []);
+  const fixed = names.filter((name) => !asText(name)?.includes('{{'));
+  return fixed.map((name) => errorAt(name, 'all machines of the group would be the same Node', 'remove it'));
+}
 
 /** Settings that conflict with the cluster. */
 function* conflicts({ hostname }: CloudConfig, config: MapTree, paths: ReadonlySet<string>): Generator<Diagnostic> {

@@ -104,7 +104,9 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
     case 'cloud-config': {
       const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, payload, scripts));
       if (!settings.own) return made(Buffer.from(cloudConfigText(ours)));
-      return made(Buffer.from(mergeOwn(ours, settings.own, new Set(fileSet.files.map(({ path }) => path)))));
+      return made(
+        Buffer.from(mergeOwn(ours, settings.own, new Set(fileSet.files.map(({ path }) => path)), settings.isGroup)),
+      );
     }
     case 'ignition': {
       const ignition = (packed: boolean) =>

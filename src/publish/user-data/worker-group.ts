@@ -1,5 +1,7 @@
 import { parse } from 'yaml';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { asBoolean, asText, at, entriesOf } from '../../config/tree.ts';
+import { isWildcard } from '../../kubernetes/addresses.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
 import {
   KUBELET_CLIENT_CERTIFICATE,
@@ -11,6 +13,7 @@ import {
 } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
+import { didYouMean } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 
 /** The same path as with `kubeadm join`. */
@@ -33,15 +36,25 @@ export function groupEntry(cluster: Cluster, group: string): string {
     throw refuse('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
   if (!cluster.controlPlaneNodes.length)
     throw refuse('needs a cluster with an API server', 'use --node for each worker');
+  const defined = at(cluster.spec, ['nodeGroups', group]);
+  const groups = entriesOf(at(cluster.spec, ['nodeGroups'])).map(([name]) => name);
+  if (groups.length && !defined)
+    throw refuse('is not in spec.nodeGroups', didYouMean(group, groups) ?? `add \`${group}: {}\` there`);
+  const setting = (...path: readonly string[]) =>
+    at(defined, ['kubelet', ...path]) ?? at(cluster.spec, ['kubelet', ...path]);
+  const nodeIp = asText(setting('extraArgs', 'node-ip'));
+  if (nodeIp !== undefined && !isWildcard(nodeIp))
+    throw refuse(`all its machines would have the node-ip ${nodeIp}`, 'remove it, or set only a family: 0.0.0.0 or ::');
   const entry = {
     name: group,
+    ...(defined && { group }),
     role: 'worker',
     // only for the checks of the cluster file: an address for documentation (RFC 5737), which is not rendered
     addresses: ['192.0.2.1'],
     kubelet: {
       serverCertificates: false,
-      ...(cluster.common.kubelet.serverCertificates && { config: { serverTLSBootstrap: true } }),
-      extraArgs: { 'hostname-override': null, 'node-ip': null, 'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG },
+      ...(asBoolean(setting('serverCertificates')) && { config: { serverTLSBootstrap: true } }),
+      extraArgs: { 'hostname-override': null, 'node-ip': nodeIp ?? null, 'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG },
     },
   };
   return `spec.nodes[${nodes.length}]=${JSON.stringify(entry)}`;

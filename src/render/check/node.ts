@@ -11,6 +11,7 @@ import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { MANIFESTS, NODE_STATE, STOPPED_PODS } from '../layout.ts';
 import { accepts, type Listener, overlapping, podListeners } from '../listeners.ts';
+import { usesContainerd } from '../machine-options.ts';
 import { placeOfFlag } from '../place.ts';
 import { advertiseAddress, etcdClientURL, hasApi, isWithin, localEndpoint, normalPath } from '../view/common.ts';
 
@@ -119,6 +120,14 @@ export function checkLabels({ cluster, node }: NodeInput): readonly Diagnostic[]
     .map((key) =>
       errorAt(locate(cluster.spec, ['nodes', node.index, 'labels', key]), `${JSON.stringify(key)} is not a label key`),
     );
+}
+
+/** Reports settings for containerd on a node with a different container runtime. */
+export function checkRuntime({ cluster, node }: NodeInput): readonly Diagnostic[] {
+  if (usesContainerd(node) || !(cluster.registries.hosts.size || cluster.httpProxy || node.containerdConfigs.length))
+    return [];
+  const message = 'is not containerd: configure registries and the proxy of this runtime yourself';
+  return [warningAt(locate(node.blocks, ['kubelet', 'criSocket']), message)];
 }
 
 /** Reports settings that have no effect on a worker, or without control-plane nodes. */

@@ -16,6 +16,7 @@ export const TEMPLATE_NAMES = [
   'cluster/kubelet-config.yaml',
   'cluster/monitoring.yaml',
   'cluster/readers.yaml',
+  'containerd/start.sh',
   'kubeconfig.yaml',
   'kubelet/20-bootstrap.conf',
   'kubelet/config.yaml',

@@ -28,6 +28,7 @@ import {
   replacesExistingFiles,
   revisionChange,
   rollBackStep,
+  runtimeActions,
   type Step,
   stageStep,
   unhealthyAfterRollback,
@@ -374,6 +375,10 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
             return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
           },
         };
+        for (const action of runtimeActions(forGood, checks, step)) {
+          const pending = await runAction(context, node.name, action);
+          if (pending.length) throw new BootstrapError('failed', pending.join('; '));
+        }
         return { step, pending: await runAction(context, node.name, activation(forGood, checks, step, 'all')) };
       } catch (error) {
         // otherwise the others might wait for this one forever

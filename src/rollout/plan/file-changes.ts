@@ -111,7 +111,7 @@ function removing(input: FileChangesInput, entry: IndexEntry): FileChange {
 /** No pods need to be listed here: a pod that no longer reads the file has a changed manifest, which restarts it. */
 function effectOfRemoved({ path, effect }: IndexEntry): FileEffect {
   if (effect === 'manifest') return { kind: 'manifest', pod: podOfFile(path) };
-  if (effect === 'kubelet-unit') return { kind: 'kubelet-unit' };
+  if (effect === 'kubelet-unit' || effect === 'runtime') return { kind: effect };
   return effect === 'kubelet' || effect === 'pods+kubelet' ? { kind: 'kubelet' } : { kind: 'none' };
 }
 

@@ -69,7 +69,11 @@ function nodeData(plan: NodePlan, role: ClusterNode['role']) {
   };
 }
 
-function changeData({ kind, path, effect, sensitive, before, after, diff, certificates }: FileChange) {
+function changeData(change: FileChange) {
+  const { kind, path, effect, sensitive, diff, certificates } = change;
+  const [before, after] = [change.before, change.after].map((state) =>
+    !state || hasFingerprint(change) ? state : { ...state, sha256: '' },
+  );
   return {
     kind,
     path,
@@ -86,6 +90,9 @@ function changeData({ kind, path, effect, sensitive, before, after, diff, certif
 const FINGERPRINT = 12;
 
 export const fingerprint = (sha256: string): string => sha256.slice(0, FINGERPRINT);
+
+/** With the fingerprint of a file of containerd, one could guess its password. */
+export const hasFingerprint = ({ sensitive, effect }: FileChange): boolean => !sensitive || effect.kind !== 'runtime';
 
 function stateData(state: FileState | undefined, sensitive: boolean) {
   if (!state) return null;

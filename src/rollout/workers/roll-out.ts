@@ -9,7 +9,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_TROUBLE, troubleOn } from '../control-plane/observer.ts';
 import { disruptNode, type NodeChange } from '../disrupt-node.ts';
-import { nodeChanges } from '../plan/has-changes.ts';
+import { nodeChanges, restartsRuntime } from '../plan/has-changes.ts';
 import {
   isHealthyAfterRollback,
   isInProgress,
@@ -52,7 +52,9 @@ export interface WorkerContext extends WorkerPlanOptions, StepContext {
 export async function rollOutWorkers(context: WorkerContext, plans: readonly WorkerPlan[]): Promise<void> {
   const due = plans.filter(({ plan }) => nodeChanges(plan));
   if (!due.length) return;
-  const most = atOnce(due.length, context.maxUnavailable);
+  // new machines run no pods that a restart of containerd could disturb
+  const isOneByOne = due.some(({ plan }) => restartsRuntime(plan) && plan.currentRevision !== undefined);
+  const most = atOnce(due.length, context.maxUnavailable ?? (isOneByOne ? { nodes: 1 } : undefined));
   context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
   const steps = due.map((planned) => ({
     node: planned.node.name,

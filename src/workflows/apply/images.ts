@@ -1,11 +1,12 @@
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { findingLines, unavailableImages } from '../../health/preflight/checks.ts';
 import { familyOf } from '../../kubernetes/addresses.ts';
-import { fullImageName, imagesIn, readManifest } from '../../kubernetes/manifest.ts';
+import { fullImageName } from '../../kubernetes/manifest.ts';
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Run } from '../../operation/run.ts';
 import { imagesByNode, usedImages } from '../../render/images.ts';
+import { changesRuntime, IS_DENIED, startingImages } from '../../rollout/runtime.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../util/text.ts';
@@ -34,11 +35,7 @@ async function planImages(
 ): Promise<PlannedTask> {
   const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
   const checkNode = async (node: ManagedNode) => {
-    const look = await node.agent.images(
-      needed(node.name),
-      node.node.kubelet.criSocket,
-      loaded.cluster.registryMirrors,
-    );
+    const look = await node.agent.images(needed(node.name), node.node.kubelet.criSocket, loaded.cluster);
     return { node, look, copied: look.missing.filter((image) => bundle?.has(image, look.architecture)) };
   };
   const looks = await mapConcurrent(bundle ? machines : starting.map(({ node }) => node), checkNode, MACHINES_AT_ONCE);
@@ -67,10 +64,10 @@ async function planImages(
         copyImages(run, bundle, await checkNode(node), needed);
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
       const incomplete = new Set(looks.flatMap(({ node, look: { missing } }) => (missing.length ? node.name : [])));
-      await pullImages(
-        changing.filter(({ node: { name } }) => isNew.has(name) || incomplete.has(name)),
-        run.warn,
-      );
+      // containerd may need its new settings for that
+      const ready = changing.filter((each) => !changesRuntime(each));
+      const lacking = ready.filter(({ node: { name } }) => isNew.has(name) || incomplete.has(name));
+      await pullImages(lacking, run.warn);
     },
   };
 }
@@ -92,9 +89,6 @@ async function copyImages(
   await node.packages.importImages(bundle.index(copied), needed(node.name), node.node.kubelet.criSocket);
   run.note(`${count(copied.length, 'image')} imported (${total})`, node.name);
 }
-
-/** The kubelet may have its own credentials for a registry; crictl has none. */
-const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no basic auth/i;
 
 /**
  * Pulls the images of all pods that will start while the old pods still run. The kubelet would pull them only after the old pods
@@ -128,10 +122,3 @@ export async function pullImages(machines: readonly ChangingNode[], warn: (text:
 
 const silentRuntime = ({ name, node }: ManagedNode, problem: string): string =>
   `${name}: the container runtime does not respond at ${node.kubelet.criSocket}: ${problem}`;
-
-/** The images of pods that will start. */
-function startingImages({ node: { fileSet }, plan }: ChangingNode): readonly string[] {
-  const starting = new Set(plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod])));
-  const manifests = fileSet.files.filter(({ effect }) => effect.kind === 'manifest' && starting.has(effect.pod));
-  return [...new Set(manifests.flatMap(({ content }) => imagesIn(readManifest(content))))];
-}

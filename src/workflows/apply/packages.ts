@@ -12,7 +12,7 @@ import { type BundledFile, openOfflineBundle } from '../../offline/bundle.ts';
 import { anyApi, type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
-import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
+import { prepareArguments, refusesSwap, usesContainerd } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/releases.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
 import { type Action, disruptNode, type NodeChange, NotReady, runAction } from '../../rollout/disrupt-node.ts';
@@ -75,7 +75,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
     const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
-    if (usesContainerd(machine)) runtimes.set(node, runtime);
+    if (usesContainerd(machine.node)) runtimes.set(node, runtime);
     return [{ node, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
   return { changes: all.flat(), settings, obstacles, runtimes, api };
@@ -149,9 +149,6 @@ export function containerdWarnings(
     return found ? [`${listed(nodes)}: ${found.what}: ${found.hint}`] : [];
   });
 }
-
-/** bootstrap does not manage other container runtimes. */
-const usesContainerd = ({ node }: ManagedNode): boolean => node.kubelet.criSocket.includes('containerd');
 
 /** `kubelet 1.35.6 → 1.36.6, after draining`. */
 function changeText({ programs, drains, isCordoned }: PackageChange): string {
@@ -410,7 +407,7 @@ function programChanges(
   const isOther = !isVersion(containerd, containerdVersion) && !isVersion(containerdVersion, containerd);
   // `from`: '' if it is not installed; `to`: '' = the newest available version; both without `v`
   return [
-    ...(usesContainerd(machine) && (!containerd || isOther)
+    ...(usesContainerd(machine.node) && (!containerd || isOther)
       ? [{ program: 'containerd' as const, from: containerd, to: containerdVersion }]
       : []),
     ...(wanted !== kubelet || stale.has('kubelet') ? [{ program: 'kubelet' as const, from: kubelet, to: wanted }] : []),

@@ -2,7 +2,7 @@ import type { Change } from '../../operation/change.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
-import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
+import { allPlans, planChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from './endpoints.ts';
@@ -95,7 +95,8 @@ export async function runTasks(
 }
 
 function restartedBy(plan: Plan): readonly string[] {
-  const all = allPlans(plan).flatMap(({ kubelet, pods }) => [
+  const all = allPlans(plan).flatMap(({ kubelet, pods, changes }) => [
+    ...(restartsRuntime({ changes }) ? ['containerd'] : []),
     ...(kubelet === 'none' || kubelet === 'start' ? [] : ['kubelet']),
     ...pods.flatMap(({ pod, kind }) => (kind === 'restart' ? [pod] : [])),
   ]);

@@ -68,7 +68,7 @@ function* referencesIn(value: Json): Generator<string> {
   if (!isMap(value)) return;
   for (const [key, item] of Object.entries(value)) {
     if (typeof item !== 'string') yield* referencesIn(item);
-    else if (/^(?:source|configFile|key)$/.test(key) && !/^[/~]|:/.test(item)) yield item;
+    else if (/^(?:source|configFile|key|caFile|config)$/.test(key) && !/^[/~]|:/.test(item)) yield item;
   }
 }
 

@@ -160,12 +160,9 @@ async function drainFor(
   what: 'updates' | 'restart',
   change: () => Promise<void>,
 ): Promise<NodeChange> {
-  const {
-    run,
-    request: { seconds, force },
-    maintenance: { connections },
-    node,
-  } = update;
+  const { run, request, maintenance, node } = update;
+  const { seconds, force } = request;
+  const { connections } = maintenance;
   const { name } = node;
   const before = await node.agent.facts(factsRequest(node));
   rejectUnsettled(name, before);

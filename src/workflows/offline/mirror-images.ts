@@ -45,8 +45,9 @@ export async function planMirror(
     if (from !== fullImageName(image)) return [{ from, to: name, isGuessed }];
     const host = registryOf(from);
     if (host === registryOf(registry)) return [];
-    const own = cluster.registryMirrors[host];
-    if (own !== undefined && ![registry, cluster.imageRepository].some((each) => own === mirrorOf(each, host))) {
+    const isOurs = (url: string) =>
+      [registry, cluster.imageRepository].some((each) => url === mirrorOf(each, host).replace('/', '/v2/'));
+    if (cluster.registries.mirrors.get(host)?.some((url) => !isOurs(url))) {
       kept.add(host);
       return [];
     }

@@ -1,11 +1,11 @@
-# Uses: etcd-data transaction revisions compare kubelet apiserver place timers rollback
+# Uses: etcd-data transaction revisions compare kubelet apiserver place timers runtime rollback
 
-# TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later] [learner]: with `-later`, the kubelet is not restarted yet. A restarted kubelet
+# TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later] [learner|runtime]: with `-later`, the kubelet is not restarted yet. A restarted kubelet
 # does not wait for old pods to terminate before it starts the pods of changed manifests, so both would run at the same time. If a revision
 # changes both, the pods are replaced first. With `learner`, the API server stays hidden until a call without it.
+# With `runtime`, only the files of containerd are installed.
 do_activate() {
-  is_learner=${5:-}
-  [ "$#$is_learner" = 4 ] || [ "$#$is_learner" = 5learner ] || usage
+  case $#${5:-} in 4 | 5runtime) ;; 5learner) is_learner=yes ;; *) usage ;; esac
   is_number "$2" && is_number "$3" || usage
   action=${4%-later}
   set_rank "$action"
@@ -30,6 +30,8 @@ do_activate() {
   else
     resume_activation "$3" "$action" || fail "$(describe_error 'the journal cannot be written' "$state")"
   fi
+  [ "$tx_state" = placed ] || install_runtime || abort_activation 'containerd does not start with its new settings'
+  [ "${5:-}" != runtime ] || return 0
   if [ "$tx_state" != placed ]; then
     name_user || abort_activation 'etcd cannot run as a user of its own'
     write_new_files || abort_activation 'the new files cannot be written'
@@ -42,6 +44,7 @@ do_activate() {
     start_rollback_timer "$tx_confirm" || fail "$(describe_error 'the rollback timer cannot be started' "$state")"
     [ -n "$is_learner" ] || try start_apiserver || fail "the manifest of kube-apiserver cannot be moved: $said"
   fi
+  load_kernel_settings || abort_activation 'the kernel settings cannot be applied'
   schedule_backup || abort_activation "the timer that takes snapshots of etcd cannot be started: $said"
   link_kubelet_identity || fail "revision $2 is installed, but $(describe_error "$(shown "$identity") cannot become a link" "${identity%/*}")"
   if [ "$action" = "$4" ] && [ ! -e "$tx/kubelet-done" ]; then

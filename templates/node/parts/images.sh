@@ -18,7 +18,7 @@ do_pull() {
   printf 'end\n'
 }
 
-# ENDPOINT of the container runtime, then REGISTRY=MIRROR…; images on standard input. Prints those that are not on this node, and their
+# ENDPOINT of the container runtime, then REGISTRY=URL… of mirrors, or `proxy`; images on standard input. Prints those that are not on this node, and their
 # registries to which it cannot connect.
 do_images() {
   [ $# -ge 1 ] || usage
@@ -35,16 +35,17 @@ do_images() {
     registry=${image%%/*}
     case $registries in *" $registry "*) ;; *) registries="$registries$registry " ;; esac
   done
+  [ "${2:-}" != proxy ] || registries=
   for registry in $registries; do
     mirror=
-    for entry; do case $entry in "$registry="*) mirror=https://${entry#*=} ;; esac; done
+    for entry; do case $entry in "$registry="*) mirror="$mirror ${entry#*=}" ;; esac; done
     can_connect "$registry" "$mirror" || printf 'unreachable\t%s\n' "$registry" &
   done
   wait
   printf 'architecture\t%s\nend\n' "$(uname -m)"
 }
 
-# REGISTRY MIRROR: whether this mirror, one in the configuration of containerd, or the registry itself accepts connections. With a proxy,
+# REGISTRY URLS: whether one of these mirrors, one in the configuration of containerd, or the registry itself accepts connections. With a proxy,
 # this cannot be known.
 can_connect() {
   find_program bash && find_program timeout || return 0

@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction rollback
+# Uses: etcd-data facts pods transaction runtime rollback
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -105,6 +105,7 @@ do_reset() {
       case $own_kubelet,$2 in yes,*+flannel) remove_flannel ;; esac
       remove_installed manifest && remove_installed && remove_units && remove_generated ||
         fail "$(describe_error 'the installed files cannot be removed' "$root/etc")"
+      case $nl$installed in *"${nl}runtime$tab"*) restart_runtime || say "containerd could not be restarted: $said" ;; esac
       [ "${2%+flannel}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
       remove_folders
       # sync before the records are removed

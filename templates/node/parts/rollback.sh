@@ -1,4 +1,4 @@
-# Uses: transaction kubelet place timers
+# Uses: transaction kubelet place timers runtime
 
 # Seconds until a restarted kubelet has found the running pods. It does not report that.
 TAKEOVER=15
@@ -54,6 +54,7 @@ roll_back() {
   words
   [ $# = 0 ] || try rm -f -- "$@" || return 1
   remove_hidden && remove_parents && sync_places || return 1
+  restore_runtime
   schedule_backup || say "the timer for etcd snapshots could not be restarted: $said"
   if [ -z "$restart_first" ] && { [ ! -e "$tx/kubelet-due" ] || [ -n "$at_boot" ]; }; then tell_kubelet_back "$tx_action" || kubelet_error=$said; fi
   put "$state/reverted" "$tx_to$tab$(utc)$tab$(one_line "$reason")" # ignored on a full disk

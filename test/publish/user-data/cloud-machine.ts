@@ -27,6 +27,8 @@ const BOOT = `set -e
 for each in ${LAID_OVER.join(' ')}; do
   mount -t overlay overlay -o "lowerdir=/$each,upperdir=$dir/$each,workdir=$dir/.work/$each" "/$each"
 done
+# the machine has no containerd, even if this one has
+rm -f /usr/bin/containerd /usr/local/bin/containerd
 mount --bind "$dir/run" /run
 [ ! -e /dev/console ] || mount --bind "$dir/console" /dev/console
 rm -rf /etc/cloud/cloud.cfg.d/* /run/cloud-init

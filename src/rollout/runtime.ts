@@ -1,0 +1,56 @@
+import { imagesIn, readManifest, registryOf } from '../kubernetes/manifest.ts';
+import { runtimeWords } from '../machines/runtime-pods.ts';
+import type { CheckResult } from '../util/wait.ts';
+import type { OnEvent } from './events.ts';
+import { restartsRuntime } from './plan/has-changes.ts';
+import type { Step } from './step.ts';
+
+type NodeWithPlan = Pick<Step, 'node' | 'plan'>;
+
+/** Whether containerd gets new settings. The plan does not list those that an interrupted run has installed. */
+export const changesRuntime = ({ node: { fileSet }, plan }: NodeWithPlan): boolean =>
+  restartsRuntime(plan) ||
+  (plan.unfinished !== undefined && fileSet.files.some(({ effect }) => effect.kind === 'runtime'));
+
+/** The kubelet may have its own credentials for a registry; crictl has none. */
+export const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no basic auth/i;
+
+/** The images of pods that will start. */
+export function startingImages({ node: { fileSet }, plan }: NodeWithPlan): readonly string[] {
+  const starting = new Set(plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod])));
+  const manifests = fileSet.files.filter(({ effect }) => effect.kind === 'manifest' && starting.has(effect.pod));
+  return [...new Set(manifests.flatMap(({ content }) => imagesIn(readManifest(content))))];
+}
+
+/** Whether containerd works with its new settings, and has the images of the pods that will start. Not repeated: that can lock an account. */
+export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Promise<CheckResult> {
+  const { name, agent, node } = changing.node;
+  const lines = await agent.checkRuntime(node.kubelet.criSocket);
+  const what = ['containerd: its settings could not be checked (crictl is not installed on the node)'];
+  if (lines('unchecked').length) onEvent({ kind: 'unchecked', node: name, what });
+  // the later problems usually follow from the first
+  let [problem] = [
+    ...lines('runtime').map(([line = '']) => `does not respond: ${runtimeWords(line)}`),
+    ...lines('failed').flatMap((fields) => pullProblem(...fields) ?? []),
+    ...lines('pod').map(([line = '']) => `cannot start a pod: ${runtimeWords(line)}`),
+  ];
+  const { missing = [] } = problem ? {} : await agent.pull(startingImages(changing), node.kubelet.criSocket);
+  for (const [image, why] of missing) if (!IS_DENIED.test(why)) problem ??= `cannot pull ${image}: ${why}`;
+  return problem ? { kind: 'failed', pending: [`containerd: ${problem}`] } : { kind: 'good' };
+}
+
+/** Responses to a pull of a tag that does not exist. Registries that issue tokens deny access to unknown repositories. */
+const HAS_RESPONDED = /not found|insufficient_scope|unexpected status.*: 40[034]/i;
+/** Also if a proxy denies it, or if only the token server is unreachable. */
+const NO_CONNECTION = /failed to do request|dial tcp|x509: /;
+/** A token server that rejects a login, or a registry without tokens. */
+const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b|401 Unauthorized/;
+
+/** @param check `pull`, or `connect` and `login`, which always fail. @param line the last one of crictl */
+export function pullProblem(check = '', image = '', line = ''): string | undefined {
+  const registry = `the registry ${registryOf(image)}`;
+  if (check === 'login' && REJECTS_LOGIN.test(line)) return `${registry} rejects the login (checked with ${image})`;
+  const isExpected = IS_DENIED.test(line) || (check !== 'pull' && HAS_RESPONDED.test(line));
+  if (isExpected && !NO_CONNECTION.test(line)) return undefined;
+  return `cannot ${check === 'pull' ? `pull ${image}` : `connect to ${registry}`}: ${runtimeWords(line)}`;
+}
