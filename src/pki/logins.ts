@@ -1,6 +1,6 @@
 import type { Registries } from '../config/registries.ts';
-import { asText } from '../config/tree.ts';
-import { placedError } from '../util/errors.ts';
+import { asText, type Tree } from '../config/tree.ts';
+import { type Diagnostic, errorAt, placedError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import type { PkiStore } from './store.ts';
 
@@ -14,11 +14,33 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
     const name = asText(credentials);
     if (name === undefined) continue;
     const text = store.read(loginFile(name))?.text.replace(/\r?\n$/, '');
-    const message = `pki/${loginFile(name)} ${text === undefined ? 'is missing' : 'does not contain USER:PASSWORD'}`;
-    const hint = `run \`bootstrap images login ${name} --username USER\``;
     // a password may have several lines, like the JSON key of a Google service account
-    if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) throw placedError(credentials, message, hint);
+    if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) {
+      const { message, hint } = loginFault(
+        credentials,
+        text === undefined ? MISSING : 'does not contain USER:PASSWORD',
+      );
+      throw placedError(credentials, message, hint);
+    }
     logins.set(name, new SecretText(text));
   }
   return logins;
+}
+
+/** Can be checked without decrypting anything. */
+export function missingLogins({ hosts }: Registries, store: PkiStore): readonly Diagnostic[] {
+  return [...hosts.values()].flatMap(({ credentials }) =>
+    credentials && !store.read(loginFile(asText(credentials) ?? '')) ? [loginFault(credentials, MISSING)] : [],
+  );
+}
+
+const MISSING = 'is missing';
+
+function loginFault(credentials: Tree | undefined, problem: string): Diagnostic {
+  const name = asText(credentials) ?? '';
+  return errorAt(
+    credentials,
+    `pki/${loginFile(name)} ${problem}`,
+    `run \`bootstrap images login ${name} --username USER\``,
+  );
 }

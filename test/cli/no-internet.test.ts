@@ -37,7 +37,7 @@ const LOCAL = [
 ];
 
 /** These only connect to nodes and the API. The hosts of `npm run e2e` have no internet access. */
-const NODES = `preflight plan apply upgrade rollback history recover reset status serve|nodes list|nodes remove|nodes drain|nodes uncordon|nodes reboot|nodes update|images collect|export kubeadm|nodes replace|pods list|pods show
+const NODES = `preflight plan apply upgrade rollback history recover reset status serve|nodes list|nodes remove|nodes drain|nodes uncordon|nodes reboot|nodes update|images collect|images login|export kubeadm|nodes replace|pods list|pods show
   |pods logs|certs schedule|certs rotate-ca|certs rotate-sa-key|certs import|pki credential|pki encrypt|pki rekey|pki decrypt|etcd members|etcd alarms
   |etcd defrag|etcd snapshot|etcd restore|encryption status|encryption rotate|token create|token list|token delete|__complete`;
 

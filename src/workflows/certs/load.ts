@@ -9,6 +9,7 @@ import {
   type Workspace,
 } from '../../operation/load-cluster.ts';
 import { type ListedCertificate, listPki } from '../../pki/list.ts';
+import { missingLogins } from '../../pki/logins.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { addonWarnings } from '../../render/cluster/addons.ts';
 import { asWarnings, type RenderContext } from '../../render/context.ts';
@@ -34,9 +35,14 @@ export interface CertifiableCluster extends CheckedCluster {
 export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
   const unchecked = await loadUnchecked(space, options);
   const { cluster, addons, prunes } = unchecked;
-  const signs = openPkiStore(space.dir).read('ca.key') !== undefined;
+  const store = openPkiStore(space.dir);
+  const signs = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, signs);
-  const found = uniqueFaults([...unchecked.faults, ...check(unchecked.context)]);
+  const found = uniqueFaults([
+    ...unchecked.faults,
+    ...check(unchecked.context),
+    ...missingLogins(cluster.registries, store),
+  ]);
   const failing = errorsIn(found).length
     ? failingTemplates(unchecked.context, check)
     : new Map<Template, Diagnostic[]>();
