@@ -164,6 +164,8 @@ export async function startNode({ machine, ...options }: NodeOptions): Promise<W
         await delay(10);
       }
       rmSync(at('/run'), { recursive: true, force: true });
+      // not at the next start: sshd may accept a command first, whose request would be lost
+      for (const file of readdirSync(join(state, 'requests'))) rmSync(join(state, 'requests', file), { force: true });
     },
     async start() {
       const listen = () => {

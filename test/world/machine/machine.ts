@@ -18,7 +18,6 @@ import { createSystemd } from './systemd.ts';
 
 const settings = JSON.parse(readFileSync(process.argv[2] ?? '', 'utf8')) as MachineSettings;
 const requests = join(settings.state, 'requests');
-rmSync(requests, { recursive: true, force: true });
 mkdirSync(requests, { recursive: true });
 
 const runtime = createRuntime(settings);
