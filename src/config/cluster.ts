@@ -210,7 +210,7 @@ export interface ClusterNode extends NodeSettings {
   readonly ssh: SshSettings;
   readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly Taint[];
-  /** Of its group. */
+  /** The kernel parameters and modules of the node's group. */
   readonly sysctls: Readonly<Record<string, string | number>>;
   readonly kernelModules: readonly string[];
   /** The user's settings for containerd, as TOML: those for all nodes, then those of its group. */

@@ -27,7 +27,7 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
   return logins;
 }
 
-/** Can be checked without decrypting anything. */
+/** An error for each login file that does not exist. Nothing is decrypted. */
 export function missingLogins({ hosts }: Registries, store: PkiStore): readonly Diagnostic[] {
   return [...hosts.values()].flatMap(({ credentials }) =>
     credentials && !store.read(loginFile(asText(credentials) ?? '')) ? [loginFault(credentials, MISSING)] : [],

@@ -98,7 +98,7 @@ export function mirrorImages(options: CommonOptions, registry = ''): Promise<num
   });
 }
 
-/** `images login`: stores a login in `pki/`, encrypted if the keys are. It does not read the cluster file, which may not name it yet. */
+/** `images login`: stores a login in `pki/`, encrypted if the keys are. The cluster file must exist, but need not be valid yet. */
 export async function login(options: CommonOptions & { readonly username: string }, name = ''): Promise<number> {
   const [io, space] = [processIo(options), workspace(options)];
   const invalid = FORMATS['login-name']?.(name) ?? FORMATS['login-user']?.(options.username);

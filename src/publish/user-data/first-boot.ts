@@ -51,7 +51,7 @@ export function firstBootFiles(
   ];
 }
 
-/** Files of a node, and the units that have read their directories before the first-boot script runs. */
+/** These units start before the first-boot script has written their files, so the script restarts them. */
 const READERS = [
   [MODULES_FILE, 'systemd-modules-load.service'],
   [SYSCTLS_FILE, 'systemd-sysctl.service'],
