@@ -28,6 +28,8 @@ export default defineConfig({
       'test/e2e/**',
       // needs the history of the repository: npm run compat
       ...(process.env['COMPAT'] ? [] : ['test/compat.test.ts']),
+      // needs charts that are not in the repository
+      ...(process.env['CHARTS'] ? [] : ['test/integration/published-charts.test.ts']),
       ...provenBefore,
     ],
     // set in the first line of a file, `// @module-tag slow: 40 s`, or for one test: { tags: ['slow'] }

@@ -160,6 +160,7 @@ export function pkiCommand(root: CliCommand): void {
   const pki = root.group('pki', 'encrypt the keys in the cluster directory, so that you can store it in git');
   pki
     .forCluster('encrypt', 'encrypt all current and future keys; run it again to resume')
+    .argument('[file...]', 'instead, encrypt these manifests in addons/ or values files in charts/')
     .option(...RECIPIENT)
     .runs(async () => (await import('./commands/pki/encryption.ts')).encrypt)
     .examples('bootstrap pki encrypt', 'BOOTSTRAP_AGE_IDENTITY=~/age.txt bootstrap pki encrypt --recipient age1…');
@@ -170,6 +171,7 @@ export function pkiCommand(root: CliCommand): void {
     .examples('bootstrap pki rekey', 'bootstrap pki rekey --recipient age1…');
   pki
     .forCluster('decrypt', 'decrypt all keys and store them unencrypted')
+    .argument('[file...]', 'instead, write decrypted copies of these files, for editing')
     .runs(async () => (await import('./commands/pki/encryption.ts')).decrypt)
     .examples('bootstrap pki decrypt');
   pki
@@ -214,6 +216,7 @@ export function nodesCommand(root: CliCommand): void {
     .argument('<name>', 'its name in the cluster file')
     .changesFile()
     .option('--address <address>', 'address of the new machine, if it has changed')
+    .option('--provider-id <id>', 'ID of the new machine in the cloud; required if the node has a providerID')
     .runs(async () => (await import('./commands/nodes/change.ts')).replace)
     .examples('bootstrap nodes replace cp2', 'bootstrap nodes replace cp2 --address 10.0.0.22');
   nodes

@@ -3,6 +3,7 @@ import { join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { keepOutOfGit } from '../operation/gitignore.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
+import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
 import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
@@ -21,9 +22,19 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
     });
   }
   await unlockKeys(root, unlocking(io, space));
+  await unlockAddons(io, space);
   if (!isEncrypted(root)) return;
   await hideIdentity(space);
   await warnOfPlainSnapshots(io, space);
+}
+
+/** Decrypts the encrypted addons and values files. @returns those that cannot be decrypted; only commands that need them fail */
+export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<readonly string[]> {
+  const files = sealedAddonFiles(space.dir);
+  if (!files.length) return [];
+  // this selects the user's identities
+  await unlockCopies(io, space, []);
+  return openAddonFiles(files);
 }
 
 /** Keeps the age identity out of git if it is in the cluster directory. */

@@ -3,7 +3,7 @@ import { type ApiPath, type List, PATHS } from '../kubernetes/objects.ts';
 import type { Reach } from '../machines/transport.ts';
 import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';
 import type { SecretPem } from '../util/secret.ts';
-import { type HttpAnswer, type HttpClient, linesOf, openHttp } from './https-client.ts';
+import { type Connectable, type HttpAnswer, type HttpClient, linesOf, openHttp } from './https-client.ts';
 import { ProbeError } from './probe-error.ts';
 
 export interface ApiOptions {
@@ -43,7 +43,7 @@ export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal'>;
 export type ListOptions = CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly'>;
 
 /** Kubernetes objects as JSON, by their API paths. With a path from `PATHS`, the result has the type of that resource. */
-export interface ApiClient {
+export interface ApiClient extends Connectable {
   readonly what: string;
   /** Returns the response, whatever its status. @throws ProbeError if there is none; the signal's reason if aborted */
   request(method: string, path: string, options?: ApiRequest): Promise<ApiAnswer>;
@@ -57,6 +57,9 @@ export interface ApiClient {
   delete(path: string, options?: CallOptions): Promise<boolean>;
   close(): void;
 }
+
+/** The API with read-only access, whatever the kubeconfig allows. */
+export type ReadingApi = Pick<ApiClient, 'what' | 'request' | 'get' | 'list'>;
 
 const PAGE_ITEMS = 500;
 /** A Node can have 18 KB, because it lists the images on its machine. */
@@ -114,6 +117,7 @@ export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver'
       if (isMissing(answer)) return false;
       throw apiFailure(what, `DELETE ${path}`, answer);
     },
+    connect: http.connect,
     close: () => http.close(),
   };
 }

@@ -62,11 +62,16 @@ export interface HttpClient {
   close(): void;
 }
 
+export interface Connectable {
+  /** Opens a new connection, for the requests of another program. */
+  readonly connect: () => Socket;
+}
+
 /** Maximum size of a response, unless it is processed as a stream. */
 const MAX_BYTES = 8 << 20;
 
 /** @throws ProbeError `tls` if the client's certificate, key or CA are invalid */
-export function openHttp(target: HttpTarget): HttpClient {
+export function openHttp(target: HttpTarget): HttpClient & Connectable {
   const settings = target.tls && tlsSettings(target.what, target.tls);
   const createConnection = () => connectTo(target.reach, settings);
   const agent = Object.assign(new Agent({ keepAlive: true, maxSockets: 4 }), { createConnection });
@@ -84,6 +89,7 @@ export function openHttp(target: HttpTarget): HttpClient {
         () => send(request),
         ({ status }) => String(status),
       ),
+    connect: createConnection,
     close: () => agent.destroy(),
   };
 

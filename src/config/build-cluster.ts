@@ -4,6 +4,7 @@ import { parseDuration } from '../kubernetes/duration.ts';
 import { parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
 import { hostCACertDirs } from './ca-directories.ts';
+import { buildCharts } from './charts.ts';
 import {
   type Cluster,
   type ClusterEtcd,
@@ -44,6 +45,7 @@ import {
   fromJson,
   type MapTree,
   mergeTrees,
+  setAt,
   type Tree,
   toJson,
 } from './tree.ts';
@@ -122,13 +124,15 @@ export function buildCluster(
       serviceSubnets: cidrsIn(text('networking', 'serviceSubnet')).map((cidr) => cidr.text),
       podSubnets: cidrsIn(text('networking', 'podSubnet')).map((cidr) => cidr.text),
       dnsDomain: text('networking', 'dnsDomain'),
-      plugin: text('networking', 'plugin') === 'flannel' ? 'flannel' : 'none',
+      plugin: (text('networking', 'plugin') || 'none') as Cluster['networking']['plugin'],
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),
     etcd: buildEtcd(at(spec, ['etcd'])),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
+    charts: buildCharts(spec),
+    hasCloudProvider: at(spec, ['cloudProvider']) !== undefined,
     extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
     registries: buildRegistries(spec, contents.registryCas),
     httpProxy: at(spec, ['httpProxy']) && { url: text('httpProxy', 'url'), noProxy: noProxy(spec, endpoint, nodes) },
@@ -231,6 +235,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     role: isWorker(node) ? 'worker' : 'control-plane',
     index,
     hostname: asText(at(node, ['hostname'])),
+    providerID: asText(at(node, ['providerID'])),
     addresses: [first, ...others],
     transport: asText(at(node, ['transport']) ?? at(spec, ['transport'])) === 'local' ? 'local' : 'ssh',
     ssh: sshSettings(mergeTrees(at(spec, ['ssh']), at(node, ['ssh'])), first, base, contents.sshConfigs),
@@ -368,12 +373,15 @@ const BLOCKS = [
   ['kubelet', ['kubelet']],
 ] as const;
 
-/** The component blocks of one node: the cluster-wide ones, overridden by the node's own. */
+/** The component blocks of one node: the cluster-wide ones, overridden by the node's own, and by the settings for a cloud. */
 function blocksOf(spec: MapTree, node: Tree): MapTree {
   const entries = new Map<string, Tree>();
   for (const [name, path] of BLOCKS) {
     const empty = fromJson({}, ['spec', ...path].join('.'), spec.origin);
     entries.set(name, mergeTrees(at(spec, path), at(node, path)) ?? empty);
   }
-  return { kind: 'map', path: node.path, origin: node.origin, entries };
+  const blocks: MapTree = { kind: 'map', path: node.path, origin: node.origin, entries };
+  const [provider, id] = [at(spec, ['cloudProvider']), at(node, ['providerID'])];
+  const withFlag = provider ? setAt(blocks, ['kubelet', 'extraArgs', 'cloud-provider'], provider) : blocks;
+  return (id ? setAt(withFlag, ['kubelet', 'config', 'providerID'], id) : withFlag) as MapTree;
 }

@@ -3,6 +3,7 @@ import type { Component } from '../kubernetes/component.ts';
 import type { KubernetesVersion } from '../kubernetes/version.ts';
 import type { Located } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
+import type { Chart } from './charts.ts';
 import type { Registries } from './registries.ts';
 import { asList, asText, at, type MapTree, type Tree } from './tree.ts';
 
@@ -31,7 +32,7 @@ export interface Cluster {
     readonly podSubnets: readonly string[];
     readonly dnsDomain: string;
     /** The pod network that `apply` installs. */
-    readonly plugin: 'flannel' | 'none';
+    readonly plugin: 'flannel' | 'cilium' | 'none';
     /** Undefined = flannel's default, 8472. */
     readonly vxlanPort: number | undefined;
   };
@@ -41,6 +42,9 @@ export interface Cluster {
   readonly encryption: readonly EncryptionSettings[];
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
+  readonly charts: readonly Chart[];
+  /** `cloudProvider: external` */
+  readonly hasCloudProvider: boolean;
   /** Images that no manifest shows. */
   readonly extraImages: readonly string[];
   readonly registries: Registries;
@@ -79,6 +83,8 @@ export interface LoadBalancerSettings {
   readonly type: 'external' | 'kube-vip' | 'haproxy-keepalived' | 'local';
   readonly interface?: string | undefined;
   readonly keepalivedImage?: string | undefined;
+  /** kube-vip also holds the addresses of Services of type LoadBalancer. */
+  readonly services?: boolean | undefined;
   /** How long a terminating API server still serves requests while /readyz already fails; `0s` = not at all. */
   readonly shutdownDelay: string;
   /** The BGP routers to which every control-plane node announces the address; undefined if one node holds it. */
@@ -204,6 +210,8 @@ export interface ClusterNode extends NodeSettings {
   readonly index: number;
   /** The machine's own host name, if it differs from the node name. */
   readonly hostname: string | undefined;
+  /** The ID of the machine in its cloud; undefined if the cloud controller finds it, or there is none. */
+  readonly providerID: string | undefined;
   /** The first is the advertise address; its family selects the loopback address. */
   readonly addresses: readonly [string, ...string[]];
   readonly transport: 'ssh' | 'local';

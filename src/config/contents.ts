@@ -34,6 +34,16 @@ interface Sources {
   readonly given?: GivenSources | undefined;
 }
 
+/** The path of a file that the cluster file refers to. @throws BootstrapError if reading it is not allowed */
+export function referencedPath(name: Tree, { base, dir = base, trusted }: Sources): string {
+  const text = asText(name) ?? '';
+  const path = resolve(base, text);
+  const why = trusted ? undefined : text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
+  if (why === undefined) return path;
+  const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
+  throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
+}
+
 /** Reads the files that `patches`, `files`, `staticPods` and `packages` refer to, and the ssh configuration. */
 export function readContents(
   spec: Tree,
@@ -50,14 +60,7 @@ export function readContents(
       return [];
     }
   };
-  /** The path of a file that the cluster file refers to. @throws BootstrapError if reading it is not allowed */
-  const placeOf = (name: Tree, text: string): string => {
-    const path = resolve(base, text);
-    const why = trusted ? undefined : text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
-    if (why === undefined) return path;
-    const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
-    throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
-  };
+  const placeOf = (name: Tree) => referencedPath(name, { base, dir, trusted });
   /** Reads the entries of a list. Each has either its content or, as `source`, the name of a file with it. */
   const readEntries = <T>(
     list: Tree | undefined,
@@ -76,7 +79,7 @@ export function readContents(
   const controlPlane = controlPlaneTrees(spec).flatMap((node) => asText(at(node, ['name'])) ?? []);
   const patches = readEntries(at(spec, ['patches']), 'patch', (patch, content, source) => {
     const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
-    const tree = source === undefined ? content : readPatch(placeOf(content, source), source);
+    const tree = source === undefined ? content : readPatch(placeOf(content), source);
     const expected = type === 'json' ? 'a JSON patch is a list of operations' : 'a merge patch is a map';
     if ((type === 'json') !== (tree.kind === 'list')) throw placedError(content, expected, 'see "type"');
     const target = asText(at(patch, ['target'])) as PatchTarget;
@@ -87,9 +90,7 @@ export function readContents(
     readEntries(at(owner, ['files']), 'content', (file, content, source) => {
       const path = asText(at(file, ['path'])) ?? '';
       const read =
-        source === undefined
-          ? Buffer.from(asText(content) ?? '')
-          : readBytes(placeOf(content, source), source, MAX_FILE_BYTES);
+        source === undefined ? Buffer.from(asText(content) ?? '') : readBytes(placeOf(content), source, MAX_FILE_BYTES);
       const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
       const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
       return {
@@ -114,7 +115,7 @@ export function readContents(
   ];
   /** Reads the text files that these fields name. */
   const readNamed = (places: readonly Tree[], read: (text: string, place: Tree) => string) => {
-    const entry = (place: Tree, name = '') => [name, read(readTextFile(placeOf(place, name), name), place)] as const;
+    const entry = (place: Tree, name = '') => [name, read(readTextFile(placeOf(place), name), place)] as const;
     return new Map(places.flatMap((place) => attempt(place, () => entry(place, asText(place)))));
   };
   const caFiles = entriesOf(at(spec, ['registries'])).flatMap(([, entry]) => at(entry, ['caFile']) ?? []);
@@ -123,7 +124,7 @@ export function readContents(
     at(spec, ['staticPods']),
     'manifest',
     (entry, content, source): SpecContents['staticPods'][number] => {
-      const path = source === undefined ? '' : placeOf(content, source);
+      const path = source === undefined ? '' : placeOf(content);
       const fromFile = () => given.get(path) ?? { file: source ?? '', text: readTextFile(path, source ?? '') };
       const stopped = at(entry, ['stopped']);
       return {
@@ -145,7 +146,7 @@ export function readContents(
     return attempt(name, () => {
       // without this, ssh would read the user's own configuration
       if (text === NOTHING) return [text, ''] as const;
-      const path = placeOf(name, text);
+      const path = placeOf(name);
       const config = readTextFile(path, text);
       faults.push(...sshConfigFaults(config, text, name.path));
       return [path, config] as const;
@@ -155,18 +156,18 @@ export function readContents(
   const [bundleFile] = bundle
     ? attempt(bundle, () => {
         const text = asText(bundle) ?? '';
-        return bundle.origin.kind === 'option' ? resolve(base, text) : placeOf(bundle, text);
+        return bundle.origin.kind === 'option' ? resolve(base, text) : placeOf(bundle);
       })
     : [];
   const key = at(spec, ['packages', 'key']);
   const keyText = asText(key) ?? '';
-  const [keyRead = ''] = key ? attempt(key, () => readTextFile(placeOf(key, keyText), keyText)) : [];
+  const [keyRead = ''] = key ? attempt(key, () => readTextFile(placeOf(key), keyText)) : [];
   const packages = ['kubelet', 'containerd'].flatMap((program) => {
     const source = at(spec, ['packages', program, 'source']);
     const text = asText(source) ?? '';
     if (!source || /^https?:\/\//.test(text)) return [];
     return attempt(source, () => {
-      const path = placeOf(source, text);
+      const path = placeOf(source);
       const message = `file ${JSON.stringify(text)} not found in the directory of the cluster file`;
       // packages are too large to read on every run
       if (!existsSync(path) || !statSync(path).isFile()) throw placedError(source, message);

@@ -37,7 +37,7 @@ const DEFAULTS: readonly Default[] = [
     (spec) => {
       const services = text(spec, 'networking', 'serviceSubnet')?.split(',') ?? [];
       const ranges = services.map((range) => (range.includes(':') ? 'fd00:10:244::/56' : '10.244.0.0/16'));
-      return text(spec, 'networking', 'plugin') === 'flannel' ? ranges.join(',') : undefined;
+      return /^(?:flannel|cilium)$/.test(text(spec, 'networking', 'plugin') ?? '') ? ranges.join(',') : undefined;
     },
     'the usual range of flannel, for each IP family of the services; kube-controller-manager assigns each node a part of it',
   ),

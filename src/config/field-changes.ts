@@ -29,6 +29,7 @@ const GROUP_CHANGE = {
   only: 'on the nodes of the group, if their settings change',
   note: 'a removed kernel parameter or module stays in effect until the next reboot',
 } as const;
+const CHART_CHANGE = 'Helm upgrades the release, and rolls it back if it does not become ready';
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
@@ -157,8 +158,19 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.plugin': {
     restarts: ['kubelet'],
-    note: 'the previous plugin is not removed: delete it yourself, because two pod networks conflict',
+    note: 'the previous plugin is not removed, and a different one is rejected while it runs, because two pod networks conflict',
   },
+  'spec.networking.cilium': { restarts: [], note: CHART_CHANGE },
+  'spec.charts': { restarts: [], note: `${CHART_CHANGE}. A removed chart is uninstalled only with --prune` },
+  'spec.cloudProvider': {
+    restarts: ['kubelet'],
+    note: 'the cloud controller initializes only nodes that register afterwards',
+  },
+  'spec.nodes[].providerID': {
+    restarts: ['kubelet'],
+    note: 'once the Node has an ID, only `bootstrap nodes replace` can change it',
+  },
+  'spec.loadBalancer.services': { restarts: ['load balancer'] },
   'spec.networking.vxlanPort': {
     restarts: [],
     note: 'flannel restarts on one node at a time: until all nodes have the new port, pods on different nodes cannot connect to each other',

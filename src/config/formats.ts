@@ -117,6 +117,17 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   'login-name': matching(/^[a-z0-9][a-z0-9.-]{0,99}$/, 'the name of a login (lowercase letters, digits, "-" and ".")'),
   'login-user': matching(/^[^\s:]+$/, 'a user name'),
   'group-name': fitting(isDnsLabel, 'a group name (lowercase letters, digits and "-")'),
+  chart: matching(
+    /^(?:oci:\/\/[\w.:-]+(?:\/[\w.-]+)+|\w[\w.-]*|[^:\p{Cc}]+\.tgz)$/u,
+    'the name of a chart, an oci:// URL or the path of a .tgz file',
+  ),
+  'chart-repository': (text) =>
+    /^https?:\/\/[\w.:[\]~%/+-]+$/.test(text)
+      ? undefined
+      : 'is not an http(s) URL without a login; write an oci:// URL in "chart"',
+  'chart-version': matching(/^v?\d+\.\d+\.\d+(?:[-+][\w.+-]+)?$/, 'an exact version such as 1.2.3'),
+  'dns-label': fitting(isDnsLabel, 'a name of lowercase letters, digits and "-"'),
+  'provider-id': matching(/^[\w.-]+:\/\/\S+$/, 'a provider ID such as hcloud://4711'),
   'kernel-module': matching(/^\w[\w-]*$/, 'the name of a kernel module'),
   'sysctl-name': matching(/^[a-z]+(?:\.[\w-]+(?:\/[\w-]+)*)+$/, 'a kernel parameter such as vm.max_map_count'),
   'sysctl-value': matching(/^[!-~](?:[ -~]*[!-~])?$/, 'one line of text'),

@@ -2,6 +2,7 @@ import { dirname } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkCertificateLinks } from './ca-directories.ts';
+import { checkCharts } from './charts.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
@@ -97,6 +98,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkSettings(spec),
     ...checkRegistries(sound),
     ...checkGroups(spec),
+    ...checkCharts(spec),
     ...checkRequires(spec, profiles),
     ...checkCertificateLinks(sound, contents),
     ...contents.faults,

@@ -123,7 +123,7 @@ export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree
 }
 
 /** In these maps, null means that a flag, field or key is removed. */
-const NULL_COUNTS: ReadonlySet<string> = new Set(['extraArgs', 'config', 'patch']);
+const NULL_COUNTS: ReadonlySet<string> = new Set(['extraArgs', 'config', 'patch', 'values']);
 
 /** Removes keys without a value: as in Kubernetes, they mean the same as a missing key. */
 export function pruneNulls(tree: Tree): Tree {

@@ -81,7 +81,7 @@ function schemaFault(error: SchemaError, tree: Tree, schema: SchemaNode): Diagno
       const isPlugin = where.path === 'spec.networking.plugin';
       const hint =
         didYouMean(value?.kind === 'scalar' ? value.source : '', allowed) ??
-        (isPlugin ? 'for Cilium, Calico and others, set none and install them as addons (docs/network.md)' : undefined);
+        (isPlugin ? 'for Calico and others, set none and install them as charts (docs/addons.md)' : undefined);
       return errorAt(where, `${show(value)} is not one of ${allowed.map((each) => each || '""').join(', ')}`, hint);
     }
     case 'const':

@@ -11,6 +11,9 @@ export const NO_SCHEDULABLE_NODE_YET = `${ADD_WORKER} --no-apply\`, or set \`tai
 /** Taints that Kubernetes sets temporarily: while a node starts, is cordoned or has a problem. */
 export const TEMPORARY_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
 
+/** The taint of a node until the cloud controller has initialized it. */
+export const UNINITIALIZED = 'node.cloudprovider.kubernetes.io/uninitialized';
+
 /** Whether a node with these taints accepts pods without tolerations. */
 export const isSchedulable = (taints: readonly { readonly key?: string; readonly effect?: string }[]): boolean =>
   taints.every(({ key = '', effect }) => effect === 'PreferNoSchedule' || TEMPORARY_TAINT.test(key));

@@ -6,6 +6,8 @@ import { posixQuoted } from '../util/posix-quote.ts';
 
 interface ProgramOptions {
   readonly input?: Buffer;
+  /** Changes of the environment; undefined removes a variable. */
+  readonly env?: NodeJS.ProcessEnv;
   /** For the user's own programs: pass on the age identity, because they may run kubectl with an encrypted directory. */
   readonly opensKeys?: boolean;
   /** Terminates the program immediately; its output so far is returned. */
@@ -47,7 +49,7 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
     input,
     signal,
     stdio: [input ? 'pipe' : 'ignore', 'pipe', 'pipe'],
-    env: { ...(options.opensKeys ? process.env : environment()), SHELL },
+    env: { ...(options.opensKeys ? process.env : environment()), ...options.env, SHELL },
     shell: SHELL,
     quote: posixQuoted,
     // so that signals reach the program instead of its shell

@@ -33,7 +33,8 @@ import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../util/err
 import { thisUser } from '../util/lock.ts';
 import { Secret } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
-import { type CheckedCluster, rejectOutsidePaths, type Workspace } from './load-cluster.ts';
+import type { CheckedCluster, Workspace } from './load-cluster.ts';
+import { rejectOutsidePaths } from './own-files.ts';
 
 export interface RenderDirectoryOptions {
   /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */

@@ -1,7 +1,7 @@
-import { existsSync, readdirSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
-import { commonDir, type GivenSources, OUTSIDE, pathBelow, TRUST_HINT } from '../config/contents.ts';
+import { commonDir, type GivenSources } from '../config/contents.ts';
 import {
   clusterFileError,
   type InspectedCluster,
@@ -11,22 +11,27 @@ import {
   loadCluster,
 } from '../config/load.ts';
 import { type ProfileFolder, profileNames } from '../config/profiles.ts';
-import { readBytes, readTextFile } from '../config/read-file.ts';
+import { readTextFile } from '../config/read-file.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
-import { type Addon, addonWarnings, MAX_ADDON_BYTES, readAddon } from '../render/cluster/addons.ts';
+import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
+import type { RenderedChart } from '../render/cluster/charts.ts';
+import { missingProxy } from '../render/cluster/network-addons.ts';
 import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
 import { checkUserTemplates } from '../render/template/omissions.ts';
 import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
-import type { OwnAddons } from '../rollout/objects/addons.ts';
-import { BootstrapError, type Diagnostic, errorAt, errorText, uniqueFaults, warningAt } from '../util/errors.ts';
-import { fileError } from '../util/file-error.ts';
+import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
+import { mapConcurrent } from '../util/concurrency.ts';
+import { BootstrapError, type Diagnostic, faultsOf, uniqueFaults, warningAt } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
+import { renderChart, storeCharts } from './chart-archives.ts';
+import { loadAddons, loadCharts } from './load-addons.ts';
+import { filesIn, rejectOutsidePaths } from './own-files.ts';
 
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
@@ -36,6 +41,8 @@ export interface ClusterOptions {
   readonly bundle?: string;
   /** Delete objects of addons that are no longer in any file of `addons/`. */
   readonly prune?: boolean;
+  /** Do not download charts. */
+  readonly frozen?: boolean;
 }
 
 /** A cluster file that is not on disk yet. */
@@ -106,12 +113,6 @@ function rejectBroken(broken: readonly BrokenPart[]): void {
   if (faults.length) throw new BootstrapError('cluster-file', 'there are errors in the templates', { faults });
 }
 
-/** The faults that an error consists of. */
-export function faultsOf(error: unknown): readonly Diagnostic[] {
-  if (!(error instanceof BootstrapError)) return [errorAt(undefined, errorText(error))];
-  return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
-}
-
 /** Rendering this many nodes takes a fraction of a second; thousands can block the event loop for longer than a lock is valid. */
 const MANY_NODES = 20;
 
@@ -135,8 +136,15 @@ export async function loadUnchecked(
   }
   let addons: { readonly found: readonly Addon[] | undefined } | undefined;
   const readOnce = () => {
-    addons ??= { found: addonsIn(space) };
+    // encrypted files may have been decrypted in the meantime
+    if (!addons || addons.found?.some(({ locked }) => locked)) addons = { found: loadAddons(space, cluster) };
     return addons.found;
+  };
+  const charts = () => loadCharts(space, cluster);
+  let rendered: Promise<readonly RenderedChart[]> | undefined;
+  const renderCharts = async () => {
+    await storeCharts(charts(), options.frozen === true);
+    return mapConcurrent(charts(), (chart) => renderChart(chart, cluster));
   };
   return {
     cluster: { ...cluster, packages },
@@ -145,6 +153,8 @@ export async function loadUnchecked(
     omitted,
     broken,
     addons: readOnce,
+    charts,
+    renderCharts: () => (rendered ??= renderCharts()),
     prunes: () => options.prune === true,
   };
 }
@@ -235,40 +245,11 @@ export async function renderContext(cluster: Cluster, space: Workspace): Promise
   return { catalogue: await loadCatalogue(cluster.version.minor), templates };
 }
 
-/** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
-export function rejectOutsidePaths(
-  { dir, show, trusted }: Workspace,
-  file: string,
-  code: 'refused' | 'cluster-file' = 'refused',
-): void {
-  if (!trusted && pathBelow(dir, file) === undefined)
-    throw new BootstrapError(code, `${show(file)} ${OUTSIDE}`, { hint: TRUST_HINT });
-}
-
-function addonsIn(space: Workspace): readonly Addon[] | undefined {
-  const files = filesIn(space, 'addons', /\.(ya?ml|json)$/);
-  for (const { path } of files) rejectOutsidePaths(space, path, 'cluster-file');
-  // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
-  if (!files.length) return undefined;
-  const faults: Diagnostic[] = [];
-  const addons = files.flatMap(({ name, path, file }) => {
-    try {
-      return [readAddon(name, file, readBytes(path, file, MAX_ADDON_BYTES))];
-    } catch (error) {
-      if (!(error instanceof BootstrapError)) throw error;
-      faults.push(...faultsOf(error));
-      return [];
-    }
-  });
-  if (!faults.length) return addons;
-  throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
-    faults,
-  });
-}
-
 /** Also reads `addons/`, for commands that do not apply them. @throws BootstrapError `cluster-file` with the errors in all files */
 export function withAddonWarnings(loaded: CheckedCluster): CheckedCluster {
-  return { ...loaded, warnings: [...loaded.warnings, ...addonWarnings(loaded.addons())] };
+  const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
+  const proxy = missingProxy(loaded.cluster, loaded.addons() ?? []);
+  return { ...loaded, warnings: [...loaded.warnings, ...addonWarnings(loaded.addons()), ...locked, ...proxy] };
 }
 
 /** The built-in templates, replaced by those in `common/`, and these by the templates of the cluster. */
@@ -295,19 +276,4 @@ async function loadTemplates(space: Workspace): Promise<{ templates: TemplateSet
     }
   }
   return { templates, broken };
-}
-
-/** The files in a folder of the cluster directory, sorted by name. @returns `file`: the path for messages */
-function filesIn(space: Workspace, folder: string, pattern: RegExp) {
-  const root = join(space.dir, folder);
-  let names: readonly string[];
-  try {
-    names = existsSync(root) ? readdirSync(root, { recursive: true, encoding: 'utf8' }) : [];
-  } catch (error) {
-    throw fileError(space.show(root), 'read', error);
-  }
-  return names
-    .filter((name) => pattern.test(name))
-    .sort()
-    .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
 }

@@ -1,5 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import type { ReadingApi } from '../clients/api-client.ts';
 import { type ApiClient, isSuccess, messageOf, openApi, reasonOf } from '../clients/api-client.ts';
 import { readKubeconfig, unusedProxy } from '../clients/kubeconfig.ts';
 import { ProbeError } from '../clients/probe-error.ts';
@@ -31,11 +32,9 @@ import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { inventoryOf } from './cluster-directory.ts';
-import { type CheckedCluster, rejectOutsidePaths, type Workspace } from './load-cluster.ts';
+import type { CheckedCluster, Workspace } from './load-cluster.ts';
+import { rejectOutsidePaths } from './own-files.ts';
 import type { Run } from './run.ts';
-
-/** The API with read-only access, whatever the kubeconfig allows. */
-type ReadingApi = Pick<ApiClient, 'what' | 'request' | 'get' | 'list'>;
 
 /** A cluster as seen with a kubeconfig and the public parts of its directory, without keys or SSH access. */
 export interface ReaderContext {

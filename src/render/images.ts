@@ -27,7 +27,7 @@ export interface UsedImage {
 export function usedImages(
   cluster: Cluster,
   context: RenderContext,
-  addons: readonly Addon[] = [],
+  addons: readonly Pick<Addon, 'objects'>[] = [],
 ): readonly UsedImage[] {
   const own = planCluster(cluster, context, true).flatMap(({ input: { node }, pods, balancer, staticPods }) => {
     const manifests = [

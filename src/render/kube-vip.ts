@@ -31,6 +31,8 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
   return fillAndParse(input, 'manifests/kube-vip.yaml', {
     address: endpoint.host,
     port: String(endpoint.port),
+    services: String(loadBalancer.services === true),
+    hasServices: loadBalancer.services === true,
     subnet: endpoint.host.includes(':') ? '128' : '32',
     // with BGP, every node has the address and must not respond to ARP requests for it
     interface: loadBalancer.interface ?? (bgp ? 'lo' : null),

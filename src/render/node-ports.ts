@@ -68,7 +68,7 @@ export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly st
   ];
   return [
     ...tcp.map((port) => `port=${port}/tcp`),
-    ...(networking.plugin === 'flannel' ? [`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`] : []),
+    ...(networking.plugin === 'none' ? [] : [`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`]),
     ...(hasKeepalived ? ['protocol=vrrp'] : []),
   ];
 }

@@ -79,6 +79,12 @@ export interface Diagnostic {
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
+/** The faults that an error consists of. */
+export function faultsOf(error: unknown): readonly Diagnostic[] {
+  if (!(error instanceof BootstrapError)) return [errorAt(undefined, errorText(error))];
+  return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
+}
+
 export function errorAt(at: Located | undefined, message: string, hint?: string): Diagnostic {
   return { severity: 'error', message, ...(at && { at }), ...(hint && { hint }) };
 }

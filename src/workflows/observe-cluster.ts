@@ -1,5 +1,6 @@
 import { ProbeError } from '../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../config/cluster.ts';
+import { addonProblems } from '../health/addons.ts';
 import { readyz } from '../health/component-health.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
@@ -48,12 +49,13 @@ export function observeCluster(
     // without a ready kube-apiserver, only the machines are checked
     const api = await readyApi(connections).catch(() => undefined);
     const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
-    const [etcd, endpoints, looks, podNetwork, uncertified, held, seen] = await Promise.all([
+    const [etcd, endpoints, looks, podNetwork, addons, uncertified, held, seen] = await Promise.all([
       etcdOf(cluster, machines, connections),
       api && reachable && endpointsOf({ cluster, rendered, signal: run.signal }, reachable, api),
       api && probesOf(cluster, connections, rendered, run.signal),
       api &&
         observePodNetwork({ cluster, api, signal: run.signal }, [...controlPlane, ...workers]).catch(networkUnchecked),
+      api && addonProblems(api),
       api && missingCertificates(cluster, connections, rendered.identities, run.signal).catch(() => undefined),
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, run.signal).catch(() => undefined),
       readNodes(
@@ -74,6 +76,7 @@ export function observeCluster(
       ...(uncertified?.size && { uncertified: { nodes: uncertified, hint: SERVING_CERTIFICATE_HINT } }),
       fileSets: (held?.rendered ?? rendered).fileSets,
       podNetwork,
+      addons,
     };
   });
 }
@@ -129,6 +132,7 @@ export function observeThroughApi(
           : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(networkUnchecked),
+      addons: await addonProblems(api),
       unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',

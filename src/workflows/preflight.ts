@@ -17,6 +17,7 @@ import { openOfflineBundle } from '../offline/bundle.ts';
 import { withChange } from '../operation/change.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
 import { type Connections, refreshAll, withTransports } from '../operation/connections.ts';
+import { addonsOnNodes } from '../operation/load-addons.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { nodeNamed } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
@@ -83,7 +84,7 @@ export const preflightChecks: Task = (input) => preflightTask(input, input.force
 export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {
   const { space, loaded, chosen, confirm } = request;
   const { packageDir } = space;
-  const { cluster, context, addons } = loaded;
+  const { cluster, context } = loaded;
   const { signal } = run;
   return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
     const pauseOn = new Map<string, readonly string[]>();
@@ -98,7 +99,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
       agent: openAgent(transport, { packageDir, signal }),
     }));
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-    const images = imagesByNode(usedImages(cluster, context, addons()), bundle);
+    const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(loaded)), bundle);
     const look = () =>
       run.step('checking the machines', async () => {
         const found = await runPreflight(cluster, machines, signal);

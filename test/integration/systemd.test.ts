@@ -32,7 +32,7 @@ describe.runIf(needTool('systemd-analyze'))('systemd', () => {
       '--set',
       'spec.kubelet.installUnit=true',
       '--set',
-      'spec.kubelet.extraArgs.provider-id=x%y $z',
+      'spec.kubelet.extraArgs.lock-file=x%y $z',
       '--set',
       'spec.nodes[0].labels={zone: a, "node.kubernetes.io/pool": b}',
       '--set',

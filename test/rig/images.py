@@ -106,6 +106,12 @@ IMAGES = [
     # workloads of the scenarios: no manifest of `bootstrap` uses them
     image("docker.io/prom/prometheus", "prometheus/prometheus: Dockerfile",
           alpine, "/bin/prometheus", "/bin/prometheus", user="nobody", tags=("v3.5.0",)),
+    image(f"{K8S}/metrics-server/metrics-server", "kubernetes-sigs/metrics-server: Dockerfile",
+          distroless, "/metrics-server", "/metrics-server", user="65534", tags=("v0.8.0",)),
+    image("docker.io/rancher/local-path-provisioner", "rancher/local-path-provisioner: package/Dockerfile",
+          certificates, "/usr/bin/local-path-provisioner", cmd="/usr/bin/local-path-provisioner", tags=("v0.0.37",)),
+    image("docker.io/library/busybox", "docker-library/busybox: Dockerfile",
+          alpine, "", cmd="sh", tags=("1.37.0",)),
     image(f"{K8S}/kms-plugin", "none: any KMS v2 plugin",
           distroless, "/kms-plugin", "/kms-plugin", tags=("e2e",)),
     image("docker.io/library/nginx", "none: static-web/ serves the welcome page",

@@ -296,6 +296,8 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.nodes[0].name': 'cp9',
     'spec.kubernetesVersion': 'v1.37.4',
     'spec.imageRepository': 'mirror.example.com',
+    'spec.cloudProvider': 'external',
+    'spec.nodes[0].providerID': 'hcloud://4711',
     'spec.extraImages': ['quay.io/calico/node:v3.30.0'],
     'spec.registryMirrors': { 'docker.io': 'mirror.example.com/docker.io' },
   },
@@ -319,12 +321,15 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
   single: { 'spec.transport': 'local', 'spec.nodes[0].addresses': ['10.0.0.19'] },
   held: {
     'spec.loadBalancer.interface': 'eth1',
+    'spec.loadBalancer.services': true,
     'spec.loadBalancer.bgp.as': 65010,
     'spec.loadBalancer.bgp.peers[0].address': '10.0.0.2',
     'spec.loadBalancer.bgp.peers[0].as': 65011,
   },
   balanced: { 'spec.loadBalancer.keepalivedImage': 'mirror.example.com/keepalived:2' },
 };
+
+const CHART_FIELDS = ['chart', 'repository', 'version', 'values', 'valuesFiles', 'updates'];
 
 /** Fields with only one valid value, or whose value can only change together with another field. */
 export const ALONE: readonly string[] = [
@@ -339,6 +344,9 @@ export const ALONE: readonly string[] = [
   'spec.upgrade.since',
   'spec.upgrade.soak',
   'spec.upgrade.finished',
+  // test/integration/charts.test.ts
+  ...['name', 'namespace', ...CHART_FIELDS].map((name) => `spec.charts[].${name}`),
+  ...CHART_FIELDS.map((name) => `spec.networking.cilium.${name}`),
   // these do not change files: test/machines and test/e2e
   'spec.bundle.file',
   'spec.bundle.url',

@@ -6,6 +6,7 @@ import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { reportFaults } from '../output/format.ts';
 import { withRun } from '../run.ts';
+import { unlockAddons } from '../unlock.ts';
 import { workspace } from '../workspace.ts';
 
 interface BundleOptions extends CommonOptions {
@@ -19,6 +20,7 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
   const space = workspace(options);
   const loaded = await loadChecked(space, options, undefined, 'keep');
   reportFaults(loaded.warnings, io);
+  await unlockAddons(io, space);
   const { arch: architectures = ['amd64'], distribution: distributions = [] } = options;
   const images = await withRun(io, { command: 'bootstrap bundle create' }, (run) =>
     createBundle(run, { space, loaded, out, architectures, distributions }),

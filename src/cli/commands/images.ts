@@ -8,6 +8,7 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
 import { withApi } from '../../operation/connections.ts';
 import { writeGitignore } from '../../operation/gitignore.ts';
+import { allAddons } from '../../operation/load-addons.ts';
 import { loadChecked } from '../../operation/load-cluster.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { loginFile } from '../../pki/logins.ts';
@@ -24,15 +25,18 @@ import { processIo, readStdin } from '../io.ts';
 import { reportFaults } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { openRendered, withRun } from '../run.ts';
-import { promptSecret, unlock } from '../unlock.ts';
+import { promptSecret, unlock, unlockAddons } from '../unlock.ts';
 import { withLock, workspace } from '../workspace.ts';
 
 /** `images list`: prints one image per line, for scripts that copy them. */
 export async function listImages(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  const { cluster, context, addons, warnings } = await loadChecked(workspace(options), options, undefined, 'keep');
+  const space = workspace(options);
+  const loaded = await loadChecked(space, options, undefined, 'keep');
+  const { cluster, context, warnings } = loaded;
+  await unlockAddons(io, space);
   reportFaults(warnings, io);
-  const users = grouped(usedImages(cluster, context, addons()).map((each) => [each.image, each]));
+  const users = grouped(usedImages(cluster, context, await allAddons(loaded)).map((each) => [each.image, each]));
   const images = [...users.keys()].sort();
   const bundle = cluster.bundle && existsSync(cluster.bundle.file) ? openOfflineBundle(cluster.bundle.file) : undefined;
   const digestOf = (image: string) => {
@@ -63,7 +67,9 @@ export async function collectImages(options: CommonOptions): Promise<number> {
   const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
     withApi(run, opened, (api) => api.list(PATHS.pods.all, { signal: run.signal })),
   );
-  const known = new Set(usedImages(cluster, loaded.context, loaded.addons()).map(({ image }) => fullImageName(image)));
+  const known = new Set(
+    usedImages(cluster, loaded.context, await allAddons(loaded)).map(({ image }) => fullImageName(image)),
+  );
   // static pods are in the cluster file, perhaps already with a newer version
   const own = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
   const running = new Set(own.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
@@ -81,6 +87,7 @@ export async function collectImages(options: CommonOptions): Promise<number> {
 export function mirrorImages(options: CommonOptions, registry = ''): Promise<number> {
   const io = processIo(options);
   return changeFile({ ...options, apply: false }, 'images mirror', async ({ current, space, cluster }) => {
+    await unlockAddons(io, space);
     const { copies: planned, registryMirrors, kept } = await planMirror(space, options, cluster, registry);
     const command = 'bootstrap images mirror';
     const copies = options.dryRun ? planned : await withRun(io, { command }, (run) => copyImages(run, planned));

@@ -1,3 +1,4 @@
+import { storeCharts } from '../../operation/chart-archives.ts';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { judgeErrors } from '../../workflows/rendered-errors.ts';
@@ -26,6 +27,7 @@ export async function render(options: CommonOptions & { readonly renewBefore?: s
     if (!dryRun) noteRendered(io, rendered);
     throw rejection;
   }
+  if (!dryRun) await storeCharts(loaded.charts(), false);
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
   const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
   io.result(renderedData(rendered), () => {

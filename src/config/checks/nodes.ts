@@ -16,6 +16,7 @@ export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
   yield* duplicates(all('name'), 'node name');
   yield* duplicates(all('hostname'), 'host name');
   yield* duplicates(all('addresses').flatMap(asList), 'address');
+  yield* duplicateProviderIds(spec, nodes);
   const [first] = nodes;
   for (const node of nodes) {
     yield* checkAddresses(node, first);
@@ -35,6 +36,26 @@ function* duplicates(values: readonly Tree[], what: string): Generator<Diagnosti
     const owner = earlier?.path.replace(/\.(name|hostname)$/, '');
     if (earlier) yield errorAt(value, `${JSON.stringify(text)} is already the ${what} of ${owner}`);
     else first.set(canonicalHost(text), value);
+  }
+}
+
+/** The ID may also be set as a kubelet setting, for all nodes or for a group. */
+function* duplicateProviderIds(spec: MapTree, nodes: readonly Tree[]): Generator<Diagnostic> {
+  const idIn = (owner: Tree) =>
+    at(owner, ['kubelet', 'extraArgs', 'provider-id']) ?? at(owner, ['kubelet', 'config', 'providerID']);
+  const owners = new Map<string, Tree>();
+  for (const node of nodes) {
+    const id = at(node, ['providerID']) ?? idIn(node) ?? idIn(spec);
+    const text = asText(id);
+    if (!text) continue;
+    const first = owners.get(text);
+    if (first)
+      yield errorAt(
+        id,
+        `${first.path} and ${node.path} have the same provider ID`,
+        'give each node its own providerID',
+      );
+    else owners.set(text, node);
   }
 }
 

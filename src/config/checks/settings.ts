@@ -12,7 +12,18 @@ import { parseVersion } from '../../kubernetes/version.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
-import { asList, asNumber, asObject, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';
+import {
+  asBoolean,
+  asList,
+  asNumber,
+  asObject,
+  asStrings,
+  asText,
+  at,
+  locate,
+  type MapTree,
+  type Tree,
+} from '../tree.ts';
 
 /** Combinations of settings that the schema cannot check. */
 export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
@@ -78,6 +89,9 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(delay, 'is longer than the maximum of 10 minutes', 'shorten the interval of the health check');
   if (bgp && kind !== 'kube-vip')
     yield errorAt(bgp, 'has no effect: only kube-vip supports BGP', 'add `type: kube-vip`');
+  const services = at(spec, ['loadBalancer', 'services']);
+  if (asBoolean(services) && kind !== 'kube-vip')
+    yield errorAt(services, 'needs `type: kube-vip`', 'with other types, install MetalLB as a chart (docs/addons.md)');
   if (kind !== 'kube-vip' && kind !== 'haproxy-keepalived') return;
   const holder = kind === 'kube-vip' ? kind : 'keepalived';
   const tree = at(spec, ['controlPlaneEndpoint']);

@@ -19,7 +19,7 @@ import { mirrorPodOf } from '../pods/mirror-pod.ts';
 import { lastMessage } from '../pods/problems.ts';
 import { STARTING_REASONS } from '../pods/verdict.ts';
 import type { ClusterProblem } from '../problem.ts';
-import { hasSchedulableNode } from '../schedulable.ts';
+import { hasSchedulableNode, UNINITIALIZED } from '../schedulable.ts';
 import {
   checkNetwork,
   type NetworkChecks,
@@ -31,7 +31,7 @@ import {
 
 /** Why pods cannot use the cluster: the layer at fault, what its component reports, and the fix. */
 export interface NetworkProblem extends ClusterProblem {
-  readonly code: 'pod-network' | 'service-network' | 'cluster-dns';
+  readonly code: 'pod-network' | 'service-network' | 'cluster-dns' | 'cloud-provider';
   /** It may disappear without a change: containers are starting. */
   readonly isStarting: boolean;
 }
@@ -89,7 +89,7 @@ async function networkProblems(input: NetworkInput, nodes: readonly NodeNetwork[
     withoutApi.length && !proxy.disabled ? errorsByNode(input, KUBE_SYSTEM, 'k8s-app=kube-proxy') : NONE,
   ]);
   const withoutNetwork = missingOn.map((node) => {
-    const { why, isStarting } = plugins.get(node) ?? { why: '', isStarting: isFlannel };
+    const { why, isStarting } = plugins.get(node) ?? { why: '', isStarting: networking.plugin !== 'none' };
     const what = `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`;
     const hint = fixFor(why, node) ?? podNetworkHint(networking, missingOn.length === objects.length);
     return problem('pod-network', what, hint, { node: oneLine(node, 63), isStarting });
@@ -104,14 +104,25 @@ async function networkProblems(input: NetworkInput, nodes: readonly NodeNetwork[
     serviceProblems(cluster, each, proxies.get(each.node.toLowerCase())),
   );
   const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
+  const waiting = objects.filter(({ spec }) => spec?.taints?.some(({ key }) => key === UNINITIALIZED)).map(nameOf);
   const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
   const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
   return [
     ...found,
-    // without a network, no pod of cluster DNS starts
-    ...(missingOn.length < objects.length ? await dnsProblems(input, nodes, explained, lost) : []),
+    ...(waiting.length ? [uninitialized(waiting)] : []),
+    // no pod of cluster DNS starts on these nodes
+    ...(new Set([...missingOn, ...waiting]).size < objects.length
+      ? await dnsProblems(input, nodes, explained, lost)
+      : []),
     ...(lost.length ? [lostPackets(cluster, lost)] : []),
   ];
+}
+
+function uninitialized(nodes: readonly string[]): NetworkProblem {
+  const what = `the cloud controller manager has not initialized ${oneLine(listed(nodes, 5))}: ordinary pods and CoreDNS do not start there`;
+  const hint =
+    'add its chart to spec.charts. If it runs, its log shows why: it finds a machine by providerID, or by the name of its node';
+  return problem('cloud-provider', what, hint);
 }
 
 /** @param ofProxy what keeps kube-proxy on that node from being ready */

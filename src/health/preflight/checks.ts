@@ -226,7 +226,7 @@ function checkContainerd(context: CheckContext): void {
     );
   if (finds === 'no')
     change(
-      needsPlugins ? 'error' : 'warning',
+      cluster.networking.plugin === 'none' ? 'warning' : 'error',
       'containerd does not look for CNI plugins in /opt/cni/bin, where pod networks install them',
       'add /opt/cni/bin to bin_dirs (bin_dir before containerd 2.1)',
     );

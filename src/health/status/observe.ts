@@ -8,6 +8,7 @@ import type { ManagedNode } from '../managed-node.ts';
 import type { PodNetwork } from '../network/problems.ts';
 import type { NodeClient } from '../node-client.ts';
 import { type NodeParts, type NodeState, readNode } from '../node-state.ts';
+import type { ClusterProblem } from '../problem.ts';
 import { type EtcdView, etcdView } from '../quorum.ts';
 import type { UnfinishedRotation } from './status.ts';
 
@@ -37,6 +38,8 @@ export interface ClusterObservation {
   readonly looks?: readonly EndpointProbe[];
   /** Whether pods can use the cluster; undefined if no API server responds. */
   readonly podNetwork?: PodNetwork | undefined;
+  /** Addons and charts that never became ready. */
+  readonly addons?: readonly ClusterProblem[] | undefined;
   /** What could not be checked through the API, as text. */
   readonly unchecked?: readonly string[];
   /** Nodes whose kubelet has no certificate that API servers can verify, although they must. */

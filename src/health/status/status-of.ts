@@ -56,6 +56,7 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     ...versions,
     ...(observed.endpoints ? clientProblems(observed.endpoints) : []),
     ...(podNetwork?.problems ?? []).map(({ isStarting: _, ...found }) => found),
+    ...(observed.addons ?? []).map(({ severity, what, hint }) => problem(severity, 'addon', what, hint)),
     ...kubeletCertificateProblems(observed),
     ...(applied && observed.looks?.length ? endpointProblems(observed.endpoint, observed.looks, observed.nodes) : []),
   ];

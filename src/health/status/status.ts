@@ -157,6 +157,8 @@ export type ProblemCode =
   | 'pod-network'
   | 'service-network'
   | 'cluster-dns'
+  | 'cloud-provider'
+  | 'addon'
   | 'boot'
   | 'etcd-quorum'
   | 'etcd-member'

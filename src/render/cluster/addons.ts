@@ -1,9 +1,9 @@
 import { YAMLParseError } from 'yaml';
 import { textOf } from '../../config/read-file.ts';
 import { duplicateKeyWarning, ignoredTextWarning, syntaxFault } from '../../config/read-yaml.ts';
-import { type DataDocument, dataDocuments, linesOf } from '../../kubernetes/yaml/data.ts';
+import { dataDocuments, linesOf } from '../../kubernetes/yaml/data.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
-import { isMap, type Json, listAt, textAt } from '../../util/json.ts';
+import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterObject } from './object.ts';
 
@@ -13,10 +13,15 @@ export interface Addon {
   readonly name: string;
   readonly objects: readonly AddonObject[];
   readonly warnings: readonly Diagnostic[];
+  /** Its path, if it is encrypted and was not decrypted: its objects are unknown. */
+  readonly locked?: string;
 }
 
 /** `namespace` is undefined if not given: `default`, or none for cluster-scoped kinds. */
 export type AddonObject = Omit<ClusterObject, 'resource'>;
+
+export const isDefinition = ({ kind }: { readonly kind: string | undefined }): boolean =>
+  kind === 'CustomResourceDefinition';
 
 const HOOK = 'helm.sh/hook';
 
@@ -35,13 +40,7 @@ export const MAX_ADDON_BYTES = 32 << 20;
  * @throws BootstrapError `cluster-file` if it contains anything else
  */
 export function readAddon(name: string, file: string, bytes: Buffer): Addon {
-  const text = textOf(bytes, file, MAX_ADDON_BYTES);
-  const lines = linesOf(text);
-  const at = (offset: number): Located => {
-    const { line, col: column } = lines.linePos(offset);
-    return { path: '', origin: { kind: 'file', place: { file, line, column } } };
-  };
-  const documents = documentsIn(text, at);
+  const { documents, at } = documentsIn(file, bytes);
   const warnings = documents.flatMap(({ duplicates, ignored }) => [
     ...duplicates.map(({ key, offset }) => duplicateKeyWarning(at(offset), key)),
     ...(ignored === undefined ? [] : [ignoredTextWarning(at(ignored))]),
@@ -50,9 +49,24 @@ export function readAddon(name: string, file: string, bytes: Buffer): Addon {
   return { name, objects, warnings };
 }
 
-function documentsIn(text: string, at: (offset: number) => Located): readonly DataDocument[] {
+/** Reads a values file of a chart. @throws BootstrapError `cluster-file` if it is not one map */
+export function readValues(file: string, bytes: Buffer): JsonMap {
+  const { documents, at } = documentsIn(file, bytes);
+  const [first, second] = documents.filter(({ data }) => data !== null);
+  if (second) throw unfit(errorAt(at(second.offset), 'a values file contains only one document'));
+  if (first && !isMap(first.data)) throw unfit(errorAt(at(first.offset), 'is not a map of values'));
+  return isMap(first?.data) ? first.data : {};
+}
+
+function documentsIn(file: string, bytes: Buffer) {
+  const text = textOf(bytes, file, MAX_ADDON_BYTES);
+  const lines = linesOf(text);
+  const at = (offset: number): Located => {
+    const { line, col: column } = lines.linePos(offset);
+    return { path: '', origin: { kind: 'file', place: { file, line, column } } };
+  };
   try {
-    return [...dataDocuments(text)];
+    return { documents: [...dataDocuments(text)], at };
   } catch (error) {
     throw error instanceof YAMLParseError ? unfit(syntaxFault(error, at, text)) : error;
   }

@@ -39,6 +39,9 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
     // on workers that join with kubeadm, the kubelet itself must set the kernel parameters
     return withEntries(merged, { protectKernelDefaults: undefined });
   };
+  const nodes = cluster.controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) }));
+  const kubeVip = (services: boolean) =>
+    hasKubeVip(cluster) ? make('cluster/kube-vip.yaml', { nodes, services }) : [];
   const objects = [
     ...make('cluster/access.yaml', {}),
     ...make('cluster/readers.yaml', { readers: READERS }),
@@ -48,13 +51,14 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
     ),
     ...make('cluster/bootstrap-tokens.yaml', {}),
     ...make('cluster/cluster-info.yaml', clusterInfoView(cluster, pki)),
-    ...(hasKubeVip(cluster)
-      ? make('cluster/kube-vip.yaml', { nodes: cluster.controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) })) })
-      : []),
+    ...kubeVip(cluster.loadBalancer.services === true),
     ...workloads(cluster, context),
   ];
   checkUnique(objects);
-  const unused = monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each));
+  const unused = [
+    ...monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each)),
+    ...kubeVip(true).filter((each) => !objects.map(objectName).includes(objectName(each))),
+  ];
   return { objects: [...objects].sort((a, b) => applyRank(a) - applyRank(b)), nodes: nodeMarks(cluster), unused };
 }
 

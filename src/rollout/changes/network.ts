@@ -1,5 +1,5 @@
-import type { ApiClient } from '../../clients/api-client.ts';
-import { readObject, retryFor } from '../../clients/api-retry.ts';
+import { type ApiClient, isSuccess } from '../../clients/api-client.ts';
+import { type ObjectApi, readObject, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
@@ -55,7 +55,30 @@ export async function networkRejections(
     ...serviceRejections(service?.spec?.clusterIP, networking),
     ...(isOther && networking.podSubnets.length ? podRejections(await api.list(PATHS.nodes.all), networking) : []),
     ...domainRejections(below(before, 'dnsDomain'), networking),
+    ...(await pluginRejections(api, networking)),
   ];
+}
+
+/** The DaemonSets of network plugins, where their manifests and charts create them. */
+const PLUGINS = [
+  ['flannel', 'kube-flannel', 'kube-flannel-ds'],
+  ['cilium', 'kube-system', 'cilium'],
+  ['calico', 'calico-system', 'calico-node'],
+  ['calico', 'kube-system', 'calico-node'],
+] as const;
+
+async function pluginRejections(api: ObjectApi, { plugin }: Networking): Promise<readonly Rejection[]> {
+  if (plugin === 'none') return [];
+  const exists = async ([, namespace, name]: (typeof PLUGINS)[number]) =>
+    isSuccess(await requestWithRetry(api, 'GET', PATHS.daemonSets.named(namespace, name), {}, retryFor(10)));
+  for (const each of PLUGINS.toSorted((a, b) => Number(b[0] === plugin) - Number(a[0] === plugin))) {
+    if (!(await exists(each))) continue;
+    const [running, namespace, name] = each;
+    const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
+    const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
+    return running === plugin ? [] : [{ field: 'spec.networking.plugin', what, way }];
+  }
+  return [];
 }
 
 /** The API gets the first address of the first range (kubernetes, pkg/controlplane: ServiceIPRange). */

@@ -67,7 +67,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const updated = new Map(document.nodes.map((node) => [node.node, node]));
   const names = new Set(now.nodes.map(({ node }) => node));
   const packages = differing(packagesIn(document), packagesIn(now));
-  return [
+  const moved = [
     ...(now.mode === document.mode ? [] : [`the update was ${document.mode}, and is now ${now.mode}`]),
     ...[...updated.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`),
     ...now.nodes.flatMap((node) => {
@@ -77,6 +77,9 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
     ...objectsMoved(document.objects, now.objects),
     ...(packages.length ? [`package changes differ on ${listed(packages, 6)}`] : []),
   ];
+  // the plan names the fields of objects, but not their values
+  const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
+  return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : moved;
 }
 
 function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): readonly string[] {

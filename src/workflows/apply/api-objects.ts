@@ -9,12 +9,9 @@ import { readyApi } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
-import type { Addon } from '../../render/cluster/addons.ts';
-import { addonWarnings } from '../../render/cluster/addons.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { type ClusterObject, type ClusterObjects, objectPath } from '../../render/cluster/object.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
-import { applyAddons, planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import {
   type ApplyObjectsOptions,
   applyObjects,
@@ -25,16 +22,18 @@ import { diffObjects } from '../../rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
-import { describeFault } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { schedulePodNetworkCheck } from './pod-network.ts';
 import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Undefined if no control-plane node is chosen: then no API objects change. */
-const desiredObjects = shared(({ controlPlane, loaded, rendered }) => controlPlane && objectsOf(loaded, rendered));
+export const desiredObjects = shared(
+  ({ controlPlane, loaded, rendered }) => controlPlane && objectsOf(loaded, rendered),
+);
 
 /** Not if nothing differs, or if no API server responds and no control-plane node changes. */
-const areObjectsDue = ({ objects, nodes }: Plan): boolean => (objects ? objects.length > 0 : nodes.some(nodeChanges));
+export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
+  objects ? objects.length > 0 : nodes.some(nodeChanges);
 
 /** kube-vip needs these objects before it can take the address of the API. */
 export const kubeVipObjects: Task = (input) => {
@@ -43,6 +42,16 @@ export const kubeVipObjects: Task = (input) => {
   const objects = kubeVipRights(desired.objects);
   const run = (context: TaskContext) => deliver(context, input, { objects, nodes: [] });
   return { step: 'API objects for kube-vip', when: areObjectsDue, run };
+};
+
+/**
+ * kube-vip handles Services as soon as it is allowed to. If that fails, it must fail while the first node can still be rolled back,
+ * not later on all nodes at once.
+ */
+export const kubeVipServices: Task = (input) => {
+  const all = input.api && input.loaded.cluster.loadBalancer.services ? desiredObjects(input)?.objects : undefined;
+  const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
+  return objects && { when: areObjectsDue, run: (context) => deliver(context, input, { objects, nodes: [] }) };
 };
 
 /** Everything that the cluster needs in the API. */
@@ -150,45 +159,6 @@ export async function deliverObjects(
   });
   onEvent({ kind: 'faults', faults: kept.map(keptWarning) });
   return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
-}
-
-export const addons: Task = async (input) => {
-  const { api, loaded, connections, warn } = input;
-  const builtin = desiredObjects(input)?.objects;
-  if (!builtin) return undefined;
-  const files = loaded.addons();
-  rejectBuiltinObjects(files, builtin);
-  for (const fault of addonWarnings(files)) warn(describeFault(fault));
-  const objects = api ? await planAddons(api, loaded, builtin, { warn }) : [];
-  return {
-    step: 'addons',
-    objects,
-    when: areObjectsDue,
-    run: async ({ run, results, times }) =>
-      results.objects.push(
-        ...(await deliverAddons(run, await readyApi(connections), files, objects, times.readySeconds)),
-      ),
-  };
-};
-
-/** @param planned the changes that the user has confirmed */
-export async function deliverAddons(
-  { onEvent, signal, waiting }: Pick<Run, 'onEvent' | 'signal' | 'waiting'>,
-  api: ApiClient,
-  files: readonly Addon[] | undefined,
-  planned: readonly ObjectChange[],
-  seconds: number,
-): Promise<readonly string[]> {
-  if (!files) return [];
-  const deletes = new Set(planned.filter(({ kind }) => kind === 'delete').map(({ object }) => object));
-  return applyAddons(api, files, {
-    signal,
-    seconds,
-    deletes,
-    onObject: (object, what) => onEvent({ kind: 'object', object, what }),
-    onPending: (file, pending) => waiting(`addons/${file}: ${pending.join('; ')}`),
-    onKept: (kept) => onEvent({ kind: 'faults', faults: kept.map(keptWarning) }),
-  });
 }
 
 const PATH = PATHS.roleBindings.named('kube-system', 'kube-vip');

@@ -13,7 +13,8 @@ import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-doc
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { preflightChecks } from '../preflight.ts';
-import { addons, apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects } from './api-objects.ts';
+import { addons, cilium } from './addons.ts';
+import { apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects, kubeVipServices } from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
 import { type DesiredState, type FromNodes, newEndpoint, resolveFromNodes, sharedAddress } from './endpoints.ts';
 import { images } from './images.ts';
@@ -23,13 +24,14 @@ import { oldRevisions } from './old-revisions.ts';
 import { newPackages, upgradedPackages } from './packages.ts';
 import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
 import { podNetwork } from './pod-network.ts';
+import { providerIds } from './provider-ids.ts';
 import { publishedIntoVolume, publishedPods } from './published-pods.ts';
 import { removedNodes } from './removed-nodes.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { storedDirectory } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
 
-const API_OBJECTS = [kubeVipObjects, newEndpoint, apiObjects, formerKubeVip, sharedAddress];
+const API_OBJECTS = [kubeVipObjects, newEndpoint, apiObjects, formerKubeVip, sharedAddress, cilium];
 
 /** What `apply` does, in this order. */
 export const APPLY: TasksFor = (cluster) => [
@@ -39,6 +41,8 @@ export const APPLY: TasksFor = (cluster) => [
   images,
   generation,
   snapshot,
+  providerIds,
+  kubeVipServices,
   controlPlaneNodes,
   ...(areWorkersFirst(cluster) ? [workers, ...API_OBJECTS] : [...API_OBJECTS, workers]),
   coreDns,

@@ -4,6 +4,7 @@ import { familyOf } from '../../kubernetes/addresses.ts';
 import { fullImageName } from '../../kubernetes/manifest.ts';
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
+import { addonsOnNodes } from '../../operation/load-addons.ts';
 import type { Run } from '../../operation/run.ts';
 import { imagesByNode, usedImages } from '../../render/images.ts';
 import { changesRuntime, IS_DENIED, startingImages } from '../../rollout/runtime.ts';
@@ -13,11 +14,12 @@ import { bytesInWords, count, textsByName } from '../../util/text.ts';
 import type { ChangingNode, PlannedTask, Task, TaskInput } from './task.ts';
 
 /** Copies the images of a bundle to the nodes, and pulls those of all pods that will start, before any old pod stops. */
-export const images: Task = (input, earlier) => {
-  const { cluster, context, addons } = input.loaded;
+export const images: Task = async (input, earlier) => {
+  const { cluster, context } = input.loaded;
+  const addons = await addonsOnNodes(input.loaded);
   const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-  return planImages(input, imagesByNode(usedImages(cluster, context, addons()), bundle), isNew, bundle);
+  return planImages(input, imagesByNode(usedImages(cluster, context, addons), bundle), isNew, bundle);
 };
 
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */

@@ -9,20 +9,20 @@ import type { Run } from '../../operation/run.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
-import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import { applyObjects, keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { diffObjects } from '../../rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
+import { planAddons } from '../../rollout/objects/plan-addons.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { scaled } from '../../util/timeouts.ts';
-import { deliverAddons, deliverObjects, objectsOf } from './api-objects.ts';
+import { deliverAddons, desiredAddons } from './addons.ts';
+import { deliverObjects, objectsOf } from './api-objects.ts';
 import type { ApplyRequest } from './run-tasks.ts';
 
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
   readonly dryRun: boolean;
-  /** Seconds for an API to become ready and for all control-plane nodes to register; 0 = check only once. */
+  /** Seconds for an API to become ready and all control-plane nodes to register, and then for each addon; 0 = check only once. */
   readonly seconds: number;
   readonly showRendered: (rendered: RenderedDirectory) => void;
   readonly show: (planned: PlannedObjects) => void;
@@ -33,9 +33,6 @@ export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loade
 
 /** Milliseconds for a control-plane node to take over the virtual IP address. */
 const HOLD_MS = 15_000;
-
-/** Timeout in seconds for the objects of a file in `addons/` to become ready. */
-const ADDON_SECONDS = scaled(300);
 
 export interface PlannedObjects {
   readonly changes: readonly ObjectChange[];
@@ -68,8 +65,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       ...(cluster.loadBalancer.type === 'local' ? await balancerRejections(api, []) : []),
     ]);
     const wanted = objectsOf(loaded, { identities, trust });
-    const addons = loaded.addons();
-    rejectBuiltinObjects(addons, wanted.objects);
+    const desired = await desiredAddons(loaded, wanted.objects);
     const { kept, ...planned } = await run.step('comparing the API objects', async () => {
       const found = await diffObjects(api, wanted, { retry: retryFor(30, signal) });
       const ofAddons = await planAddons(api, loaded, wanted.objects, { warn: run.warn });
@@ -112,7 +108,9 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
         }),
       );
       objects.push(...applied.changed);
-      objects.push(...(await run.step('addons', () => deliverAddons(run, api, addons, changes, ADDON_SECONDS))));
+      objects.push(
+        ...(await run.step('addons', () => deliverAddons(run, api, { desired, objects: changes }, seconds))),
+      );
       return applied.unregistered;
     };
     const unregistered = await record(deliver, { changes: () => ({ objects: objects.length }), onFailure });

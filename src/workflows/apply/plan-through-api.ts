@@ -22,8 +22,8 @@ import { processRejections, rejectAll } from '../../rollout/changes/reject-chang
 import type { ProcessChange } from '../../rollout/changes/rejection.ts';
 import { runningBy, runningWith } from '../../rollout/changes/running.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
-import { planAddons, rejectBuiltinObjects } from '../../rollout/objects/addons.ts';
 import { diffObjects } from '../../rollout/objects/diff-objects.ts';
+import { planAddons, rejectSharedObjects } from '../../rollout/objects/plan-addons.ts';
 import { stateOf } from '../../rollout/plan/file-changes.ts';
 import { emptyPlan, planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
@@ -50,7 +50,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
       const desired = trust.generations.length
         ? objectsOf(loaded, context)
         : clusterObjects(cluster, context.identities, loaded.context);
-      rejectBuiltinObjects(loaded.addons(), desired.objects);
+      rejectSharedObjects(loaded.addons(), [], desired.objects);
       // missing in git if keys are not encrypted
       const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
       const leaves = outdated ? undefined : await rejectChanges(cluster, nodesSeen, chosen, context);
@@ -72,6 +72,9 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
           ...context.unseen,
           `${NO_POD}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
           ...(knowsFormer ? [] : ['which workers would be removed: only a directory with pki/ lists previous workers']),
+          ...(cluster.charts.length
+            ? ['the objects of charts, and releases that were removed or changed by hand']
+            : []),
           ...(cluster.packages ? ['versions of kubelets and container runtimes'] : []),
           ...(cluster.encryption.length ? ['with which keys Secrets and other objects are encrypted'] : []),
           ...(leaves ? [`flags with which \`apply\` keeps a downgrade to ${leaves.from} possible`] : []),

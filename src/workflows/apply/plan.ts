@@ -89,11 +89,12 @@ function taskInput(cluster: ClusterInput, { controlPlane, api, workers, unreache
 
 /** SHA-256 (hex) of all desired files and of the cluster settings after profiles and options. */
 export function planDigest(
-  { cluster, addons }: Pick<CheckedCluster, 'cluster' | 'addons'>,
+  { cluster, addons, charts }: Pick<CheckedCluster, 'cluster' | 'addons' | 'charts'>,
   fileSets: readonly NodeFiles[],
 ): string {
   const hash = createHash('sha256').update(`${cluster.name}\0${cluster.version.text}\0`);
   for (const fileSet of fileSets) hash.update(`${fileSet.node}\0${nodeFilesDigest(fileSet)}\0`);
   for (const { name, objects } of addons() ?? []) hash.update(`${name}\0${jsonText(objects)}\0`);
+  for (const { name, namespace, digest } of charts()) hash.update(`${name}\0${namespace}\0${digest}\0`);
   return hash.digest('hex');
 }

@@ -69,7 +69,7 @@ async function awaitPodNetwork(
   const isDue = isFirstBoot || (await recordAnnotation(api, PENDING, retry).catch(ignoreProbeError));
   if (!isDue) return false;
   // a network that the user installs later is checked by `status`
-  const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length;
+  const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
   if (isLater && (await lacksPodNetwork(api, retry))) {
     await annotateRecord(api, PENDING, undefined, retry);
     return true;

@@ -47,11 +47,13 @@ export const storedDirectory: Task = ({ space, loaded: { cluster }, connections 
 
 /** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */
 function ownFiles({ dir, clusterFile }: Workspace, { spec }: Cluster): readonly TarFile[] {
-  const below = ['profiles', 'templates', 'addons'].flatMap((name) => {
+  const below = ['profiles', 'templates', 'addons', 'charts'].flatMap((name) => {
     const folder = join(dir, name);
     if (!existsSync(folder)) return [];
     const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
-    return entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
+    const paths = entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
+    // charts can be downloaded again, and decrypted copies are temporary
+    return paths.filter((path) => !paths.includes(`${path}.sha256`) && !paths.includes(`${path}.age`));
   });
   const named = [...referencesIn(toJson(spec))].map((name) => join(dirname(clusterFile), name));
   const files = [...new Set([...below, ...named])].sort().flatMap((path): readonly TarFile[] => {
@@ -67,8 +69,9 @@ function* referencesIn(value: Json): Generator<string> {
   if (isList(value)) for (const item of value) yield* referencesIn(item);
   if (!isMap(value)) return;
   for (const [key, item] of Object.entries(value)) {
-    if (typeof item !== 'string') yield* referencesIn(item);
-    else if (/^(?:source|configFile|key|caFile|config)$/.test(key) && !/^[/~]|:/.test(item)) yield item;
+    if (key === 'valuesFiles' && isList(item)) yield* item.map(String);
+    else if (typeof item !== 'string') yield* referencesIn(item);
+    else if (/^(?:source|configFile|key|caFile|config|chart)$/.test(key) && !/^[/~]|:/.test(item)) yield item;
   }
 }
 

@@ -3,7 +3,6 @@ import { inventoryOf } from '../../operation/cluster-directory.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,
-  faultsOf,
   loadUnchecked,
   type UncheckedCluster,
   type Workspace,
@@ -17,7 +16,7 @@ import { checkCluster } from '../../render/render.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { checkUserTemplates } from '../../render/template/omissions.ts';
 import type { Template } from '../../render/template/template.ts';
-import { type Diagnostic, describeFault, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, describeFault, faultsOf, uniqueFaults, warningAt } from '../../util/errors.ts';
 
 /** A cluster whose certificates can be checked and renewed. With `context.onlyCertificates`, its other files must not be used. */
 export interface CertifiableCluster extends CheckedCluster {
@@ -34,7 +33,7 @@ export interface CertifiableCluster extends CheckedCluster {
  */
 export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
   const unchecked = await loadUnchecked(space, options);
-  const { cluster, addons, prunes } = unchecked;
+  const { cluster, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const signs = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, signs);
@@ -60,7 +59,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     : unchecked.context;
   const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ faults }) => faults)]);
   const warnings = uniqueFaults([...asWarnings(found), ...tolerated, ...checkUserTemplates(cluster, context)]);
-  return { cluster, context, addons, prunes, warnings, tolerated, errors };
+  return { cluster, context, addons, charts, renderCharts, prunes, warnings, tolerated, errors };
 }
 
 /** Adds warnings about `addons/`, and about the files that a renewal does not update. */

@@ -73,18 +73,29 @@ export function replaceNode(
   { cluster, current }: ChangeInput,
   name: string,
   addresses: readonly string[] | undefined,
+  providerID?: string,
 ): Change {
   const node = nodeNamed(cluster, name);
+  if (node.providerID && providerID === undefined)
+    throw new BootstrapError('usage', `${name} has the provider ID ${node.providerID}, which belongs to one machine`, {
+      hint: 'add --provider-id with the ID of the new machine, or with this one if it is the same machine',
+    });
   const [before] = node.addresses;
   const isMoved = addresses !== undefined && addresses.join() !== node.addresses.join();
+  const hasNewId = providerID !== undefined && providerID !== node.providerID;
+  const fields = { ...(isMoved && { addresses }), ...(hasNewId && { providerID }) };
+  const oldId = node.providerID ? ` --provider-id ${shellQuoted(node.providerID)}` : '';
   const way = isMoved && node.ssh.host !== before ? `; ssh still connects to ${node.ssh.host}` : '';
   return {
-    text: isMoved ? withFields('nodes', current, indexOf({ cluster, current }, name), { addresses }) : current.text,
-    said: isMoved ? `${name} is at ${addresses.join(', ')}${way}` : `${name} is unchanged`,
+    text:
+      isMoved || hasNewId ? withFields('nodes', current, indexOf({ cluster, current }, name), fields) : current.text,
+    said: isMoved ? `${name} is at ${addresses.join(', ')}${way}` : `${name} is ${hasNewId ? providerID : 'unchanged'}`,
     data: { nodes: [name] },
     nodes: node.role === 'worker' ? [name] : undefined,
     staysWanted: true,
-    ...(isMoved && { undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}` }),
+    ...(isMoved && {
+      undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}${oldId}`,
+    }),
   };
 }
 

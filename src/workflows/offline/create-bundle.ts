@@ -16,8 +16,10 @@ import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
+import { allAddons } from '../../operation/load-addons.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { releaseName } from '../../render/cluster/charts.ts';
 import { usedImages } from '../../render/images.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -53,23 +55,24 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   const out = resolve(request.out);
   const dir = join(dirname(out), `.${basename(out)}.partial`);
   mkdirSync(join(dir, 'images'), { recursive: true });
-  const used = usedImages(loaded.cluster, loaded.context, loaded.addons());
+  const addons = await allAddons(loaded);
+  const used = usedImages(loaded.cluster, loaded.context, addons);
   const isGuessed = new Map(used.map(({ image, isGuessed = false }) => [fullImageName(image), isGuessed]));
   const found = await mapConcurrent([...isGuessed.keys()].sort(), (image) =>
     imageIn(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
   );
   const roots = found.flat();
   const images = roots.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
-  for (const { name, objects } of loaded.addons() ?? [])
+  for (const addon of addons)
     for (const image of new Set(
-      objects.flatMap(({ data }) =>
+      addon.objects.flatMap(({ data }) =>
         containersIn(data)
           .filter(isAlwaysPulled)
           .map((each) => textAt(each, 'image')),
       ),
     ))
       run.warn(
-        `addons/${name}: ${image} is pulled at each start, so it needs a registry`,
+        `${'release' in addon ? releaseName(addon) : `addons/${addon.name}`}: ${image} is pulled at each start, so it needs a registry`,
         'set imagePullPolicy: IfNotPresent',
       );
   writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));

@@ -1,6 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { fullImageName, registryOf } from '../../kubernetes/manifest.ts';
 import { runProgram } from '../../machines/run-program.ts';
+import { allAddons } from '../../operation/load-addons.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
@@ -32,7 +33,7 @@ export async function planMirror(
   const imagesFrom = async (repository: string) => {
     const set = [...(options.set ?? []), `spec.imageRepository=${repository}`];
     const loaded = await loadChecked(space, { ...options, set }, undefined, 'keep');
-    return usedImages(loaded.cluster, loaded.context, loaded.addons());
+    return usedImages(loaded.cluster, loaded.context, await allAddons(loaded));
   };
   const originals = await imagesFrom('registry.k8s.io');
   const mirrors = new Map<string, string>();

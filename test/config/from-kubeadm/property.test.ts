@@ -110,7 +110,7 @@ const kubelet = fc.record({
   failSwapOn: optional(fc.boolean()),
   evictionHard: optional(fc.dictionary(word, hostile, { maxKeys: 3 })),
   clusterDomain: optional(hostile),
-  providerID: optional(hostile),
+  kubeletCgroups: optional(hostile),
 });
 
 /** A valid kubeadm configuration with one or three control-plane nodes. */

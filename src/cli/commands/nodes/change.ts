@@ -42,9 +42,14 @@ export function add(
   return changeFile(options, 'nodes add', (input) => addNodes(input, entries), showing(options));
 }
 
-export function replace(options: ReplaceOptions, name = ''): Promise<number> {
+export function replace(options: ReplaceOptions & { readonly providerId?: string }, name = ''): Promise<number> {
   const addresses = options.address?.split(',').filter(Boolean);
-  return changeFile(options, 'nodes replace', (input) => replaceNode(input, name, addresses), showing(options));
+  return changeFile(
+    options,
+    'nodes replace',
+    (input) => replaceNode(input, name, addresses, options.providerId),
+    showing(options),
+  );
 }
 
 /** `nodes remove NAME…`: removes nodes from the cluster file, then from the cluster. */

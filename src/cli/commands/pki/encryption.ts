@@ -3,12 +3,13 @@ import { join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { writeGitignore } from '../../../operation/gitignore.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
+import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
 import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
 import { readRecipients, SEALED } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
 import { makeDirectory } from '../../../util/atomic-file.ts';
-import { BootstrapError, errorAt } from '../../../util/errors.ts';
+import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { type SealedSnapshots, sealSnapshots } from '../../../workflows/etcd/seal-snapshots.ts';
 import type { CommonOptions } from '../../command-parts.ts';
@@ -16,6 +17,7 @@ import { type Io, processIo } from '../../io.ts';
 import { reportFaults, wrap } from '../../output/format.ts';
 import { hideIdentity, unlocking } from '../../unlock.ts';
 import { withLock, workspace } from '../../workspace.ts';
+import { decryptFiles, encryptFiles } from './addon-files.ts';
 
 interface EncryptOptions extends CommonOptions {
   readonly recipient?: readonly string[];
@@ -25,7 +27,8 @@ interface EncryptOptions extends CommonOptions {
 const USER_DATA = 'user-data';
 
 /** `pki encrypt`: encrypts all current and future secrets in the cluster directory; also before there is a cluster. */
-export async function encrypt(options: EncryptOptions): Promise<number> {
+export async function encrypt(options: EncryptOptions, ...named: readonly string[]): Promise<number> {
+  if (named.length) return encryptFiles(options, named);
   const { io, space, sealing, snapshots, change } = await opened(options);
   const { done: sealed, after } = await change(
     'encrypt',
@@ -70,7 +73,8 @@ export async function rekey(options: EncryptOptions): Promise<number> {
   return statusOf(after, io);
 }
 
-export async function decrypt(options: CommonOptions): Promise<number> {
+export async function decrypt(options: CommonOptions, ...named: readonly string[]): Promise<number> {
+  if (named.length) return decryptFiles(options, named);
   const { io, space, sealing, loaded, snapshots, change } = await opened(options);
   if (loaded?.cluster.pki.mustBeEncrypted) {
     throw new BootstrapError('refused', `${space.show(space.clusterFile)}: spec.pki.encryption is age`, {
@@ -148,7 +152,14 @@ async function opened(options: EncryptOptions) {
       const served = join(space.dir, 'serve');
       // if this fails, opening the keys fails too, and reports the reason
       await openCopies(root, [join(served, KEY + SEALED)], sealing).catch(() => {});
+      const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
+      const closed = await openAddonFiles(addons);
       const done = await work(root);
+      await rekeyAddonFiles(addons, readRecipients(root) ?? []);
+      reportFaults(
+        closed.map((file) => warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`)),
+        io,
+      );
       await sealServedKey(served, readRecipients(root));
       if (loaded && isRendered) {
         const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });

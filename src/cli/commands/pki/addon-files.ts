@@ -1,0 +1,76 @@
+import { existsSync } from 'node:fs';
+import { join, resolve, sep } from 'node:path';
+import { pathBelow } from '../../../config/contents.ts';
+import { readBytes, textOf } from '../../../config/read-file.ts';
+import { keepOutOfGit } from '../../../operation/gitignore.ts';
+import { ADDON_FOLDERS, encryptAddonFile, openedAddonFile } from '../../../pki/age/addon-files.ts';
+import { readRecipients, SEALED } from '../../../pki/store.ts';
+import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
+import { writeFileAtomic } from '../../../util/atomic-file.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { processIo } from '../../io.ts';
+import { unlock } from '../../unlock.ts';
+import { workspace } from '../../workspace.ts';
+
+/** `pki encrypt FILE…`: replaces manifests or values files by files that are encrypted like the keys. */
+export async function encryptFiles(
+  options: CommonOptions & { readonly recipient?: readonly string[] },
+  names: readonly string[],
+): Promise<number> {
+  if (options.recipient?.length)
+    throw new BootstrapError('usage', 'files have the recipients of the keys', {
+      hint: '`bootstrap pki rekey --recipient` adds one',
+    });
+  const { io, space, paths } = await opened(options, names);
+  const recipients = readRecipients(join(space.dir, 'pki'));
+  if (!recipients)
+    throw new BootstrapError('usage', 'the keys are not encrypted yet', {
+      hint: 'run `bootstrap pki encrypt` without a file first',
+    });
+  const due = paths.filter((path) => existsSync(path) || !existsSync(path + SEALED));
+  const texts = due.map((path) =>
+    textOf(readBytes(path, space.show(path), MAX_ADDON_BYTES), space.show(path), MAX_ADDON_BYTES),
+  );
+  for (const [i, path] of due.entries()) await encryptAddonFile(path, texts[i] ?? '', recipients);
+  const files = paths.map((path) => space.show(path + SEALED));
+  io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
+  return 0;
+}
+
+/** `pki decrypt FILE…`: writes copies for editing, which git ignores. */
+export async function decryptFiles(options: CommonOptions, names: readonly string[]): Promise<number> {
+  const { io, space, paths } = await opened(options, names);
+  for (const path of paths) {
+    const [shown, content] = [space.show(path), openedAddonFile(path + SEALED)];
+    if (!content)
+      throw new BootstrapError('failed', `${shown}${SEALED} is missing, damaged, or not encrypted for your identity`);
+    if (existsSync(path))
+      throw new BootstrapError('refused', `${shown} already exists`, { hint: 'edit it, or delete it first' });
+    await keepOutOfGit(space.dir, path);
+    await writeFileAtomic(path, content, 0o600);
+  }
+  const files = paths.map(space.show);
+  io.result(
+    { files },
+    () =>
+      `decrypted: ${files.join(', ')}\nnext: edit, then \`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}\``,
+  );
+  return 0;
+}
+
+/** @returns absolute paths without `.age` */
+async function opened(options: CommonOptions, names: readonly string[]) {
+  const [io, space] = [processIo(options), workspace(options)];
+  const paths = names.map((name) => {
+    const below = pathBelow(space.dir, resolve(name.replace(/\.age$/, ''))) ?? '';
+    if (ADDON_FOLDERS.includes(below.split(sep)[0] ?? '') && /\.(?:ya?ml|json)$/.test(below))
+      return join(space.dir, below);
+    throw new BootstrapError(
+      'usage',
+      `${name} is not a YAML or JSON file in addons/ or charts/ of the cluster directory`,
+    );
+  });
+  await unlock(io, space);
+  return { io, space, paths };
+}

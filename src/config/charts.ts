@@ -1,0 +1,85 @@
+import { basename } from 'node:path';
+import { isDnsLabel } from '../kubernetes/names.ts';
+import { type Diagnostic, errorAt } from '../util/errors.ts';
+import type { JsonMap } from '../util/json.ts';
+import { asList, asObject, asText, at, fromJson, locate, mergeTrees, type Tree } from './tree.ts';
+
+/** An entry of `spec.charts`, or Cilium as the network plugin. */
+export interface Chart {
+  /** Sorted with the names of the files in `addons/`. */
+  readonly name: string;
+  readonly release: string;
+  readonly namespace: string;
+  /** A name in `repository`, an `oci://` URL, or the path of an archive. */
+  readonly chart: string;
+  /** '' if `chart` needs none. */
+  readonly repository: string;
+  readonly version: string;
+  readonly values: JsonMap;
+  readonly valuesFiles: readonly Tree[];
+  /** `updates: never` */
+  readonly isInstalledOnce: boolean;
+  /** It is installed before the workers are updated, with values from the cluster file. */
+  readonly isCilium: boolean;
+  readonly at: Tree;
+}
+
+export const isArchive = (chart: string): boolean => chart.endsWith('.tgz') && !chart.includes('://');
+
+/** `cilium` for `oci://quay.io/cilium/charts/cilium` and for `charts/cilium-1.19.5.tgz`. */
+export const chartName = ({ chart }: Pick<Chart, 'chart'>): string =>
+  basename(chart).replace(/(?:-v?\d+\.\d+\.\d+.*)?\.tgz$/, '');
+
+/** Cilium first, if it is the network plugin. */
+export function buildCharts(spec: Tree): readonly Chart[] {
+  const cilium =
+    asText(at(spec, ['networking', 'plugin'])) === 'cilium' ? at(spec, ['networking', 'cilium']) : undefined;
+  const source = at(cilium, ['chart']) ? {} : { chart: 'oci://quay.io/cilium/charts/cilium' };
+  const defaults = fromJson(
+    { name: 'cilium', namespace: 'kube-system', ...source },
+    cilium?.path ?? '',
+    (cilium ?? spec).origin,
+  );
+  const plugin = cilium && mergeTrees(defaults, cilium);
+  return [...(plugin ? [plugin] : []), ...asList(at(spec, ['charts']))].map((entry) => {
+    const text = (field: string) => asText(at(entry, [field])) ?? '';
+    return {
+      name: text('name'),
+      release: text('name').replace(/^\d+-/, ''),
+      namespace: text('namespace'),
+      chart: text('chart'),
+      repository: text('repository'),
+      version: text('version'),
+      values: asObject(at(entry, ['values'])),
+      valuesFiles: asList(at(entry, ['valuesFiles'])),
+      isInstalledOnce: text('updates') === 'never',
+      isCilium: entry === plugin,
+      at: entry,
+    };
+  });
+}
+
+/** The longest name of a Helm release. */
+const MAX_RELEASE_LENGTH = 53;
+
+export function* checkCharts(spec: Tree): Generator<Diagnostic> {
+  const [plugin, cilium] = ['plugin', 'cilium'].map((field) => at(spec, ['networking', field]));
+  if (asText(plugin) === 'cilium' && !cilium)
+    yield errorAt(plugin, "needs the version of Cilium's chart", 'add `cilium: {version: 1.19.5}` to spec.networking');
+  if (cilium && asText(plugin) !== 'cilium') yield errorAt(cilium, 'has no effect', 'set `plugin: cilium`');
+  const charts = buildCharts(spec);
+  for (const each of charts) {
+    const { chart, repository, release, namespace } = each;
+    const field = (name: string) => locate(each.at, [name]);
+    const isName = chart !== '' && !isArchive(chart) && !chart.startsWith('oci://');
+    if (isName && !repository) yield errorAt(field('chart'), 'needs "repository", the URL of its Helm repository');
+    if (repository && !isName) yield errorAt(field('repository'), 'has no effect with an archive or an oci:// URL');
+    if (release.length > MAX_RELEASE_LENGTH && isDnsLabel(release))
+      yield errorAt(field('name'), `is longer than the ${MAX_RELEASE_LENGTH} characters that Helm allows`);
+    const first = charts.find((other) => other.release === release && other.namespace === namespace);
+    if (first !== each) yield errorAt(field('name'), `${first?.at.path} is also the release ${namespace}/${release}`);
+    for (const file of each.valuesFiles)
+      if (/^(?!charts\/).*\.age$/.test(asText(file) ?? ''))
+        yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');
+  }
+}

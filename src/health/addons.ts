@@ -1,0 +1,124 @@
+import type { ReadingApi } from '../clients/api-client.ts';
+import { type ObjectApi, type RetryOptions, readObject, retryFor } from '../clients/api-retry.ts';
+import { nameOf } from '../kubernetes/manifest.ts';
+import { type ConfigMap, conditionOf, type Node, PATHS } from '../kubernetes/objects.ts';
+import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
+import { mapConcurrent } from '../util/concurrency.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { isMap, parseJson } from '../util/json.ts';
+import { listed, oneLine } from '../util/text.ts';
+import { checkResult } from '../util/wait.ts';
+import type { ClusterProblem } from './problem.ts';
+import { hasSchedulableNode } from './schedulable.ts';
+import { rolloutOf, type WorkloadObject } from './workload-rollout.ts';
+
+export type ObjectRef = Omit<ClusterObject, 'data'>;
+
+/** The ConfigMap with the `Inventory`. */
+export const INVENTORY = {
+  apiVersion: 'v1',
+  kind: 'ConfigMap',
+  namespace: 'kube-system',
+  name: 'bootstrap-addons',
+} as const;
+
+/** What the cluster records about its addons. */
+export interface Inventory {
+  /** The objects that were created from files in `addons/`, one per line, so that they can be deleted with the files. */
+  readonly objects: Set<string>;
+  /** By `addons/FILE`, or by the name of a Helm release. */
+  readonly records: Map<string, AddonRecord>;
+}
+
+export interface AddonRecord {
+  /** Workloads that were changed, and have not been seen ready since. */
+  readonly awaited?: readonly ObjectRef[] | undefined;
+  /** Only charts have this field and the following ones. */
+  readonly helm?: { readonly namespace: string; readonly release: string };
+  /** The `publicDigest` of the installed chart. */
+  readonly digest?: string | undefined;
+  /** Helm was started, and has not succeeded. */
+  readonly isUnfinished?: boolean | undefined;
+  /** The last revision that was ready, while a later one is not. */
+  readonly fallback?: { readonly revision: number; readonly digest: string | undefined } | undefined;
+  /** It is left to another tool after its installation. */
+  readonly isInstalledOnce?: boolean;
+}
+
+export async function readInventory(api: ObjectApi): Promise<Inventory> {
+  const found = await readObject<ConfigMap>(api, objectPath(INVENTORY), objectName(INVENTORY), retryFor(10));
+  const records = parseJson(found?.data?.['records'] ?? '');
+  return {
+    objects: new Set((found?.data?.['objects'] ?? '').split('\n').filter(Boolean)),
+    records: new Map(isMap(records) ? Object.entries(records as Record<string, AddonRecord>) : []),
+  };
+}
+
+const WORKLOADS = ['Deployment', 'DaemonSet', 'StatefulSet'] as const;
+
+export const workloadKind = (object: Pick<ObjectRef, 'kind' | 'apiVersion'>) =>
+  WORKLOADS.find((kind) => kind === object.kind && object.apiVersion === 'apps/v1');
+
+/** Whether a node, ready or not, accepts these pods: a new cluster has no worker yet. */
+const hasNode = (workload: WorkloadObject | undefined, nodes: readonly Node[]): boolean =>
+  hasSchedulableNode(nodes, workload?.spec?.template?.spec?.tolerations ?? []);
+
+/** Whether CustomResourceDefinitions are established and workloads are ready. */
+export async function checkReady(api: ReadingApi, objects: readonly ObjectRef[], retry: RetryOptions) {
+  const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
+  const nodes = needsNode ? await api.list(PATHS.nodes.all) : [];
+  const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {
+    const workload = workloadKind(object);
+    const now = await readObject<WorkloadObject>(api, objectPath(object), objectName(object), retry);
+    if (workload) {
+      if (workload !== 'DaemonSet' && !hasNode(now, nodes)) return [];
+      const state = rolloutOf(workload, now);
+      // not expected to progress: a paused Deployment, or the update strategy `OnDelete`
+      if (state.kind === 'failed' && (workload !== 'Deployment' || now?.spec?.paused === true)) return [];
+      return state.kind === 'good' ? [] : state.pending.map((what) => `${objectName(object)} ${what}`);
+    }
+    return conditionOf(now, 'Established')?.status === 'True' ? [] : [`${objectName(object)} is not established yet`];
+  });
+  return checkResult(pending.flat());
+}
+
+/** Why the workloads that an addon waits for are not ready; empty if they are, or if reading them is not allowed. */
+export async function unreadyIn(api: ReadingApi, record: AddonRecord | undefined): Promise<readonly string[]> {
+  const found = await checkReady(api, record?.awaited ?? [], retryFor(0)).catch(unlessRejected);
+  return !found || found.kind === 'good' ? [] : found.pending;
+}
+
+function unlessRejected(error: unknown): undefined {
+  if (!(error instanceof BootstrapError)) throw error;
+}
+
+/** Addons and charts that never became ready. */
+export async function addonProblems(api: ReadingApi): Promise<readonly ClusterProblem[]> {
+  const records = (await readInventory(api).catch(unlessRejected))?.records ?? [];
+  const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly ClusterProblem[]> => {
+    const why = record.isUnfinished ? ['Helm did not finish'] : await unreadyIn(api, record);
+    const what = oneLine(`${name} has not become ready: ${listed(why)}`, 500);
+    return why.length
+      ? [{ severity: 'warning', what, hint: '`bootstrap apply` resumes it, or shows why it fails' }]
+      : [];
+  });
+  return found.flat();
+}
+
+const MOST_EVENTS = 5;
+
+/** The latest warnings of these objects and their pods, as indented lines. */
+export async function warningEvents(api: ReadingApi, objects: readonly ObjectRef[]): Promise<readonly string[]> {
+  const namespaces = new Set(objects.flatMap(({ namespace }) => namespace ?? []));
+  const query = { fieldSelector: 'type=Warning' };
+  const lists = await mapConcurrent([...namespaces], (each) =>
+    api.list(PATHS.events.in(each), { query }).catch(() => []),
+  );
+  const lines = lists
+    .flat()
+    // the names of events, pods and ReplicaSets start with the name of their owner
+    .filter((event) => objects.some(({ name }) => nameOf(event).startsWith(name)))
+    .sort((a, b) => (a.metadata?.creationTimestamp ?? '').localeCompare(b.metadata?.creationTimestamp ?? ''))
+    .map(({ involvedObject: of, message = '' }) => `  ${oneLine(`${of?.kind} ${of?.name}: ${message}`, 400)}`);
+  return [...new Set(lines)].slice(-MOST_EVENTS);
+}

@@ -1,0 +1,148 @@
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { chartName, isArchive } from '../config/charts.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { commonDir, referencedPath } from '../config/contents.ts';
+import { readBytes } from '../config/read-file.ts';
+import { asText, at, type Tree } from '../config/tree.ts';
+import { openedAddonFile } from '../pki/age/addon-files.ts';
+import { isEncrypted } from '../pki/age/keys.ts';
+import { SEALED } from '../pki/store.ts';
+import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cluster/addons.ts';
+import { ciliumValues, type LoadedChart, mergeValues } from '../render/cluster/charts.ts';
+import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
+import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
+import { BootstrapError, type Diagnostic, faultsOf, placedError, warningAt } from '../util/errors.ts';
+import { isList, isMap, type Json, type JsonMap, jsonText } from '../util/json.ts';
+import { sha256 } from '../util/sha256.ts';
+import { listed } from '../util/text.ts';
+import { storedDigest } from './chart-archives.ts';
+import type { CheckedCluster, Workspace } from './load-cluster.ts';
+import { filesIn, rejectOutsidePaths } from './own-files.ts';
+
+/**
+ * Reads `addons/` and `common/addons/`, and checks them together with the charts.
+ * @returns undefined if there is no file
+ * @throws BootstrapError `cluster-file` with the errors in all files
+ */
+export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[] | undefined {
+  const byName = new Map<string, ReturnType<typeof filesIn>[number]>();
+  for (const dir of [commonDir(space.dir) ?? [], space.dir].flat()) {
+    const files = filesIn({ ...space, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
+    // in reverse, so that a decrypted copy replaces its encrypted file
+    for (const file of files.toReversed()) {
+      rejectOutsidePaths({ ...space, dir }, file.path, 'cluster-file');
+      byName.set(file.name.replace(/\.age$/, ''), file);
+    }
+  }
+  const faults: Diagnostic[] = [];
+  const addons = [...byName]
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .flatMap(([name, { path, file }]) => {
+      try {
+        return [readFile(space, name, path, file)];
+      } catch (error) {
+        if (!(error instanceof BootstrapError)) throw error;
+        faults.push(...faultsOf(error));
+        return [];
+      }
+    });
+  if (faults.length)
+    throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
+      faults,
+    });
+  const conflicts = [...checkNetworkAddons(cluster, addons, loadCharts(space, cluster))];
+  if (conflicts.length)
+    throw new BootstrapError('cluster-file', 'the pod network would not work', { faults: conflicts });
+  // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
+  return addons.length ? addons : undefined;
+}
+
+function readFile({ dir }: Workspace, name: string, path: string, file: string): Addon {
+  if (path.endsWith(SEALED)) {
+    if (!path.startsWith(join(dir, 'addons')))
+      throw new BootstrapError(
+        'cluster-file',
+        `${file}: an encrypted file must be in addons/ of the cluster directory`,
+      );
+    const content = openedAddonFile(path);
+    return content ? readAddon(name, file, content) : { name, objects: [], warnings: [], locked: file };
+  }
+  const addon = readAddon(name, file, readBytes(path, file, MAX_ADDON_BYTES));
+  const secrets = addon.objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
+  if (!secrets.length || !isEncrypted(join(dir, 'pki'))) return addon;
+  const message = `${file} is not encrypted, although the keys are, and contains Secrets: ${listed(secrets.map((each) => each.name))}`;
+  return {
+    ...addon,
+    warnings: [...addon.warnings, warningAt(undefined, message, `run \`bootstrap pki encrypt ${file}\``)],
+  };
+}
+
+/** Reads the values of all charts. @throws BootstrapError `cluster-file` for the first file that cannot be used */
+export function loadCharts(space: Workspace, cluster: Cluster): readonly LoadedChart[] {
+  const pathOf = (name: Tree) =>
+    referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
+  return cluster.charts.map((chart) => {
+    const files = chart.valuesFiles.map((name) => readValuesFile(name, pathOf(name)));
+    const merged = (some: typeof files) =>
+      [...some.map(({ values = {} }) => values), chart.values].reduce(
+        mergeValues,
+        chart.isCilium ? ciliumValues(cluster) : {},
+      );
+    const archive = isArchive(chart.chart)
+      ? pathOf(at(chart.at, ['chart']) ?? chart.at)
+      : join(space.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
+    const isSealed = ({ name }: (typeof files)[number]) => name.endsWith(SEALED);
+    const ofArchive = storedDigest(chart, archive);
+    const digestOf = (values: JsonMap) => sha256(`${ofArchive}${jsonText(values)}`);
+    return {
+      ...chart,
+      archive,
+      values: merged(files),
+      digest: digestOf(merged(files)),
+      publicDigest: digestOf(merged(files.filter((each) => !isSealed(each)))),
+      secrets: files.filter(isSealed).flatMap(({ values = {} }) => textsIn(values)),
+      locked: files.flatMap(({ name, values }) => (values ? [] : name)),
+    };
+  });
+}
+
+/** @returns no values if the file was not decrypted */
+function readValuesFile(place: Tree, path: string): { readonly name: string; readonly values: JsonMap | undefined } {
+  const name = asText(place) ?? '';
+  // the decrypted copy of an encrypted file is used while the user edits it
+  const found = [path.replace(/\.age$/, ''), path].find(existsSync);
+  if (!found) {
+    const hint = existsSync(path + SEALED) ? `it is encrypted: write ${name}${SEALED}` : undefined;
+    throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
+  }
+  const content = found.endsWith(SEALED) ? openedAddonFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
+  return { name, values: content && readValues(name, content) };
+}
+
+function textsIn(value: Json): readonly string[] {
+  if (isMap(value) || isList(value)) return Object.values(value).flatMap(textsIn);
+  return typeof value === 'string' ? [value] : [];
+}
+
+/** @throws BootstrapError if an encrypted file was not decrypted */
+export function rejectLocked(loaded: OwnAddons): void {
+  const locked = lockedFiles(loaded);
+  if (!locked.length) return;
+  throw new BootstrapError('failed', `cannot decrypt ${listed(locked)}: not encrypted for your identity, or damaged`, {
+    hint: 'set BOOTSTRAP_AGE_IDENTITY, or let another recipient add you with `bootstrap pki rekey --recipient`',
+  });
+}
+
+/** The files and the rendered charts, for their images. @throws BootstrapError if one cannot be read */
+export async function allAddons(loaded: OwnAddons) {
+  rejectLocked(loaded);
+  const charts = await loaded.renderCharts();
+  for (const { failure } of charts) if (failure) throw failure;
+  return [...(loaded.addons() ?? []), ...charts];
+}
+
+/** The addons whose images nodes are checked for. Charts matter only with a bundle, and their errors are reported when they are planned. */
+export async function addonsOnNodes({ cluster, addons, renderCharts }: CheckedCluster) {
+  return [...(addons() ?? []), ...(cluster.bundle ? await renderCharts() : [])];
+}

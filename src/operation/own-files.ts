@@ -1,0 +1,31 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { OUTSIDE, pathBelow, TRUST_HINT } from '../config/contents.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { fileError } from '../util/file-error.ts';
+import type { Workspace } from './load-cluster.ts';
+
+/** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
+export function rejectOutsidePaths(
+  { dir, show, trusted }: Workspace,
+  file: string,
+  code: 'refused' | 'cluster-file' = 'refused',
+): void {
+  if (!trusted && pathBelow(dir, file) === undefined)
+    throw new BootstrapError(code, `${show(file)} ${OUTSIDE}`, { hint: TRUST_HINT });
+}
+
+/** The files in a folder of the cluster directory, sorted by name. @returns `file`: the path for messages */
+export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
+  const root = join(space.dir, folder);
+  let names: readonly string[];
+  try {
+    names = existsSync(root) ? readdirSync(root, { recursive: true, encoding: 'utf8' }) : [];
+  } catch (error) {
+    throw fileError(space.show(root), 'read', error);
+  }
+  return names
+    .filter((name) => pattern.test(name))
+    .sort()
+    .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
+}

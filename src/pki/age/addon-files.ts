@@ -1,0 +1,59 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { buffer } from 'node:stream/consumers';
+import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { SEALED } from '../store.ts';
+import { seal } from './age.ts';
+import { readOpened } from './keys.ts';
+
+/** The user's encrypted manifests and values files. Unlike a key, one that cannot be decrypted only prevents applying addons. */
+
+/** The folders of the cluster directory that can contain them. */
+export const ADDON_FOLDERS: readonly string[] = ['addons', 'charts'];
+
+/** Their content by path, only in the memory of this process. */
+const opened = new Map<string, Buffer>();
+
+/** Undefined if the file was not decrypted. */
+export const openedAddonFile = (path: string): Buffer | undefined => opened.get(path);
+
+/** Absolute paths. */
+export function sealedAddonFiles(dir: string): readonly string[] {
+  return ADDON_FOLDERS.map((name) => join(dir, name))
+    .filter(existsSync)
+    .flatMap((folder) => readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => join(folder, name)))
+    .filter((path) => /\.(?:ya?ml|json)\.age$/.test(path))
+    .sort();
+}
+
+/** Decrypts these files with the identities for the keys. @returns those that cannot be decrypted */
+export async function openAddonFiles(paths: readonly string[]): Promise<readonly string[]> {
+  for (const path of paths) {
+    try {
+      opened.set(path, await buffer(readOpened(path)));
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+    }
+  }
+  return paths.filter((path) => !opened.has(path));
+}
+
+/** Encrypts the decrypted files among these for other recipients. */
+export async function rekeyAddonFiles(paths: readonly string[], recipients: readonly string[]): Promise<void> {
+  for (const [path, content] of opened) if (paths.includes(path)) await writeSealed(path, content, recipients);
+}
+
+/** Replaces a file by an encrypted one. */
+export async function encryptAddonFile(path: string, text: string, recipients: readonly string[]): Promise<void> {
+  await writeSealed(path + SEALED, Buffer.from(text), recipients);
+  await openAddonFiles([path + SEALED]);
+  if (opened.get(path + SEALED)?.toString() !== text)
+    throw new BootstrapError('failed', `${path}${SEALED}: cannot be decrypted again, so ${path} is kept`);
+  await removeFiles([path]);
+}
+
+async function writeSealed(path: string, content: Buffer, recipients: readonly string[]): Promise<void> {
+  const [sealed = ''] = await seal([content.toString()], recipients);
+  await writeFileAtomic(path, sealed, 0o600);
+}

@@ -1,0 +1,59 @@
+import type { Chart } from '../../config/charts.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { BootstrapError } from '../../util/errors.ts';
+import { isMap, type JsonMap, mapOf } from '../../util/json.ts';
+import { machinesPlace } from '../view/common.ts';
+import type { AddonObject } from './addons.ts';
+
+/** A chart with its values, and with its archive in the cluster directory. */
+export interface LoadedChart extends Chart {
+  /** Absolute path. The file may not be downloaded yet. */
+  readonly archive: string;
+  /** SHA-256 of the archive and the values. */
+  readonly digest: string;
+  /** The same without encrypted values, for users who cannot decrypt them. */
+  readonly publicDigest: string;
+  /** The texts in encrypted values, which must not appear in messages. */
+  readonly secrets: readonly string[];
+  /** Encrypted values files that were not decrypted, and are missing from `values`. */
+  readonly locked: readonly string[];
+}
+
+/** A chart with the objects that Helm renders without a cluster. */
+export interface RenderedChart extends LoadedChart {
+  readonly objects: readonly AddonObject[];
+  /** Those of its directories `crds/`, which are not part of the release. */
+  readonly definitions: readonly AddonObject[];
+  /** Why it has no objects. It may still work with a cluster, where it can look up kinds and objects. */
+  readonly failure?: BootstrapError;
+}
+
+/** Such as `Helm release kube-system/cilium`. */
+export const releaseName = ({ namespace, release }: Pick<Chart, 'namespace' | 'release'>): string =>
+  `Helm release ${namespace}/${release}`;
+
+/** Merges values as Helm does: a null is kept, because it removes a default of the chart. */
+export function mergeValues(base: JsonMap, over: JsonMap): JsonMap {
+  const merged = Object.entries(over).map(([key, value]) => {
+    const before = base[key];
+    return [key, isMap(before) && isMap(value) ? mergeValues(before, value) : value] as const;
+  });
+  return mapOf([...Object.entries(base), ...merged]);
+}
+
+/** The values of Cilium's chart that follow from the cluster file. */
+export function ciliumValues(cluster: Cluster): JsonMap {
+  const { host, port } = machinesPlace(cluster);
+  const { podSubnets } = cluster.networking;
+  return {
+    // the chart's own pool is 10.0.0.0/8, which contains the nodes of most clusters
+    ipam: { mode: 'kubernetes' },
+    ipv4: { enabled: podSubnets.some((range) => !range.includes(':')) },
+    ipv6: { enabled: podSubnets.some((range) => range.includes(':')) },
+    k8sServiceHost: host,
+    k8sServicePort: port,
+    kubeProxyReplacement: cluster.proxy.disabled,
+    // two operators need two nodes
+    ...(allNodes(cluster).length === 1 && { operator: { replicas: 1 } }),
+  };
+}

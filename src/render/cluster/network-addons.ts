@@ -1,0 +1,74 @@
+import { chartName } from '../../config/charts.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { locate } from '../../config/tree.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { below, type Json } from '../../util/json.ts';
+import type { Addon } from './addons.ts';
+import type { LoadedChart } from './charts.ts';
+
+/** Network plugins by the names of their workloads and charts. */
+const PLUGINS: ReadonlyMap<string, string> = new Map([
+  ['antrea', 'Antrea'],
+  ['antrea-agent', 'Antrea'],
+  ['calico-node', 'Calico'],
+  ['canal', 'Calico'],
+  ['cilium', 'Cilium'],
+  ['flannel', 'flannel'],
+  ['kube-flannel-ds', 'flannel'],
+  ['kube-ovn', 'Kube-OVN'],
+  ['kube-ovn-cni', 'Kube-OVN'],
+  ['tigera-operator', 'Calico'],
+  ['weave-net', 'Weave Net'],
+]);
+
+/** The network plugin that has a workload or a chart with this name. */
+export const networkPluginOf = (name: string): string | undefined => PLUGINS.get(name);
+
+/** Two network plugins, or Cilium without anything that implements Services. */
+export function* checkNetworkAddons(
+  { networking, proxy, spec }: Cluster,
+  files: readonly Addon[],
+  charts: readonly LoadedChart[],
+): Generator<Diagnostic> {
+  const objects = files.flatMap(({ name, objects }) => objects.map((each) => ({ ...each, where: `addons/${name}` })));
+  const workloads = objects.filter(({ kind }) => kind === 'DaemonSet' || kind === 'Deployment');
+  const config = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
+  const chart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
+  const cilium = (key: string, ...value: readonly string[]): Json | undefined =>
+    chart ? below(chart.values, ...value) : below(config?.data, 'data', key);
+  // in this mode, Cilium adds its features to another plugin
+  const isChained = (cilium('cni-chaining-mode', 'cni', 'chainingMode') ?? 'none') !== 'none';
+  const plugins = [
+    ...(networking.plugin === 'flannel' ? [{ name: 'flannel', where: 'spec.networking.plugin' }] : []),
+    ...charts.map((each) => ({ name: each === chart ? 'cilium' : chartName(each), where: each.at.path })),
+    ...workloads,
+  ].flatMap(({ name, where }) => {
+    const plugin = networkPluginOf(name);
+    return !plugin || (plugin === 'Cilium' && isChained) ? [] : [{ plugin, where }];
+  });
+  const [first] = plugins;
+  const second = plugins.find(({ plugin }) => plugin !== first?.plugin);
+  if (first && second) {
+    const message = `there are two network plugins: ${first.plugin} (${first.where}) and ${second.plugin} (${second.where})`;
+    yield errorAt(undefined, message, 'keep one; for a plugin of your own, set spec.networking.plugin to none');
+  }
+  const isKnown = chart ? !chart.locked.length : config !== undefined;
+  const isReplaced = /^(?:true|strict)$/.test(String(cilium('kube-proxy-replacement', 'kubeProxyReplacement')));
+  if (proxy.disabled && isKnown && !isReplaced && !workloads.some(({ name }) => name === 'kube-proxy')) {
+    const message = 'Services would not work: kube-proxy is disabled, and Cilium does not replace it';
+    yield errorAt(locate(spec, ['proxy', 'disabled']), message, "set Cilium's value kubeProxyReplacement to true");
+  }
+}
+
+/** Only a warning: clusters whose Service proxy was installed by other means have always been accepted. */
+export function missingProxy({ networking, proxy, charts, spec }: Cluster, files: readonly Addon[]): Diagnostic[] {
+  const names = [...files.flatMap(({ objects }) => objects.map(({ name }) => name)), ...charts.map(chartName)];
+  if (
+    networking.plugin !== 'flannel' ||
+    !proxy.disabled ||
+    names.some((name) => /kube-(proxy|router)|cilium/.test(name))
+  )
+    return [];
+  const message = 'Services do not work without a Service proxy, and neither flannel nor an addon is one';
+  return [warningAt(locate(spec, ['proxy', 'disabled']), message, 'remove it, unless you install one yourself')];
+}

@@ -1,0 +1,191 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { deleteObject, readObject, retryFor } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
+import { type Inventory, readInventory, workloadKind } from '../../health/addons.ts';
+import { applyRank } from '../../kubernetes/api-kinds.ts';
+import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
+import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import {
+  type AddonsRun,
+  type ApplyAddonsOptions,
+  awaitReady,
+  keyOf,
+  lineOf,
+  refIn,
+  withoutData,
+  writeInventory,
+  writeRecord,
+} from './addon-run.ts';
+import { applyChart, uninstallCharts } from './apply-charts.ts';
+import { groupByRank } from './apply-objects.ts';
+import { differingFields } from './diff-objects.ts';
+import { openDiscovery, resolveNewObject, resolveObject } from './discovery.ts';
+import { releaseState } from './plan-charts.ts';
+import { applyOne } from './server-side-apply.ts';
+
+export interface DesiredAddons {
+  readonly files: readonly Addon[];
+  readonly charts: readonly RenderedChart[];
+}
+
+async function startRun(api: ApiClient, options: ApplyAddonsOptions): Promise<AddonsRun> {
+  // webhooks among the addons respond only when their pods run
+  return { ...options, api, retry: retryFor(options.seconds, options.signal), inventory: await readInventory(api) };
+}
+
+/**
+ * Applies all CustomResourceDefinitions, then the files and charts in the order of their names, and waits until each is ready. Then
+ * deletes what the plan lists.
+ * @throws BootstrapError `failed` if the kube-apiserver rejects an object, or it is not ready in time
+ */
+export async function applyAddons(api: ApiClient, desired: DesiredAddons, options: ApplyAddonsOptions): Promise<void> {
+  const run = await startRun(api, options);
+  await applyDefinitions(run, desired);
+  const wanted: ClusterObject[] = [];
+  const rank = (each: Addon | RenderedChart) => ('release' in each && each.isCilium ? '' : each.name);
+  for (const each of [...desired.files, ...desired.charts].sort((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
+    if ('release' in each) await applyChart(run, each, true);
+    else
+      wanted.push(
+        ...(await applyFile(
+          run,
+          `addons/${each.name}`,
+          each.objects.filter((one) => !isDefinition(one)),
+        )),
+      );
+  }
+  const stay = new Set(wanted.map(keyOf));
+  const find = openDiscovery(api);
+  for (const line of [...run.inventory.objects].toReversed()) {
+    const object = await resolveObject(refIn(line), find);
+    if (object && run.deletes.has(objectName(object)) && !stay.has(keyOf(object))) await deleteAddon(run, object, line);
+  }
+  await uninstallCharts(run, desired.charts);
+}
+
+/** Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later. */
+export async function applyCilium(
+  api: ApiClient,
+  { files, charts }: DesiredAddons,
+  options: ApplyAddonsOptions,
+): Promise<void> {
+  const run = await startRun(api, options);
+  const cilium = charts.find(({ isCilium }) => isCilium);
+  if (!cilium || (await isCurrent(run, cilium))) return;
+  await applyDefinitions(run, { files, charts });
+  await applyChart(run, cilium, false);
+}
+
+const isCurrent = async ({ api, inventory }: AddonsRun, chart: RenderedChart): Promise<boolean> =>
+  (await releaseState(api, chart, inventory.records.get(releaseName(chart)))).isCurrent;
+
+/** Includes those in `crds/` of charts, which Helm never upgrades. */
+async function applyDefinitions(run: AddonsRun, { files, charts }: DesiredAddons): Promise<void> {
+  for (const { name, objects } of files) await applyGroup(run, `addons/${name}`, objects.filter(isDefinition));
+  for (const chart of charts)
+    if (chart.definitions.length && !(await isCurrent(run, chart)))
+      await applyGroup(run, releaseName(chart), chart.definitions);
+}
+
+/** @returns all objects of the file, as stored in the API */
+async function applyFile(
+  run: AddonsRun,
+  addon: string,
+  objects: readonly AddonObject[],
+): Promise<readonly ClusterObject[]> {
+  const all: ClusterObject[] = [];
+  for (const group of groupByDependencies(objects)) all.push(...(await applyGroup(run, addon, group)));
+  // only at the end, because pods may depend on each other or on later objects
+  const keys = new Set(all.map(keyOf));
+  const awaited = run.inventory.records.get(addon)?.awaited?.filter((each) => keys.has(keyOf(each)));
+  await awaitReady(run, addon, awaited ?? []);
+  await writeRecord(run, addon, undefined);
+  return all;
+}
+
+/** Applies objects that do not depend on each other. */
+async function applyGroup(
+  run: AddonsRun,
+  addon: string,
+  group: readonly AddonObject[],
+): Promise<readonly ClusterObject[]> {
+  const { api, retry, inventory, signal } = run;
+  const find = openDiscovery(api);
+  const found = await mapConcurrent(group, async (object) => {
+    const target = await resolveNewObject(api, object, find, signal);
+    if (!target) throw new BootstrapError('failed', `${addon}: the API has no ${object.kind} in ${object.apiVersion}`);
+    return { object, target, before: await readObject(api, objectPath(target), objectName(target), retry) };
+  });
+  const due = found.filter(({ object }) => !isDone(object, inventory));
+  // objects that existed before the addon are kept when its file is deleted
+  const fresh = due.filter(({ before }) => !before).map(({ object }) => object);
+  // record them first, so that an interrupted run leaves nothing that is never awaited or deleted; a recorded Job counts as done
+  await addToInventory(
+    run,
+    fresh.filter(({ kind }) => kind !== 'Job'),
+  );
+  const expected = due.filter(({ target, before }) => !before || run.changes.has(objectName(target)));
+  await addToAwaited(
+    run,
+    addon,
+    expected.map(({ target }) => target),
+  );
+  const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
+    const { object: after, kept } = await applyOne(api, target, false, retry);
+    run.onKept(kept);
+    if (before && !differingFields(before, after).length) return [];
+    run.onObject(objectName(target), before ? 'changed' : 'created');
+    return [target];
+  });
+  await addToInventory(run, fresh);
+  await addToAwaited(run, addon, changed.flat());
+  // custom resources need their definitions
+  await awaitReady(run, addon, changed.flat().filter(isDefinition));
+  return found.map(({ target }) => target);
+}
+
+async function addToInventory(run: AddonsRun, objects: readonly AddonObject[]): Promise<void> {
+  const lines = objects.map(lineOf).filter((line) => !run.inventory.objects.has(line));
+  for (const line of lines) run.inventory.objects.add(line);
+  if (lines.length) await writeInventory(run);
+}
+
+async function addToAwaited(run: AddonsRun, addon: string, objects: readonly ClusterObject[]): Promise<void> {
+  const before = run.inventory.records.get(addon)?.awaited ?? [];
+  const added = objects.filter((each) => workloadKind(each) && !before.map(keyOf).includes(keyOf(each)));
+  if (added.length) await writeRecord(run, addon, { awaited: [...before, ...added.map(withoutData)] });
+}
+
+/** Timeout in seconds for an object to be deleted. */
+const DELETE_SECONDS = 60;
+
+async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string): Promise<void> {
+  const { api, retry, signal } = run;
+  const [path, name] = [objectPath(object), objectName(object)];
+  await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
+  const look = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
+  // its operator may have to clean up, so wait for this object before deleting the operator
+  const left = await waitFor(look, { seconds: DELETE_SECONDS, signal, watch: watchObjects(api, [path]) });
+  if (left.length) throw new BootstrapError('failed', `${name} is still being deleted: it waits for ${left.join()}`);
+  run.inventory.objects.delete(line);
+  await writeInventory(run);
+  run.onObject(name, 'deleted');
+}
+
+/** A Job runs only once. It cannot be changed and may already have been deleted automatically. */
+export const isDone = (object: AddonObject, { objects }: Inventory): boolean =>
+  object.kind === 'Job' && objects.has(lineOf(object));
+
+/** Sorts objects by their dependencies; unknown kinds come last. */
+function groupByDependencies(objects: readonly AddonObject[]): readonly (readonly AddonObject[])[] {
+  const rank = (object: AddonObject) => {
+    if (object.kind === 'Namespace') return 0;
+    const known = applyRank(object);
+    return known < 0 ? 1000 : 1 + known;
+  };
+  return groupByRank(objects, rank);
+}

@@ -1,0 +1,179 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
+import { listRevisions, type Release, readRelease, runHelm } from '../../clients/helm.ts';
+import { type AddonRecord, type Inventory, unreadyIn } from '../../health/addons.ts';
+import type { ApiObject } from '../../kubernetes/objects.ts';
+import { type AddonObject, readAddon } from '../../render/cluster/addons.ts';
+import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
+import { networkPluginOf } from '../../render/cluster/network-addons.ts';
+import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import { keyOf, linesOf, NEVER_DELETED } from './addon-run.ts';
+import { differingFields } from './diff-objects.ts';
+import { openDiscovery, resolveObject } from './discovery.ts';
+
+/** Helm stores this with the revision, and replaces it at each upgrade, also at one by hand. */
+const descriptionOf = ({ digest }: LoadedChart): string => `bootstrap ${digest.slice(0, 32)}`;
+
+/** The state of a chart's release in the cluster. `isCurrent`: Helm need not run. */
+export async function releaseState(api: ApiClient, chart: LoadedChart, record: AddonRecord | undefined) {
+  const revisions = await listRevisions(api, chart.namespace, chart.release);
+  const deployed = await readRelease(
+    api,
+    revisions.find(({ status }) => status === 'deployed'),
+  );
+  const descriptionIn = async (release: Release | undefined): Promise<string | undefined> => {
+    const restored = Number(/^Rollback to (\d+)$/.exec(release?.info.description ?? '')?.[1]);
+    if (!release || !(restored < release.version)) return release?.info.description;
+    return descriptionIn(
+      await readRelease(
+        api,
+        revisions.find(({ number }) => number === restored),
+      ),
+    );
+  };
+  const isSame = revisions[0]?.number === deployed?.version && (await descriptionIn(deployed)) === descriptionOf(chart);
+  const wasReady = !record?.isUnfinished && !(await unreadyIn(api, record)).length;
+  // the tool that has taken it over may have deleted the release
+  const isHandedOver = chart.isInstalledOnce && wasReady && Boolean(deployed ?? record?.digest);
+  return { revisions, deployed, wasReady, isCurrent: isHandedOver || (isSame && !record?.isUnfinished) };
+}
+
+/** Runs `helm upgrade --install`. Helm 4 updates objects like Helm 3, so that fields of operators cause no conflicts. */
+export async function upgradeRelease(
+  api: ApiClient,
+  chart: LoadedChart,
+  options: readonly string[],
+  signal?: AbortSignal,
+): Promise<Release> {
+  const { release, namespace, archive, values, secrets } = chart;
+  const what = releaseName(chart);
+  const always = ['--install', '--create-namespace', '--reset-values', '--take-ownership', '--output=json'];
+  const args = ['upgrade', release, archive, `--namespace=${namespace}`, `--description=${descriptionOf(chart)}`];
+  const output = await runHelm([...args, ...always, ...(await clientSide()), ...options], {
+    what,
+    api,
+    values,
+    secrets,
+    signal,
+  });
+  return JSON.parse(output) as Release;
+}
+
+let helmVersion: Promise<string> | undefined;
+
+export async function clientSide(): Promise<readonly string[]> {
+  helmVersion ??= runHelm(['version', '--short'], { what: 'helm version' });
+  return /^v?3\./.test(await helmVersion) ? [] : ['--server-side=false'];
+}
+
+/** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
+export async function releaseObjects(api: ObjectApi, namespace: string, from: string | readonly AddonObject[] = '') {
+  const objects = typeof from === 'string' ? readAddon('', 'the output of Helm', Buffer.from(from)).objects : from;
+  const find = openDiscovery(api);
+  return mapConcurrent(objects, async (each): Promise<ClusterObject> => {
+    const placed = { ...each, namespace: each.namespace ?? namespace };
+    return (await resolveObject(placed, find).catch(() => undefined)) ?? each;
+  });
+}
+
+/**
+ * Compares the result of a dry run with the deployed revision.
+ * @returns also all objects of the new revision, and its hooks
+ * @throws BootstrapError `failed` with Helm's error; `refused` if the release would take objects of others
+ */
+export async function previewRelease(
+  api: ApiClient,
+  chart: LoadedChart,
+  deployed: Release | undefined,
+  inventory: Inventory,
+) {
+  const next = await upgradeRelease(api, chart, ['--dry-run=server']);
+  const event = deployed ? /upgrade$/ : /install$/;
+  const running = (next.hooks ?? []).filter(({ events = [] }) => events.some((each) => event.test(each)));
+  const hooks = await releaseObjects(api, chart.namespace, running.map(({ manifest }) => manifest).join('\n---\n'));
+  const objects = await releaseObjects(api, chart.namespace, next.manifest);
+  const before = new Map(
+    (await releaseObjects(api, chart.namespace, deployed?.manifest)).map((each) => [keyOf(each), each]),
+  );
+  const foreign: string[] = [];
+  const changes = await mapConcurrent(objects, async (each): Promise<readonly ObjectChange[]> => {
+    const [object, old] = [objectName(each), before.get(keyOf(each))];
+    before.delete(keyOf(each));
+    if (old) return changeOf(object, differingFields(old.data, each.data));
+    const live = each.resource && (await readObject<ApiObject>(api, objectPath(each), object, retryFor(10)));
+    if (!live) return [{ kind: 'create', object, fields: [] }];
+    const owner = ['namespace', 'name'].map((key) => live.metadata?.annotations?.[`meta.helm.sh/release-${key}`] ?? '');
+    // an object without fields, such as a ServiceAccount, has no managers
+    const isApplied =
+      linesOf(each).some((line) => inventory.objects.has(line)) ||
+      live.metadata?.managedFields?.some(({ manager }) => manager === 'bootstrap');
+    const isAddon = isApplied && !owner.join('');
+    if (!isAddon && owner.join('/') !== `${chart.namespace}/${chart.release}`) foreign.push(object);
+    return changeOf(object, ['moves into the release']);
+  });
+  if (foreign.length)
+    throw new BootstrapError(
+      'refused',
+      `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.sort(), 5)}`,
+      {
+        hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
+      },
+    );
+  const removed = [...before.values()].filter((each) => !isKeptByHelm(each));
+  return {
+    objects,
+    hooks,
+    changes: [
+      ...changes.flat(),
+      ...removed.map((each) => ({ kind: 'delete', object: objectName(each), fields: [] }) as const),
+      ...hooks.map((each) => ({ kind: 'create', object: `${objectName(each)} (hook)`, fields: [] }) as const),
+    ],
+  };
+}
+
+export const changeOf = (object: string, fields: readonly string[]): readonly ObjectChange[] =>
+  fields.length ? [{ kind: 'change', object, fields }] : [];
+
+const isKeptByHelm = ({ data }: Pick<AddonObject, 'data'>) =>
+  textAt(data, 'metadata', 'annotations', 'helm.sh/resource-policy') === 'keep';
+
+/** The line of a release in the plan, if Helm will run. */
+export function releaseChange(
+  chart: LoadedChart,
+  deployed: Release | undefined,
+  record: AddonRecord | undefined,
+): ObjectChange {
+  const object = releaseName(chart);
+  const from = deployed?.chart.metadata.version.replace(/^v/, '');
+  if (from === undefined) return { kind: 'create', object, fields: [] };
+  const to = chart.version.replace(/^v/, '');
+  const minor = (version: string) => Number(version.split('.')[1]);
+  if (chart.isCilium && Math.abs(minor(to) - minor(from)) > 1)
+    throw new BootstrapError('refused', `Cilium does not support a change from ${from} to ${to}`, {
+      hint: 'change spec.networking.cilium.version by one minor version at a time',
+    });
+  const what = from === to ? 'chart or values' : `version ${from} → ${to}`;
+  return { kind: 'change', object, fields: [record?.isUnfinished ? `${what} (resumed)` : what] };
+}
+
+/** Releases that are no longer in the cluster file. `obstacle`: why uninstalling it is left to the user. */
+export async function formerReleases(api: ApiClient, { records }: Inventory, charts: readonly LoadedChart[]) {
+  const former = [...records].filter(
+    ([name, { isInstalledOnce }]) => !isInstalledOnce && !charts.map(releaseName).includes(name),
+  );
+  const found = await mapConcurrent(former, async ([name, { helm }]) => {
+    const release = helm && (await readRelease(api, (await listRevisions(api, helm.namespace, helm.release))[0]));
+    if (!helm || !release || release.info.status === 'uninstalled') return [];
+    const objects = (await releaseObjects(api, helm.namespace, release.manifest)).filter((each) => !isKeptByHelm(each));
+    const precious = objects.find(({ kind }) => NEVER_DELETED.has(kind));
+    const isPlugin = objects.some((each) => each.apiVersion === 'apps/v1' && networkPluginOf(each.name));
+    const obstacle = isPlugin ? 'it is the network plugin' : precious && `it contains ${objectName(precious)}`;
+    return [{ name, ...helm, objects: objects.map(objectName), obstacle }];
+  });
+  return found.flat();
+}

@@ -1,0 +1,84 @@
+import { execFileSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { readFileSync, rmSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { EXAMPLES } from '../support/examples.ts';
+import { realApi } from '../support/real-api.ts';
+
+/** Runs only with CHARTS, a directory with the archives of docs/what-next.md, cilium-1.19.4.tgz and gateway-api.yaml. */
+const published = (name: string) => join(process.env['CHARTS'] ?? '', name);
+
+describe('published charts with the real API server and Helm', { timeout: 300_000 }, () => {
+  const { dir, write, setSpec, get, send, run, apply, plan, history } = realApi();
+  /** Stores an archive as a download does. */
+  const store = ({ chart = 'oci://quay.io/cilium/charts/cilium', repository = '', version = '' }) => {
+    const name = `${basename(chart)}-${version}.tgz`;
+    const content = readFileSync(published(name));
+    write(`charts/${name}`, content);
+    write(
+      `charts/${name}.sha256`,
+      `# ${`${repository} ${chart}`.trim()}\n${createHash('sha256').update(content).digest('hex')}  ${name}\n`,
+    );
+  };
+  const template = (...args: readonly string[]) => execFileSync('helm', ['template', ...args], { maxBuffer: 1 << 26 });
+  const setCilium = (version: string, more = {}) => {
+    store({ version });
+    setSpec({ networking: { plugin: 'cilium', cilium: { version } }, ...more });
+  };
+  const authority = async () => (await get('/api/v1/namespaces/kube-system/secrets/cilium-ca')).data;
+  const agent = () => get('/apis/apps/v1/namespaces/kube-system/daemonsets/cilium');
+
+  test('Cilium is taken over from addons/, planned without changes, and upgraded with the same CA', async () => {
+    write(
+      'addons/10-cilium.yaml',
+      template('cilium', published('cilium-1.19.4.tgz'), '--namespace=kube-system', '--set=ipam.mode=kubernetes'),
+    );
+    await apply();
+    const [before, { uid }] = [await authority(), (await agent()).metadata];
+    write('addons/10-cilium.yaml', '');
+    setCilium('1.19.4');
+    expect(await apply(0, '--prune')).toContain('~ DaemonSet kube-system/cilium: moves into the release');
+    expect(await plan(0, '--prune')).toContain('nothing to do');
+    setCilium('1.19.5');
+    const text = await apply(0, '--prune');
+    expect(text).toMatch(/version 1.19.4 → 1.19.5 .*~ DaemonSet kube-system\/cilium: .*containers\[0\].image/);
+    expect(text).not.toContain('cilium-ca');
+    expect([await authority(), (await agent()).metadata.uid]).toEqual([before, uid]);
+    expect(history('kube-system', 'cilium')).toEqual(['superseded', 'deployed']);
+    expect(await run(0, 'images', 'list')).toContain('quay.io/cilium/cilium:v1.19.5@sha256:');
+  });
+
+  test('Cilium is installed anew, follows the endpoint, and replaces kube-proxy', async () => {
+    execFileSync('helm', ['uninstall', 'cilium', '--namespace=kube-system', '--kubeconfig=super-admin.conf'], {
+      cwd: dir,
+    });
+    // no controller finishes its deletion here
+    await send('PUT', '/api/v1/namespaces/cilium-secrets/finalize', { metadata: { name: 'cilium-secrets' } });
+    setCilium('1.19.5', { proxy: { disabled: true } });
+    expect(await apply()).toContain('+ DaemonSet kube-system/cilium');
+    const { data } = await get('/api/v1/namespaces/kube-system/configmaps/cilium-config');
+    expect(data).toMatchObject({ ipam: 'kubernetes', 'kube-proxy-replacement': 'true' });
+    const { env } = (await agent()).spec.template.spec.containers[0];
+    expect(env).toContainEqual({ name: 'KUBERNETES_SERVICE_HOST', value: 'localhost' });
+    setCilium('1.19.5', { proxy: { disabled: true }, controlPlaneEndpoint: undefined });
+    expect(await plan(2)).toMatch(/~ DaemonSet kube-system\/cilium: .*env\[\d+\].value/);
+    setSpec({ networking: { plugin: 'flannel' } });
+    expect(await plan(76)).toContain('the cluster runs cilium');
+  });
+
+  test.each([...EXAMPLES])(
+    'the example "%s" is installed, and then has no changes',
+    async (heading, { spec, files }) => {
+      rmSync(join(dir, 'addons'), { recursive: true, force: true });
+      for (const [path, text] of files) write(path, text);
+      if (heading === 'Calico')
+        write('addons/00-calico.yaml', template(published('crd.projectcalico.org.v1-v3.32.1.tgz')));
+      if (heading === 'A Gateway') write('addons/00-gateway-api.yaml', readFileSync(published('gateway-api.yaml')));
+      for (const chart of spec.charts ?? [spec.networking.cilium]) store(chart);
+      setSpec(spec);
+      expect(await apply(0, '--timeout=60s')).toMatch(/Helm release \S+ (?:created|changed)/);
+      expect(await plan(0)).toContain('nothing to do');
+    },
+  );
+});

@@ -1,0 +1,170 @@
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { dirname, join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
+import { afterAll, beforeAll, expect, onTestFinished } from 'vitest';
+import { textAt } from '../../src/util/json.ts';
+import { type ApiClient, apiClient } from '../world/api-client.ts';
+import { identityIn } from '../world/identity.ts';
+import { freePorts } from '../world/ports.ts';
+import { eventually } from '../world/world.ts';
+import { bootstrapProcess } from './cli.ts';
+import { running } from './running.ts';
+
+/** Workloads with this text in an image never become ready, and such Jobs fail. */
+export const BROKEN = 'broken';
+/** Jobs with this text in an image never end. */
+export const ENDLESS = 'endless';
+
+/**
+ * The real etcd and kube-apiserver on loopback, with a cluster directory for `apply --objects`. No pod runs: a stand-in for the controllers
+ * and the kubelet only writes the status of workloads and Jobs.
+ */
+export function realApi() {
+  const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
+  const servers: ChildProcess[] = [];
+  let [api, base, isRunning, controlling] = [undefined as unknown as ApiClient, {}, true, Promise.resolve()];
+  const write = (name: string, content: string | Buffer) => {
+    mkdirSync(dirname(join(dir, name)), { recursive: true });
+    writeFileSync(join(dir, name), content);
+  };
+  const setSpec = (spec: object) =>
+    write(
+      'cluster.yaml',
+      JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: { ...base, ...spec } }, null, 1),
+    );
+  // biome-ignore lint/suspicious/noExplicitAny: any object of the API
+  const get = async (path: string): Promise<any> => {
+    const { status, body } = await api.request(path, { timeoutMs: 30_000 });
+    return status === 200 ? body : undefined;
+  };
+  const send = (method: string, path: string, body = {}) =>
+    api.request(path, {
+      method,
+      body,
+      timeoutMs: 30_000,
+      ...(method === 'PATCH' && { type: 'application/merge-patch+json' }),
+    });
+
+  async function control() {
+    for (const path of ['apps/v1/deployments', 'apps/v1/daemonsets', 'apps/v1/statefulsets', 'batch/v1/jobs'])
+      for (const { metadata, spec, status } of (await get(`/apis/${path}`))?.items ?? []) {
+        const image = JSON.stringify(spec.template.spec.containers.map((each: { image: string }) => each.image));
+        const isJob = path.endsWith('jobs');
+        if (isJob ? status.startTime || image.includes(ENDLESS) : status.observedGeneration === metadata.generation)
+          continue;
+        const next = isJob ? jobStatus(image) : workloadStatus(image, spec.replicas ?? 1, metadata.generation);
+        const own = `/apis/${path.replace(/\w+$/, `namespaces/${metadata.namespace}/$&`)}/${metadata.name}/status`;
+        await send('PATCH', own, { metadata: { resourceVersion: metadata.resourceVersion }, status: next });
+      }
+  }
+
+  beforeAll(async () => {
+    const [client, peer, port = 0] = await freePorts(3);
+    base = {
+      kubernetesVersion: 'v1.34.3',
+      controlPlaneEndpoint: `localhost:${port}`,
+      nodes: [{ name: 'cp1', addresses: ['192.0.2.11'], taints: [] }],
+      apiServer: { bindPort: port, extraArgs: { 'bind-address': '127.0.0.1' } },
+    };
+    setSpec({});
+    expect(bootstrapProcess(dir, 'init')).toMatchObject({ status: 0 });
+    const start = (program: string, flags: Readonly<Record<string, unknown>>) =>
+      servers.unshift(
+        spawn(
+          program,
+          Object.entries(flags).map(([name, value]) => `--${name}=${value}`),
+          { cwd: dir, stdio: 'ignore' },
+        ),
+      );
+    const etcd = `http://127.0.0.1:${client}`;
+    start('etcd', {
+      'data-dir': '.etcd',
+      'listen-client-urls': etcd,
+      'advertise-client-urls': etcd,
+      'listen-peer-urls': `http://127.0.0.1:${peer}`,
+    });
+    const pki = 'nodes/cp1/etc/kubernetes/pki';
+    start('kube-apiserver', {
+      'advertise-address': '192.0.2.11',
+      'allow-privileged': true,
+      'authorization-mode': 'RBAC',
+      'bind-address': '127.0.0.1',
+      'client-ca-file': 'pki/ca.crt',
+      // otherwise it would connect to the addresses of Services
+      'disable-admission-plugins': 'MutatingAdmissionWebhook,ValidatingAdmissionWebhook',
+      'enable-aggregator-routing': true,
+      'endpoint-reconciler-type': 'none',
+      'etcd-servers': etcd,
+      'secure-port': port,
+      'service-account-issuer': 'https://kubernetes.default.svc',
+      'service-account-key-file': `${pki}/sa.pub`,
+      'service-account-signing-key-file': `${pki}/sa.key`,
+      'service-cluster-ip-range': '10.96.0.0/12',
+      'tls-cert-file': `${pki}/apiserver.crt`,
+      'tls-private-key-file': `${pki}/apiserver.key`,
+    });
+    api = apiClient('localhost', port, identityIn(join(dir, 'super-admin.conf')));
+    const isReady = async () => (await api.request('/readyz').catch(() => undefined))?.status === 200;
+    await eventually('the API server is ready', isReady, 120);
+    await send('POST', '/api/v1/nodes', { metadata: { name: 'cp1' } });
+    controlling = (async () => {
+      for (; isRunning; await delay(300)) await control().catch(() => undefined);
+    })();
+  }, 180_000);
+  afterAll(async () => {
+    isRunning = false;
+    await controlling;
+    for (const server of servers) if (server.kill('SIGKILL')) await once(server, 'exit');
+    rmSync(dir, { recursive: true, force: true });
+  });
+
+  /** Runs `bootstrap`, and returns its output in one line. */
+  const run = async (status: number, ...args: readonly string[]) => {
+    const command = running(dir, ...args);
+    onTestFinished(() => command.signal('SIGKILL'));
+    expect((await command.ended).status, command.said()).toBe(status);
+    return command.said().replace(/\s+/g, ' ');
+  };
+  return {
+    ...{ dir, write, setSpec, get, send, run },
+    apply: (status = 0, ...more: readonly string[]) => run(status, 'apply', '--objects', '--yes', ...more),
+    plan: (status: number, ...more: readonly string[]) => run(status, 'apply', '--objects', '--dry-run', ...more),
+    /** The status of each revision of a release, according to Helm. */
+    history(namespace: string, release: string): readonly string[] {
+      const args = [
+        'history',
+        release,
+        '--namespace',
+        namespace,
+        '--kubeconfig',
+        'super-admin.conf',
+        '--output',
+        'json',
+      ];
+      const { stdout } = spawnSync('helm', args, {
+        cwd: dir,
+        encoding: 'utf8',
+        env: { ...process.env, KUBECACHEDIR: join(dir, '.cache') },
+      });
+      return JSON.parse(stdout || '[]').map((each: never) => textAt(each, 'status'));
+    },
+  };
+}
+
+function workloadStatus(image: string, all: number, observedGeneration: number) {
+  const ready = image.includes(BROKEN) ? 0 : all;
+  return {
+    ...{ observedGeneration, replicas: all, updatedReplicas: all, readyReplicas: ready, availableReplicas: ready },
+    ...{ desiredNumberScheduled: all, updatedNumberScheduled: all, numberAvailable: ready },
+  };
+}
+
+function jobStatus(image: string) {
+  const now = new Date().toISOString();
+  const types = image.includes(BROKEN) ? ['FailureTarget', 'Failed'] : ['SuccessCriteriaMet', 'Complete'];
+  const conditions = types.map((type) => ({ type, status: 'True', reason: 'StandIn' }));
+  return { startTime: now, conditions, ...(!image.includes(BROKEN) && { completionTime: now, succeeded: 1 }) };
+}
