@@ -61,6 +61,20 @@ groups:
     annotations:
       summary: "{{ $labels.cluster }} {{ $labels.node }}: the last etcd snapshot failed or is overdue"
       description: "`bootstrap status` shows the error."
+  - alert: OffSiteBackupOld
+    expr: time() - max by (cluster) (bootstrap_status_backup_uploaded_timestamp_seconds) > 86400
+    for: 26h
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.cluster }}: the bucket has no recent etcd snapshot"
+      description: "`bootstrap status` shows the age of the newest one."
+  - alert: UploadFailed
+    expr: sum by (cluster, node) (bootstrap_status_problems{code="backup-upload"}) > 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.cluster }} {{ $labels.node }}: etcd snapshots cannot be uploaded"
+      description: "`bootstrap status` shows the error."
   - alert: FilesChanged
     expr: bootstrap_status_drifted_files > 0
     for: 1h

@@ -124,8 +124,30 @@ export function etcdCommand(root: CliCommand): void {
     .runs(async () => (await import('./commands/etcd/snapshot.ts')).etcdSnapshot)
     .examples('bootstrap etcd snapshot', 'bootstrap etcd snapshot --out - | restic backup --stdin');
   etcd
+    .forCluster('snapshots', 'list the snapshots in the cluster directory, on the nodes and in the bucket')
+    .runs(async () => (await import('./commands/etcd/backups.ts')).etcdSnapshots)
+    .examples('bootstrap etcd snapshots');
+  etcd
+    .forCluster('open', 'serve a snapshot as a read-only API on one node, to copy objects back; runs until Ctrl-C')
+    .argument('<snapshot>', 'a file, NODE:PATH or s3://…, as in `etcd snapshots`')
+    .forNodes('the control-plane node to use (default: one that does not lead etcd)')
+    .runs(async () => (await import('./commands/etcd/open.ts')).etcdOpen)
+    .examples('bootstrap etcd open snapshots/prod-2026-12-21T145618Z.db', 'bootstrap etcd open s3://backups/prod');
+  etcd
+    .forCluster('login', 'store the key for spec.etcd.backup.s3; prompts for the secret, or reads it from stdin')
+    .requiredOption('--access-key-id <id>', 'a key that can write to the bucket')
+    .runs(async () => (await import('./commands/etcd/backups.ts')).etcdLogin)
+    .examples('bootstrap etcd login --access-key-id prod-backups');
+  etcd
+    .forCluster('prune', "delete this cluster's old backups from the bucket; always keeps the newest")
+    .requiredOption('--older-than <time>', 'such as 30d')
+    .option('--dry-run', 'list them, delete nothing')
+    .confirmed()
+    .runs(async () => (await import('./commands/etcd/backups.ts')).etcdPrune)
+    .examples('bootstrap etcd prune --older-than 30d');
+  etcd
     .forCluster('restore', 'restore a snapshot on all control-plane nodes; it is verified before etcd stops')
-    .argument('<file>', 'the snapshot')
+    .argument('<file>', 'the snapshot: a file, or s3://…')
     .option('--accept-unknown', 'restore the snapshot even if its cluster is unknown')
     .confirmed()
     .runs(async () => (await import('./commands/etcd/restore.ts')).etcdRestore)

@@ -26,6 +26,7 @@ import {
   type PackageSettings,
   type Patch,
   type ProxySettings,
+  type S3Settings,
   type ServeSettings,
   type SshSettings,
   type StaticPodSource,
@@ -77,8 +78,8 @@ export interface SpecContents {
     /** Absolute paths of the `source`s that are files. */
     readonly files: ReadonlyMap<string, string>;
   };
-  /** The CA files of registries and the user's settings for containerd, by their names in the cluster file. */
-  readonly registryCas: ReadonlyMap<string, string>;
+  /** The CA files and the user's settings for containerd, by their names in the cluster file. */
+  readonly cas: ReadonlyMap<string, string>;
   readonly containerdConfigs: ReadonlyMap<string, string>;
   /** Absolute path of the offline bundle. */
   readonly bundle: string | undefined;
@@ -128,13 +129,13 @@ export function buildCluster(
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),
-    etcd: buildEtcd(at(spec, ['etcd'])),
+    etcd: buildEtcd(at(spec, ['etcd']), asText(at(metadata, ['name'])) ?? '', contents),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
     charts: buildCharts(spec),
     hasCloudProvider: at(spec, ['cloudProvider']) !== undefined,
     extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
-    registries: buildRegistries(spec, contents.registryCas),
+    registries: buildRegistries(spec, contents.cas),
     httpProxy: at(spec, ['httpProxy']) && { url: text('httpProxy', 'url'), noProxy: noProxy(spec, endpoint, nodes) },
     packages: buildPackages(at(spec, ['packages']), contents.packages),
     checksKubelets: [common, ...nodes].every(({ kubelet }) => kubelet.serverCertificates),
@@ -177,10 +178,16 @@ function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: 
   ];
 }
 
-function buildEtcd(etcd: Tree | undefined): ClusterEtcd {
+function buildEtcd(etcd: Tree | undefined, name: string, { cas }: SpecContents): ClusterEtcd {
   const [external, backup] = [at(etcd, ['external']), at(etcd, ['backup'])];
+  const bucket = at(backup, ['s3']);
+  const s3 = bucket && {
+    ...{ region: 'us-east-1', prefix: name, ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket) },
+    ca: cas.get(asText(at(bucket, ['caFile'])) ?? ''),
+    recipients: asStrings(at(backup, ['recipients'])),
+  };
   if (!external)
-    return { kind: 'local', backup: backup && { command: [], ...checked<Omit<EtcdBackup, 'command'>>(backup) } };
+    return { kind: 'local', backup: backup && { command: [], ...checked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
   const files = { caFile: '', certFile: '', keyFile: '' };
   return { kind: 'external', ...files, ...checked<{ readonly endpoints: readonly string[] }>(external) };
 }

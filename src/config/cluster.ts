@@ -116,6 +116,28 @@ export interface EtcdBackup {
   readonly directory: string;
   /** A program and its arguments, run with the path of each new snapshot as the last argument; empty if not configured. */
   readonly command: readonly string[];
+  readonly s3: S3Settings | undefined;
+}
+
+/** The bucket to which snapshots and the cluster directory are uploaded. */
+export interface S3Settings {
+  readonly endpoint: string;
+  readonly region: string;
+  readonly bucket: string;
+  readonly prefix: string;
+  /** PEM. */
+  readonly ca: string | undefined;
+  /** Age recipients in addition to those of `pki/`. */
+  readonly recipients: readonly string[];
+}
+
+export const s3Of = ({ etcd }: Pick<Cluster, 'etcd'>): S3Settings | undefined =>
+  etcd.kind === 'local' ? etcd.backup?.s3 : undefined;
+
+/** The bucket is the first part of the path, unless the endpoint has it in its host name. */
+export function bucketUrl({ endpoint, bucket }: Pick<S3Settings, 'endpoint' | 'bucket'>): string {
+  const base = endpoint.replace(/\/$/, '');
+  return base.includes('{bucket}') ? base.replace('{bucket}', bucket) : `${base}/${bucket}`;
 }
 
 export interface EncryptionSettings {

@@ -118,7 +118,11 @@ export function readContents(
     const entry = (place: Tree, name = '') => [name, read(readTextFile(placeOf(place), name), place)] as const;
     return new Map(places.flatMap((place) => attempt(place, () => entry(place, asText(place)))));
   };
-  const caFiles = entriesOf(at(spec, ['registries'])).flatMap(([, entry]) => at(entry, ['caFile']) ?? []);
+  const servers = [
+    ...entriesOf(at(spec, ['registries'])).map(([, entry]) => entry),
+    at(spec, ['etcd', 'backup', 's3']),
+  ];
+  const caFiles = servers.flatMap((entry) => at(entry, ['caFile']) ?? []);
   const configs = [spec, ...groups].flatMap((owner) => at(owner, ['containerd', 'config']) ?? []);
   const staticPods = readEntries(
     at(spec, ['staticPods']),
@@ -181,7 +185,7 @@ export function readContents(
     faults,
     sshConfigs: new Map(sshConfigs),
     packages: { key: keyRead, files: new Map(packages) },
-    registryCas: readNamed(caFiles, readCaFile),
+    cas: readNamed(caFiles, readCaFile),
     containerdConfigs: readNamed(configs, readContainerdConfig),
     bundle: bundleFile,
   };

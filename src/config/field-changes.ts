@@ -278,7 +278,10 @@ export const FIELD_CHANGES = {
   },
   'spec.etcd.local.serverCertSANs': { restarts: [] },
   'spec.etcd.local.peerCertSANs': { restarts: [] },
-  'spec.etcd.backup': { restarts: [], note: 'existing snapshots are kept, unless there are more than `keep`' },
+  'spec.etcd.backup': {
+    restarts: [],
+    note: 'existing snapshots are kept, unless there are more than `keep`; a new bucket is tested first',
+  },
   'spec.etcd.external': { restarts: ['kube-apiserver'] },
   'spec.etcd.external.endpoints': {
     restarts: ['kube-apiserver'],

@@ -116,6 +116,13 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   'no-proxy': fitting((text) => !('error' in parseCidr(text)) || /^[\w.:-]+$/.test(text), 'a host, domain or subnet'),
   'login-name': matching(/^[a-z0-9][a-z0-9.-]{0,99}$/, 'the name of a login (lowercase letters, digits, "-" and ".")'),
   'login-user': matching(/^[^\s:]+$/, 'a user name'),
+  's3-endpoint': (text) =>
+    /^https?:\/\/(?:(?:\{bucket\}\.)?[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)
+      ? undefined
+      : 'is not a URL such as https://s3.example.com, without a login or a path',
+  bucket: matching(/^[A-Za-z0-9][\w.-]{1,254}$/, 'the name of a bucket'),
+  'bucket-prefix': matching(/^\w[\w.-]*(?:\/\w[\w.-]*)*$/, 'a prefix such as clusters/prod'),
+  'age-recipient': (text) => (/^age1[0-9a-z]{58}$/.test(text) ? undefined : 'is not an age recipient: age1…'),
   'group-name': fitting(isDnsLabel, 'a group name (lowercase letters, digits and "-")'),
   chart: matching(
     /^(?:oci:\/\/[\w.:-]+(?:\/[\w.-]+)+|\w[\w.-]*|[^:\p{Cc}]+\.tgz)$/u,

@@ -87,7 +87,7 @@ export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
 /** @throws BootstrapError at `place` if the text is not a PEM file with only certificates */
 export function readCaFile(text: string, place: Tree): string {
   const fail = (what: string) =>
-    placedError(place, `${asText(place)} ${what}`, "use the PEM certificate of the registry's CA");
+    placedError(place, `${asText(place)} ${what}`, "use the PEM certificate of the server's CA");
   if (holdsKey(text)) throw fail('contains a private key');
   const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
   if (!blocks.length) throw fail('contains no certificate');

@@ -1,6 +1,7 @@
 import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/generation.ts';
+import type { TarFile } from '../util/tar.ts';
 import type { NodeFacts } from './node-facts.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
 
@@ -88,6 +89,14 @@ export interface NodeAgent {
    * @throws BootstrapError with the reason if this fails
    */
   trySnapshot(sha256: string): Promise<TriedSnapshot>;
+  /** The scheduled snapshots in this directory. */
+  backups(directory: string): Promise<readonly { readonly path: string; readonly bytes: number }[]>;
+  /** Uploads the file `data` to the bucket, with the settings in the other files. @param name below the prefix */
+  upload(name: string, filter: 'encrypt' | 'cat', files: readonly TarFile[]): Promise<void>;
+  /** Starts the service for an opened snapshot; see templates/node/parts/open.sh. */
+  open(id: string, args: readonly string[], files: readonly TarFile[]): Promise<void>;
+  /** Starts its processes, keeps it open for another minute, or deletes it. */
+  opened(what: 'start' | 'keep' | 'close', id: string, ...args: readonly string[]): Promise<void>;
   /** Records that the node gets a new etcd cluster, into which a snapshot will be restored once it runs. */
   awaitRestore(sha256: string, time: string): Promise<void>;
   /** Restores a snapshot next to the etcd data, while etcd keeps running. */

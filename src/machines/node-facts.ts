@@ -35,6 +35,8 @@ export interface NodeFacts {
   readonly lock: LockFacts | undefined;
   /** The automatic etcd snapshots of the node; undefined if it takes none. */
   readonly backup: BackupFacts | undefined;
+  /** Only with a bucket: its newest snapshot of this node, and the last upload. */
+  readonly upload?: Pick<BackupFacts, 'taken' | 'problem'>;
   /** An etcd restore in progress on the node. */
   readonly restore: RestoreFacts | undefined;
   /** The last revision that the node rolled back automatically, until a different one is committed. */
@@ -154,6 +156,9 @@ export function parseFacts(output: string): NodeFacts {
     transaction: readTransaction(one('transaction')),
     lock: readLock(one('lock')),
     backup: readBackup(one('backup')),
+    ...(one('upload') && {
+      upload: { taken: Number(one('upload')?.[0]) * 1000 || undefined, problem: one('upload')?.[1] ?? '' },
+    }),
     restore: readRestore(one('restore')),
     reverted: reverted && { revision: Number(reverted[0]), at: reverted[1] ?? '', why: reverted[2] ?? '' },
   };

@@ -52,6 +52,12 @@ const TIMEOUT_SECONDS = {
   'container-logs': 30,
   'take-snapshot': 600,
   'try-snapshot': 900,
+  'list-backups': 60,
+  upload: 300,
+  open: 60,
+  'start-open': 900,
+  'keep-open': 30,
+  'close-open': 60,
   'await-restore': 30,
   'prepare-restore': 900,
   'place-restored': 60,
@@ -76,7 +82,15 @@ const MAX_BYTES: Partial<Record<Verb, number>> = {
 };
 
 /** These verbs also run after an interruption. */
-const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set(['commit', 'revert', 'unlock', 'apiserver', 'manifests']);
+const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set([
+  'commit',
+  'revert',
+  'unlock',
+  'apiserver',
+  'manifests',
+  'open',
+  'close-open',
+]);
 
 interface AgentOptions {
   /** The root of the package, which contains `templates/`. */
@@ -219,6 +233,19 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       });
     },
     trySnapshot: (sha256) => ask('try-snapshot', parseTriedSnapshot, [sha256]),
+    async backups(directory) {
+      const records = recordsIn(await call('list-backups', [directory]));
+      return records('snapshot').map(([bytes, path = '']) => ({ path, bytes: Number(bytes) }));
+    },
+    async upload(name, filter, files) {
+      await call('upload', [name, filter], await packFiles(files));
+    },
+    async open(id, args, files) {
+      await call('open', [id, ...args], await packFiles([...files, { path: SCRIPT_FILE, content: script.complete }]));
+    },
+    async opened(what, id, ...args) {
+      await call(`${what}-open`, [id, ...args]);
+    },
     awaitRestore: (sha256, time) => change('await-restore', sha256, time),
     prepareRestore(sha256, how) {
       const flags = [

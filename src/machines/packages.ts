@@ -22,6 +22,8 @@ export interface MachinePackages {
    * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
    */
   install(program: Program, args?: readonly string[]): Promise<Records>;
+  /** Installs age and curl. @param fromBundle from the packages that were copied */
+  installUploadPrograms(fromBundle: boolean): Promise<Records>;
   /** Reverts to the previous version. */
   back(program: Program): Promise<Records>;
   /** Prepares the machine for pods, now and after each boot (templates/node/machine.sh). */
@@ -36,7 +38,7 @@ export interface MachinePackages {
   /**
    * Imports copied images into containerd.
    * @param index of these images, see `OfflineBundle`
-   * @param kept full names of all images that the kubelet must not delete
+   * @param kept full names of all images that the kubelet must not delete; empty to keep the previous list
    */
   importImages(index: Buffer, kept: readonly string[], endpoint: string): Promise<Records>;
 }
@@ -48,6 +50,8 @@ export interface InstalledPrograms {
   readonly stale: ReadonlySet<Program>;
   /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
   readonly platform: string;
+  /** It has age and curl. */
+  readonly canUpload?: boolean;
 }
 
 const TIMEOUT_SECONDS = {
@@ -61,6 +65,7 @@ const TIMEOUT_SECONDS = {
   install: 900 + STOPPING_SECONDS,
   back: STOPPING_SECONDS,
   ready: 600,
+  'upload-programs': 900,
 } as const;
 
 export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): MachinePackages {
@@ -76,6 +81,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
         versions: { kubelet: of('kubelet')[0] ?? '', containerd: of('containerd')[0] ?? '' },
         stale: new Set(PROGRAMS.filter((program) => of(program)[1] === 'stale')),
         platform: records.get('platform')?.[0]?.[0] ?? '',
+        ...(records.has('can-upload') && { canUpload: true }),
       };
     },
     async prepare(program, version, origin) {
@@ -101,6 +107,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
     },
     install: (program, args = []) => call('install', [program, ...args]),
+    installUploadPrograms: (fromBundle) => call('upload-programs', [fromBundle ? 'bundle' : '']),
     back: (program) => call('back', [program]),
     prepareMachine: (args) => call('ready', args),
     async copy(files, onSent) {

@@ -9,6 +9,7 @@ import type { HostPort } from '../kubernetes/addresses.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import type { Renewal } from '../pki/assess.ts';
+import { readBucketKeys } from '../pki/bucket-keys.ts';
 import { ensureEncryption } from '../pki/encryption.ts';
 import { ENDPOINTS, type Endpoints, endpointsText, movedTo, readEndpoints } from '../pki/endpoints.ts';
 import { ensurePki, type PkiChange } from '../pki/ensure.ts';
@@ -141,7 +142,8 @@ export async function renderClusterDirectory(
   const encryption = await ensureEncryption(cluster.encryption, readJournal(onDisk), store, randomBytes);
   // a missing login must not prevent a renewal, which does not install it
   const logins = context.onlyCertificates ? new Map() : readLogins(cluster.registries, store);
-  const identities: Pki = { ...ensured.pki, encryption, logins, ...(endpoints && { endpoints }) };
+  const bucket = readBucketKeys(cluster, store);
+  const identities: Pki = { ...ensured.pki, encryption, logins, bucket, ...(endpoints && { endpoints }) };
   const trust = trustOf(identities);
   const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(cluster)]), {
     since: new Date().toISOString(),

@@ -3,6 +3,7 @@ import { findStaleDirectory, rejectStaleDirectory } from '../health/generations.
 import { type ManagedNode, readReachable } from '../health/managed-node.ts';
 import { parseManifest } from '../kubernetes/manifest.ts';
 import type { NodeAgent } from '../machines/agent.ts';
+import { BUCKET_LOGIN } from '../pki/bucket-keys.ts';
 import { readCertificate } from '../pki/certificate.ts';
 import { encryptionFiles, readProviders } from '../pki/encryption.ts';
 import { type Endpoints, parseEndpoints } from '../pki/endpoints.ts';
@@ -15,6 +16,7 @@ import type { AuthorityName, NodeLeaf } from '../pki/pki.ts';
 import type { PkiFile, PkiStore } from '../pki/store.ts';
 import { loginsIn } from '../render/containerd.ts';
 import {
+  BUCKET_LOGIN_FILE,
   CONTAINERD_LOGINS,
   ENCRYPTION_CONFIG,
   ENCRYPTION_PROVIDERS,
@@ -44,7 +46,7 @@ const RECORDS = `${NODE_STATE}/${GENERATIONS}`;
 const CA_FILES = Object.values(AUTHORITY_PATHS).flatMap((ca) => [`${ca}.crt`, `${ca}-bundle.crt`, `${ca}.key`]);
 const SHARED = [
   ...[...CA_FILES, 'sa.key', 'sa.pub'].map((file) => `${PKI}/${file}`),
-  ...[RECORDS, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, CONTAINERD_LOGINS],
+  ...[RECORDS, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, CONTAINERD_LOGINS, BUCKET_LOGIN_FILE],
 ];
 
 /**
@@ -75,7 +77,9 @@ export async function readPkiOnNodes(
   const source = newest?.name ?? '';
   if (newest?.generations.length) rejectStaleDirectory(findStaleDirectory(newest, records));
   const shared: Files = nodes.get(source) ?? new Map();
+  const bucketLogin = /"(.+)"/.exec(shared.get(BUCKET_LOGIN_FILE) ?? '')?.[1];
   const others: readonly PkiFile[] = [
+    ...(bucketLogin ? [{ path: BUCKET_LOGIN, content: new SecretText(`${bucketLogin}\n`) }] : []),
     ...(newest?.generations.length ? [{ path: GENERATIONS, content: shared.get(RECORDS) ?? '' }] : []),
     ...encryptionFiles(readProviders(shared.get(ENCRYPTION_PROVIDERS) ?? ''), encryptionKeys(shared)),
     ...loginsIn(shared.get(CONTAINERD_LOGINS) ?? '', cluster.registries).map(([name, login]) => ({

@@ -1,11 +1,13 @@
+import { randomBytes as newBytes } from 'node:crypto';
 import type { EncryptionSettings } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { grouped } from '../util/text.ts';
 import { currentRecord, isNotDeployed, isRollback, type Journal } from './rotation/journal.ts';
+import { readJournal } from './rotation/overlay.ts';
 import { hasReached } from './rotation/phases.ts';
-import type { PkiFile, PkiStore } from './store.ts';
+import { inMemory, type PkiFile, type PkiStore } from './store.ts';
 
 /**
  * Identifies a provider of an EncryptionConfiguration: `secretbox:3f2a91bc` (with the name of its key),
@@ -163,6 +165,17 @@ export async function ensureEncryption(
     ),
     resources: [...new Set([...providers.keys(), ...retired.flatMap(({ resources }) => resources)])],
   };
+}
+
+/** Like `ensureEncryption`, with all earlier keys too, for reading a snapshot of any age. Nothing is written. */
+export async function readableEncryption(
+  settings: readonly EncryptionSettings[],
+  onDisk: PkiStore,
+): Promise<Encryption> {
+  const store = inMemory(onDisk);
+  const hasKey = ({ provider }: ResourceEncryption) => store.read(keyFile(keyNameOf(provider) ?? ''));
+  await readAlso(store, retiredIn(store).filter(hasKey));
+  return ensureEncryption(settings, readJournal(onDisk), store, newBytes);
 }
 
 /** Encryptions that are no longer used for writing, with their resources: `secretbox:3f2a91bc secrets` */

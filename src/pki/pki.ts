@@ -1,4 +1,5 @@
 import type { Pem, SecretPem, SecretText } from '../util/secret.ts';
+import type { BucketKeys } from './bucket-keys.ts';
 import type { Certificate } from './certificate.ts';
 import type { Encryption } from './encryption.ts';
 import type { Endpoints } from './endpoints.ts';
@@ -62,6 +63,7 @@ export interface Pki {
   readonly endpoints?: Endpoints;
   /** Logins for registries by name, as `USER:PASSWORD`; undefined if the caller needs only identities. */
   readonly logins?: ReadonlyMap<string, SecretText>;
+  readonly bucket?: BucketKeys | undefined;
   /** Undefined if the caller needs only identities. */
   readonly encryption?: Encryption;
 }

@@ -1,5 +1,6 @@
-import type { Cluster, ClusterNode } from '../config/cluster.ts';
-import { BACKUP_SERVICE, BACKUP_TIMER, NODE_STATE } from './layout.ts';
+import { bucketUrl, type Cluster, type ClusterNode, s3Of } from '../config/cluster.ts';
+import type { Pki } from '../pki/pki.ts';
+import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR, BUCKET_LOGIN_FILE, NODE_STATE } from './layout.ts';
 import { emitUnit } from './systemd-unit.ts';
 import { systemdWord } from './systemd-word.ts';
 import { etcdClientURL } from './view/common.ts';
@@ -37,5 +38,29 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
   return [
     [BACKUP_SERVICE, service],
     [BACKUP_TIMER, `${timer.join('\n')}\n`],
+  ];
+}
+
+/** The files with which a control-plane node uploads its snapshots (templates/node/parts/upload.sh), with their paths. */
+export function bucketFiles(cluster: Cluster, node: ClusterNode): readonly (readonly [string, (pki: Pki) => string])[] {
+  const [s3, proxy] = [s3Of(cluster), cluster.httpProxy];
+  if (!s3 || node.role !== 'control-plane') return [];
+  const { ca } = s3;
+  const curl = {
+    'aws-sigv4': `aws:amz:${s3.region}:s3`,
+    ...(proxy && { proxy: proxy.url, noproxy: proxy.noProxy.join() }),
+  };
+  return [
+    [`${BUCKET_DIR}/url`, () => `${bucketUrl(s3)}/${s3.prefix}\n`],
+    [
+      `${BUCKET_DIR}/curlrc`,
+      () =>
+        Object.entries(curl)
+          .map(([option, value]) => `${option} = "${value}"\n`)
+          .join(''),
+    ],
+    [BUCKET_LOGIN_FILE, ({ bucket }) => `user = "${bucket?.login?.reveal() ?? ''}"\n`],
+    [`${BUCKET_DIR}/recipients.txt`, ({ bucket }) => `${bucket?.recipients.join('\n') ?? ''}\n`],
+    ...(ca ? [[`${BUCKET_DIR}/ca.crt`, () => ca] as const] : []),
   ];
 }

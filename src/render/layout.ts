@@ -43,6 +43,9 @@ export const RESOLV_CONF = '/run/kubelet-resolv.conf';
 /** The service that takes etcd snapshots, and its timer; managed by templates/node/node.sh. */
 export const BACKUP_SERVICE = '/etc/systemd/system/bootstrap-backup.service';
 export const BACKUP_TIMER = '/etc/systemd/system/bootstrap-backup.timer';
+/** The settings of spec.etcd.backup.s3. */
+export const BUCKET_DIR = '/etc/kubernetes/backup';
+export const BUCKET_LOGIN_FILE = `${BUCKET_DIR}/login`;
 
 /** Revisions, locks and the state of unfinished changes, managed by node.sh. */
 export const NODE_STATE = '/var/lib/bootstrap';

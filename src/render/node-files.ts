@@ -3,10 +3,11 @@ import type { Pki } from '../pki/pki.ts';
 import { type JsonMap, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { NodeInput, PlannedPod } from './context.ts';
-import { backupUnits } from './etcd-backup.ts';
+import { backupUnits, bucketFiles } from './etcd-backup.ts';
 import { userDeclaration } from './etcd-user.ts';
 import { authorityOf, keyPairOf, personKubeconfig, tokenOf } from './kubeconfig.ts';
 import {
+  BUCKET_LOGIN_FILE,
   ETCD_USER_FILE,
   KUBELET_CONFIG,
   KUBELET_DROP_IN,
@@ -66,6 +67,7 @@ export function configurationFiles(
     ...listFile(SYSCTLS_FILE, sysctls),
     ...listFile(MODULES_FILE, node.kernelModules),
     ...backupUnits(cluster, node).map(([path, text]) => draftFile(path, 0o644, () => text)),
+    ...bucketFiles(cluster, node).map(([path, text]) => draftFile(path, 0o600, text, path === BUCKET_LOGIN_FILE)),
     ...(user === undefined ? [] : [draftFile(ETCD_USER_FILE, 0o644, () => user)]),
     ...(unit === undefined ? [] : [draftFile(KUBELET_UNIT, unitMode, () => unit)]),
   ];

@@ -22,9 +22,10 @@ import { missingPackages, newPackages, upgradedPackages } from './apply/packages
 import { podNetwork } from './apply/pod-network.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
+import { bucketTest, planBucketTest } from './backup/tasks.ts';
 import { unreadable } from './encryption-status.ts';
 import { findUnfinishedRestore, type RestorePoint, readSnapshotFile, restore } from './etcd/restore.ts';
-import { readNote, saveSnapshot, snapshotFile, snapshotsIn, timeIn, timeInName } from './etcd/snapshot.ts';
+import { readNote, saveSnapshot, snapshotFile, snapshotsIn, takenAt, timeInName } from './etcd/snapshot.ts';
 import { preflightChecks, preflightTask } from './preflight.ts';
 
 /** The state of the etcd data, read from the machines without the API. */
@@ -132,6 +133,7 @@ function emptyClusterTasks(sha256: string): TasksFor {
   return replaceTasks(
     APPLY,
     [preflightChecks, (input) => preflightTask(input, true)],
+    [bucketTest, (input) => planBucketTest(input, true)],
     [newPackages, missingPackages],
     [generation, awaitRestore, generation],
     [controlPlaneNodes, controlPlaneTask({ createsNewEtcd: true })],
@@ -299,6 +301,6 @@ function snapshotFor({ dir }: Workspace, damage: EtcdDataState): string | undefi
   if (damage.kind !== 'all' && damage.kind !== 'unfinished') return undefined;
   const files = snapshotsIn(dir);
   if (damage.kind === 'unfinished') return files.find((file) => readNote(file)?.sha256 === damage.restore.sha256);
-  const timeOf = (file: string) => (readNote(file)?.time ?? timeIn(file)).replaceAll(':', '');
+  const timeOf = (file: string) => readNote(file)?.time ?? takenAt(file);
   return files.toSorted((a, b) => timeOf(b).localeCompare(timeOf(a)))[0];
 }

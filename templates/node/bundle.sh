@@ -56,7 +56,7 @@ no packages for $(platform): see \`bootstrap bundle create --distribution\`"
     said=$(tar -C "$bundle" -c oci-layout index.json blobs | ctr_images import - 2>&1) || fail "the images cannot be imported: $(why)"
     rm -rf -- "$bundle/blobs"
   fi
-  for image in $(ctr_images ls -q 'labels.bootstrap==pinned'); do
+  [ -z "$kept" ] || for image in $(ctr_images ls -q 'labels.bootstrap==pinned'); do
     case $nl$kept in *"$nl$image$nl"*) ;; *) try ctr_images label "$image" bootstrap= io.cri-containerd.pinned= ;; esac
   done
   for image in $kept; do try ctr_images label "$image" bootstrap=pinned io.cri-containerd.pinned=pinned; done
@@ -73,13 +73,16 @@ own_pause() {
   [ -z "$pause$other" ] || try ctr_images tag "$other" "$pause"
 }
 
-# CONTAINERD VERSION KUBELET REPOSITORY REPO_FILE; the repository's key on standard input. Runs in a container of a distribution: prints a tar with the
+# CONTAINERD VERSION KUBELET REPOSITORY REPO_FILE [PACKAGE…]; the repository's key on standard input. Runs in a container of a distribution: prints a tar with the
 # packages of containerd (the package's name and version) and of the kubelet, and all packages that they need.
 do_collect() {
-  [ $# = 5 ] || exit 64
+  [ $# -ge 5 ] || exit 64
   key=$(cat)
   # it deletes downloaded packages
   rm -f /etc/apt/apt.conf.d/docker-clean
+  dir=$bundle/packages/$(platform)
+  mkdir -p -- "$dir" || exit 1
+  (shift 5 && collect_others "$@") || exit
   if has_apt && ! has curl; then
     apt_update
     apt ca-certificates curl || fail "curl cannot be installed: $(why)"
@@ -87,8 +90,7 @@ do_collect() {
   fi
   (do_prepare_repository containerd "$2" "$1" '' "$5" </dev/null) || exit
   (printf '%s' "$key" | do_prepare_repository kubelet "$3" kubelet "$4") || exit
-  dir=$bundle/packages/$(platform)
-  mkdir -p -- "$dir" && cd "$dir" || exit 1
+  cd "$dir" || exit 1
   if has_apt; then
     mv -- /var/cache/apt/archives/*.deb .
     for file in *.deb; do
@@ -101,6 +103,17 @@ do_collect() {
     { has createrepo_c || dnf_run install createrepo_c; } && try createrepo_c . || fail "the index of the packages cannot be created: $(why)"
   fi
   tar -C "$bundle" -c packages
+}
+
+# PACKAGE…. Red Hat's own repositories have no age; `apply` reports it if a node lacks it.
+collect_others() {
+  [ $# -gt 0 ] || return 0
+  if has_apt; then
+    apt_update
+    apt --download-only "$@" && try mv -- /var/cache/apt/archives/*.deb "$dir" || fail "$* cannot be downloaded: $(why)"
+  else
+    for each; do dnf_run install --downloadonly "$each" || :; done
+  fi
 }
 
 # DIRECTORY of an unpacked bundle, then ARGUMENT… for `prepare_machine`: installs what this machine lacks, at its first boot.

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Reads and changes a node. Each call over SSH sends this file with the parts that its verb needs (src/machines/node-script.ts).
 # The complete script is stored in every revision, and installed as /var/lib/bootstrap/node.sh for the verbs that systemd starts: `recover`
-# at boot, `expire` and `backup`. Requires a POSIX shell, coreutils, tar and systemd.
+# at boot, `expire`, `backup` and `upload-backups`. Requires a POSIX shell, coreutils, tar and systemd.
 #
 # /var/lib/bootstrap:
 #   revisions/N/       meta (digest, time, user), index, files/<path>, node.sh; `unproven` until it is committed, `taken-back` if it was
@@ -22,6 +22,8 @@
 #   held-back          etcd's manifest was removed at boot because the data was missing
 #   snapshots/SHA256/  an etcd snapshot while it is verified or restored
 #   backup             scheduled snapshots: time and size of the newest, deadline for the next, error of the last run
+#   snapshots/open-ID/ the data and flags of `bootstrap etcd open`
+#   upload, uploaded   time of the newest snapshot in the bucket and error of the last upload; the URLs of the uploaded snapshots
 #   restore            the snapshot that is being restored: SHA-256, time, since when a new etcd cluster is created for it (or `no`),
 #                      whether data of an earlier snapshot is already in use, and the data directory
 # Output: lines with tab-separated fields. Exit status: 0 success, 1 failed, 64 usage, 75 locked by another process, 76 rejected.
@@ -39,6 +41,8 @@ state=$root/var/lib/bootstrap
 units=$root/etc/systemd/system
 identity=$root/var/lib/kubelet/pki/kubelet-client-current.pem
 tx=$state/transaction
+# The settings of spec.etcd.backup.s3 (src/render/etcd-backup.ts).
+BUCKET=$root/etc/kubernetes/backup
 tab='	'
 nl='
 '
@@ -215,6 +219,8 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/reset.sh"
 . "${0%/*}/parts/snapshots.sh"
 . "${0%/*}/parts/backup.sh"
+. "${0%/*}/parts/upload.sh"
+. "${0%/*}/parts/open.sh"
 . "${0%/*}/parts/restore.sh"
 
 # do_await_restore runs the verb `await-restore`.

@@ -95,6 +95,7 @@ do_look() {
     ! is_stale "$program" || stale=stale
     printf '%s\t%s\t%s\n' "$program" "$version" "$stale"
   done
+  ! { find_program age && find_program curl; } || echo can-upload
   printf 'platform\t%s\nend\n' "$(platform 2>/dev/null)"
 }
 
@@ -388,6 +389,23 @@ run \`mount -o remount,exec $(findmnt -n -o TARGET -T "$file")\`, or use a .deb 
 
 # ---- installation
 
+# `bundle` or '': installs the programs that upload etcd snapshots, if they are missing.
+do_upload_programs() {
+  [ "${1:-}" != bundle ] || from_bundle
+  missing=
+  for each in age curl; do find_program "$each" || missing="$missing $each"; done
+  [ -n "$missing" ] || return 0
+  trap '' HUP PIPE INT TERM
+  if has_apt; then
+    finish_dpkg
+    apt_update
+    case $missing in *curl) missing="$missing ca-certificates" ;; esac
+    apt $missing
+  else
+    dnf_run install $missing
+  fi || refuse "${missing# } cannot be installed: $(why)"
+}
+
 # PROGRAM [ARGUMENT…]: installs what was prepared. If it does not run stably, the previous version is restored. For a first
 # installation, the machine is prepared with these arguments.
 do_install() {
@@ -537,6 +555,7 @@ main() {
     prepare-repository) do_prepare_repository "$@" ;;
     prepare-file) do_prepare_file "$@" ;;
     install) do_install "$@" ;;
+    upload-programs) do_upload_programs "$@" ;;
     back) do_back "$@" ;;
     ready) prepare_machine "$@" || exit 1 ;;
     *) exit 64 ;;

@@ -95,6 +95,12 @@ name_servers() {
   printf '%s\n' "$servers" | grep -qvE '[[:space:]](127\.|::1)' || say loopback-dns
 }
 
+# For spec.etcd.backup.s3.
+of_upload_programs() {
+  ! find_program age || say age
+  ! find_program curl || say curl "$("$tool" --version | { read -r _ version _ && printf '%s' "$version"; })"
+}
+
 of_kubelet() {
   unit kubelet
   version=
@@ -239,6 +245,7 @@ look() { # SOCKET NAME PORTS PEERS DATA
   of_kubelet &
   firewalls &
   [ -z "$name" ] || ! has getent || ! has timeout || timeout 10 getent ahosts "$name" >/dev/null || say unknown-name "$name" &
+  of_upload_programs &
   of_hardware
   of_kernel
   flex_volumes

@@ -139,6 +139,10 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     apiServer: (what) => act(node, `apiserver ${what}`, undefined),
     moveManifests: () => act(node, 'manifests', undefined),
     endRestore: () => act(node, 'end-restore', undefined),
+    backups: async () => [],
+    upload: () => act(node, 'upload', undefined),
+    open: () => act(node, 'open', undefined),
+    opened: () => act(node, 'opened', undefined),
   });
   const controlPlane = names.map(
     (name): ManagedNode => ({

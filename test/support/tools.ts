@@ -51,6 +51,7 @@ export const TOOLS = {
   tcsh: { install: 'tcsh', tests: 'nodes with tcsh as the login shell' },
   tofu: { install: 'opentofu', from: 'conda-forge', tests: 'outputs of OpenTofu' },
   unshare: { install: 'util-linux', tests: 'simulated machines in namespaces' },
+  weed: { install: 'seaweedfs', from: 'conda-forge', tests: 'backups in a real S3 server' },
   xorriso: { install: 'xorriso', tests: 'NoCloud images created by xorriso' },
   zsh: { install: 'zsh', tests: 'completion in zsh' },
 } as const satisfies Readonly<Record<string, Need>>;

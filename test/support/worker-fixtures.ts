@@ -227,6 +227,10 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       apiServer: () => act('apiserver', () => undefined),
       moveManifests: () => act('manifests', () => undefined),
       endRestore: () => act('end-restore', () => undefined),
+      backups: async () => [],
+      upload: () => act('upload', () => undefined),
+      open: () => act('open', () => undefined),
+      opened: () => act('opened', () => undefined),
     },
   };
   return { calls, host, node };

@@ -1,32 +1,27 @@
 import { existsSync } from 'node:fs';
 import { withSpec } from '../../config/edit-lists.ts';
 import { FORMATS } from '../../config/formats.ts';
-import { textOf } from '../../config/read-file.ts';
 import { isImageReference } from '../../kubernetes/image-references.ts';
 import { fullImageName, imagesIn } from '../../kubernetes/manifest.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
 import { withApi } from '../../operation/connections.ts';
-import { writeGitignore } from '../../operation/gitignore.ts';
 import { allAddons } from '../../operation/load-addons.ts';
 import { loadChecked } from '../../operation/load-cluster.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
 import { loginFile } from '../../pki/logins.ts';
-import { openPlainStore, SEALED } from '../../pki/store.ts';
 import { usedImages } from '../../render/images.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { SecretText } from '../../util/secret.ts';
 import { count, grouped, listed } from '../../util/text.ts';
-import { readCurrent } from '../../workflows/change-cluster-file.ts';
 import { copyImages, planMirror } from '../../workflows/offline/mirror-images.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { processIo, readStdin } from '../io.ts';
+import { processIo } from '../io.ts';
+import { storeLogin } from '../login.ts';
 import { reportFaults } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { openRendered, withRun } from '../run.ts';
-import { promptSecret, unlock, unlockAddons } from '../unlock.ts';
-import { withLock, workspace } from '../workspace.ts';
+import { unlockAddons } from '../unlock.ts';
+import { workspace } from '../workspace.ts';
 
 /** `images list`: prints one image per line, for scripts that copy them. */
 export async function listImages(options: CommonOptions): Promise<number> {
@@ -105,27 +100,10 @@ export function mirrorImages(options: CommonOptions, registry = ''): Promise<num
   });
 }
 
-/** `images login`: stores a login in `pki/`, encrypted if the keys are. The cluster file must exist, but need not be valid yet. */
-export async function login(options: CommonOptions & { readonly username: string }, name = ''): Promise<number> {
-  const [io, space] = [processIo(options), workspace(options)];
+/** `images login`: stores a login for registries. */
+export function login(options: CommonOptions & { readonly username: string }, name = ''): Promise<number> {
   const invalid = FORMATS['login-name']?.(name) ?? FORMATS['login-user']?.(options.username);
   if (invalid) throw new BootstrapError('usage', invalid);
-  readCurrent(space);
-  await unlock(io, space);
-  const password = io.interactive
-    ? (await promptSecret(`Password of ${options.username}`, 'password')).reveal()
-    : textOf(await readStdin(), 'stdin').replace(/\n$/, '');
-  const store = openPlainStore(space.dir);
-  const content = new SecretText(`${options.username}:${password}\n`);
-  if (!password.trim()) throw new BootstrapError('usage', 'the password is empty');
-  await withLock(space.dir, 'bootstrap images login', io, async () => {
-    await writeGitignore(space.dir);
-    await store.write([{ path: loginFile(name), content }]);
-  });
-  const file = space.show(store.shown(loginFile(name))) + (isEncrypted(store.directory) ? SEALED : '');
-  io.result(
-    { name, file },
-    () => `wrote ${file}\nnext: name it in spec.registries (credentials), then bootstrap apply`,
-  );
-  return 0;
+  const entry = { file: loginFile(name), name, user: options.username, secret: 'password' };
+  return storeLogin(options, 'images login', entry, 'name it in spec.registries (credentials)');
 }

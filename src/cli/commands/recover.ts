@@ -1,28 +1,68 @@
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { makeDirectory } from '../../util/atomic-file.ts';
 import { listed } from '../../util/text.ts';
+import { applyCluster } from '../../workflows/apply/apply.ts';
+import { downloadSnapshot, isS3Url } from '../../workflows/backup/bucket.ts';
+import { downloadDirectory } from '../../workflows/backup/directory.ts';
+import { checkChange } from '../../workflows/change-cluster-file.ts';
+import { moveNodes } from '../../workflows/nodes/change-nodes.ts';
 import { type EtcdDataState, recover as recoverNow } from '../../workflows/recover.ts';
+import { processIo } from '../io.ts';
+import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
 import { type ApplyOptions, confirm, consentFor } from '../rollout/rollout-request.ts';
-import { openCluster } from '../workspace.ts';
+import { withRun } from '../run.ts';
+import { unlockCopies } from '../unlock.ts';
+import { openCluster, withLock, workspace } from '../workspace.ts';
 import { applyOpened } from './apply.ts';
 import { restoreSummary } from './etcd/restore.ts';
 
+interface RecoverOptions extends ApplyOptions, SshOptions {
+  readonly from?: string;
+  /** `NAME=ADDRESS`. */
+  readonly address?: readonly string[];
+}
+
 /** `recover`: repairs a cluster that has lost its etcd quorum or data, without using its API. */
-export async function recover(options: ApplyOptions & { readonly from?: string }): Promise<number> {
+export async function recover(options: RecoverOptions): Promise<number> {
+  const { from, address = [] } = options;
+  const [io, space] = [processIo(options), workspace(options)];
+  const url = isS3Url(from) ? from : undefined;
+  checkSshOptions(options);
+  if (url && !existsSync(space.clusterFile)) {
+    await makeDirectory(space.dir, 0o755);
+    // selects the user's identities
+    await unlockCopies(io, space, []);
+    await withRun(io, { command: 'bootstrap recover', locked: space }, (run) => downloadDirectory(run, space, url));
+  }
+  if (address.length) {
+    const change = await checkChange(space, options, (input) => moveNodes(input, address));
+    await withLock(space.dir, 'bootstrap recover', io, change.write);
+    io.note(`${change.current.shown}: ${change.said}`);
+  }
   const opened = await openCluster(options);
-  const { io, space, cluster } = opened;
+  await awaitNewMachines(opened, options);
+  const { cluster, loaded } = opened;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
-  return applyOpened(opened, options, (run, request) =>
-    recoverNow(run, {
+  return applyOpened(opened, options, async (run, request) => {
+    const rendered = () => renderClusterDirectory(space, loaded, { dryRun: true });
+    const applied = await recoverNow(run, {
       ...request,
-      from: options.from === undefined ? undefined : resolve(options.from),
+      from: url
+        ? await downloadSnapshot(run, { space, loaded, rendered: await rendered() }, url)
+        : from && resolve(from),
       tell: (damage, snapshot) => io.note(damageText(damage, snapshot && space.show(snapshot))),
       confirmLoss: async (loss) => {
         io.note(restoreSummary(loss, nodes));
         await confirm(io, 'Continue?', consent);
       },
-    }),
-  );
+    });
+    // the objects in the snapshot can name other addresses and CAs
+    if (url || address.length) await applyCluster(run, request);
+    return applied;
+  });
 }
 
 const othersText = (members: readonly string[]) =>

@@ -97,7 +97,10 @@ function nodeData(status: NodeStatus): Data {
     strays: status.strays,
     clock: clock && { skewMilliseconds: clock.milliseconds, uncertaintyMilliseconds: clock.uncertainty },
     disk: disk && { freeBytes: disk.freeBytes, writable: disk.writable },
-    backup: backup && pick(backup, 'at', 'bytes', 'late', 'problem'),
+    backup: backup && {
+      ...pick(backup, 'at', 'bytes', 'late', 'problem'),
+      ...(backup.upload && { upload: { ...backup.upload } }),
+    },
     needsReboot: status.needsReboot,
     lock: lock && pick(lock, 'who', 'since', 'secondsLeft'),
   };

@@ -33,6 +33,7 @@ interface UpgradeOptions extends ChangeOptions {
   readonly check?: boolean;
   readonly finish?: boolean;
   readonly undo?: boolean;
+  readonly rehearse?: boolean;
 }
 
 /** `upgrade`: upgrades Kubernetes one minor version at a time; can be undone until `--finish`. */
@@ -50,6 +51,7 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
     // newer kubelets work with the older API server, and updating them could delay the rollback
     return changeFile({ ...change, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
   }
+  if (options.rehearse) return rehearse(options);
   if (to === undefined) return whatThereIs(options);
   const { io, space, cluster } = await openCluster(options);
   const way = wayTo(cluster, to);
@@ -91,6 +93,33 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
       `\`bootstrap upgrade --undo\` returns to ${now.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
     );
   return worst;
+}
+
+async function rehearse(options: UpgradeOptions): Promise<number> {
+  if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
+  const { io, space, cluster } = await openCluster(options);
+  const [to = '', later] = wayTo(cluster, options.to);
+  // without the emulation of the current version, as after `--finish`
+  const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
+  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
+  const { rehearseUpgrade } = await import('../../workflows/rehearse.ts');
+  const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
+    rehearseUpgrade(run, { space, loaded, rendered }),
+  );
+  const passed = found.checks.every(({ problems }) => !problems.length);
+  const notShown = [...found.notShown, ...(later ? [`the steps after ${to}`] : [])];
+  io.result({ kubernetesVersion: to, passed, ...found, notShown }, () =>
+    [
+      `Kubernetes ${to} on a new snapshot, on ${found.node}:`,
+      ...found.checks.flatMap(({ text, problems }) => [
+        `${problems.length ? io.color.red('✗') : io.color.green('✓')} ${text}`,
+        ...problems.map((problem) => `    ${problem}`),
+      ]),
+      'Not tested:',
+      ...notShown.map((text) => `  ${text}`),
+    ].join('\n'),
+  );
+  return passed ? 0 : 2;
 }
 
 async function isResumed(options: UpgradeOptions, command: string): Promise<boolean> {

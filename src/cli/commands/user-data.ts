@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { retryFor } from '../../clients/api-retry.ts';
-import { allNodes } from '../../config/cluster.ts';
+import { allNodes, s3Of } from '../../config/cluster.ts';
 import { findApi } from '../../health/find-api.ts';
 import { beginApiChange } from '../../operation/change.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -100,6 +100,8 @@ export async function userData(given: UserDataOptions): Promise<number> {
   if (isPiped) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(written, settings, holds.token), () => userDataText(written, settings));
   for (const line of adviceText(written, settings, holds, io.columns)) io.note(line);
+  if (holds.controlPlane && s3Of(cluster))
+    io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
   return 0;
 }
 

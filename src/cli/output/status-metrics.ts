@@ -57,6 +57,13 @@ export function metricsText({ cluster, nodes, etcd, certificates, problems }: St
       ),
     ],
     [
+      'backup_uploaded_timestamp_seconds',
+      'When the newest snapshot of a node in the bucket was taken, in seconds since 1970; 0 if there is none.',
+      nodes.flatMap(({ node: on, backup }) =>
+        backup?.upload ? [node(on, wholeSeconds(Date.parse(backup.upload.at ?? '') || 0))] : [],
+      ),
+    ],
+    [
       'certificate_not_after_seconds',
       'When a certificate on the nodes expires, in seconds since 1970.',
       // a bundle can contain several CAs

@@ -3,7 +3,7 @@ import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { skewInWords } from '../../health/status/problems.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/status/status.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
-import { bytesInWords, count, grouped, listed, oneLine } from '../../util/text.ts';
+import { bytesInWords, count, grouped, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { machinesIn, table, withClusterFlags, wrap } from './format.ts';
@@ -114,7 +114,10 @@ function backupLines(nodes: readonly NodeStatus[]): readonly string[] {
   const told = nodes.flatMap(({ node, backup }) =>
     backup ? [`${node} ${backup.at === undefined ? 'none yet' : `${backup.at} (${bytesInWords(backup.bytes)})`}`] : [],
   );
-  return told.length ? [listed(told, 7)] : [];
+  const uploads = nodes.flatMap(({ backup }) => (backup?.upload ? (backup.upload.at ?? '') : []));
+  const newest = uploads.toSorted().at(-1);
+  const age = newest ? `${newest}, ${timeInWords(Date.now() - Date.parse(newest))} ago` : 'none yet';
+  return told.length ? [listed(told, 7) + (uploads.length ? `; newest in the bucket: ${age}` : '')] : [];
 }
 
 /** The first certificate to expire, and others that need attention; with `every` all of them. */

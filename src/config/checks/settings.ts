@@ -147,7 +147,9 @@ function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bind
 }
 
 function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
-  const external = at(spec, ['etcd', 'external']);
+  const [external, recipients] = [at(spec, ['etcd', 'external']), at(spec, ['etcd', 'backup', 'recipients'])];
+  if (recipients && !at(spec, ['etcd', 'backup', 's3']))
+    yield errorAt(recipients, 'has no effect: only uploaded snapshots are encrypted', 'add spec.etcd.backup.s3');
   if (!external) return;
   const [own, backup] = [at(spec, ['etcd', 'local']), at(spec, ['etcd', 'backup'])];
   if (own) yield errorAt(own, 'conflicts with spec.etcd.external', 'etcd is either local or external: remove one');

@@ -1,4 +1,4 @@
-import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode, s3Of } from '../../config/cluster.ts';
 import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
 import { FLEX_VOLUME } from '../../kubernetes/facts.ts';
 import { registryOf } from '../../kubernetes/manifest.ts';
@@ -67,7 +67,14 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
       const error: Report = (...finding) => say('error', ...finding);
       const warn: Report = (...finding) => say('warning', ...finding);
       const context = { ...machine, opening, say, error, warn };
-      for (const check of [checkPrograms, checkKernel, checkConflictsAndNetwork, checkFirewalls, checkHardware])
+      for (const check of [
+        checkPrograms,
+        checkUploadPrograms,
+        checkKernel,
+        checkConflictsAndNetwork,
+        checkFirewalls,
+        checkHardware,
+      ])
         check(context);
       return own;
     }),
@@ -191,6 +198,23 @@ function checkPrograms(context: CheckContext): void {
       skew === 'too old' ? 'error' : 'warning',
       `its kubelet ${version} is ${skew} for Kubernetes ${cluster.version.text}`,
       `install ${cluster.version.text.slice(1)}`,
+    );
+}
+
+/** Older versions do not sign the checksum of an upload (curl#9804). */
+const MIN_CURL = '7.87';
+
+function checkUploadPrograms({ cluster, node, has, value, error }: CheckContext): void {
+  if (!s3Of(cluster) || node.role !== 'control-plane') return;
+  for (const program of cluster.packages ? [] : ['age', 'curl'].filter((each) => !has(each)))
+    error(
+      `${program} not found, which spec.etcd.backup.s3 needs`,
+      'install it, or set spec.packages to let bootstrap install it',
+    );
+  if (has('curl') && value('curl').localeCompare(MIN_CURL, 'en', { numeric: true }) < 0)
+    error(
+      `its curl ${value('curl')} cannot upload to S3`,
+      `install curl ${MIN_CURL} or later, for example in /usr/local/bin`,
     );
 }
 

@@ -55,6 +55,7 @@ function findProblems(status: NodeStatus, observed: NodeState, condition: Cluste
     ...fileProblems(status, condition),
     ...machineProblems(status, observed),
     ...backupProblems(status),
+    ...uploadProblems(status),
     ...restoreProblems(status, observed),
   ];
 }
@@ -162,6 +163,15 @@ function machineProblems({ node, disk, components }: NodeStatus, { contact, runt
     );
   }
   return problems;
+}
+
+function uploadProblems({ node, backup }: NodeStatus): readonly Problem[] {
+  if (!backup?.upload?.problem) return [];
+  const { at, problem: why } = backup.upload;
+  const newest =
+    at === undefined ? 'the bucket has no snapshot of it' : `its newest snapshot in the bucket is from ${at}`;
+  const hint = `it is repeated every five minutes, or now by \`systemctl restart bootstrap-upload\` on ${node}`;
+  return [problem('warning', 'backup-upload', `its last upload failed, and ${newest}: ${why}`, hint)];
 }
 
 function backupProblems({ node, backup }: NodeStatus): readonly Problem[] {

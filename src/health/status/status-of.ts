@@ -155,6 +155,12 @@ function nodeStatus(
       bytes: facts.backup.bytes,
       late: facts.backup.due !== undefined && facts.clock > facts.backup.due,
       problem: oneLine(facts.backup.problem),
+      ...(facts.upload && {
+        upload: {
+          at: facts.upload.taken === undefined ? undefined : isoSeconds(facts.upload.taken),
+          problem: oneLine(facts.upload.problem, 400),
+        },
+      }),
     },
   };
 }

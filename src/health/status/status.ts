@@ -87,6 +87,8 @@ interface BackupStatus {
   readonly late: boolean;
   /** Why the last run failed; '' if it succeeded. */
   readonly problem: string;
+  /** Only with a bucket: the time of the newest snapshot there, and why the last upload failed. */
+  readonly upload?: Pick<BackupStatus, 'at' | 'problem'>;
 }
 
 export interface RevisionStatus {
@@ -169,6 +171,7 @@ export type ProblemCode =
   | 'clock'
   | 'disk'
   | 'backup'
+  | 'backup-upload'
   | 'drift'
   | 'stray'
   | 'unfinished'

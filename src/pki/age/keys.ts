@@ -49,11 +49,11 @@ export interface Sealed {
   readonly before: readonly string[];
 }
 
-/** Secret files under `pki/`: keys, the tokens of nodes, and logins for registries. Other files are never encrypted. */
+/** Secret files under `pki/`: keys, the tokens of nodes, and logins. Other files are never encrypted. */
 const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
 
 /** Relative to `pki/`: an identity that is encrypted with a passphrase, for users without their own identity. */
-const OWN_IDENTITY = `identity${SEALED}`;
+export const OWN_IDENTITY = `identity${SEALED}`;
 
 const HEAD = '# Recipients who can decrypt these keys, one per line. After a change, run: bootstrap pki rekey\n';
 

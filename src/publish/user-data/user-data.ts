@@ -1,8 +1,9 @@
+import { dirname } from 'node:path/posix';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
-import { BACKUP_SERVICE, BACKUP_TIMER } from '../../render/layout.ts';
+import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR } from '../../render/layout.ts';
 import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -76,7 +77,8 @@ export async function userDataOf(
   const wanted = ADDITIONS.filter((each) => applies[each]);
   for (let dropped = 0; ; dropped++) {
     const has = (addition: Addition) => wanted.includes(addition, dropped);
-    const files = whole.files.filter((file) => has('backup') || !isBackup(file));
+    // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
+    const files = whole.files.filter((file) => (has('backup') || !isBackup(file)) && dirname(file.path) !== BUCKET_DIR);
     const additional = { backup: has('backup') ? generations : undefined, blocked: has('metadata') ? metadata : [] };
     const machine = {
       ...machineOf(cluster, node, makeNodeFiles(whole.node, whole.directories, files), settings.isGroup),

@@ -4,7 +4,7 @@ import type { ApiGroup, ApiResourceList } from '../../kubernetes/objects.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import type { ApiResource, ClusterObject } from '../../render/cluster/object.ts';
 import { getOrCreate } from '../../util/cache.ts';
-import { pause } from '../../util/concurrency.ts';
+import { mapConcurrent, pause } from '../../util/concurrency.ts';
 import type { JsonMap } from '../../util/json.ts';
 
 type Find = (of: Pick<AddonObject, 'apiVersion' | 'kind'>) => Promise<ApiResource | undefined>;
@@ -35,6 +35,19 @@ export async function collectionOf(api: ObjectApi, resource: string): Promise<st
     if (resources.some((each) => each.name === name)) return `${path}/${name}`;
   }
   return undefined;
+}
+
+/** The paths of all resources that can be listed, by their names in `kubectl api-resources`. Unavailable API groups are left out. */
+export async function listableResources(api: ObjectApi): Promise<ReadonlyMap<string, string>> {
+  const { groups = [] } = (await readDocument<{ readonly groups?: readonly ApiGroup[] }>(api, '/apis')) ?? {};
+  const versions = groups.flatMap(({ versions = [] }) => versions.map((each) => `/apis/${each.groupVersion}`));
+  const found = await mapConcurrent(['/api/v1', ...versions], async (path) => {
+    const [, suffix] = /^\/apis\/([^/]+)/.exec(path) ?? [];
+    const resources = (await resourcesAt(api, path).catch(() => [])).filter(({ verbs }) => verbs?.includes('list'));
+    return resources.map(({ name }) => [[name, suffix].filter(Boolean).join('.'), `${path}/${name}`] as const);
+  });
+  // the preferred version of a group comes first
+  return new Map(found.flat().toReversed());
 }
 
 /** Looks up the API resource of a kind. Each group version is requested once. */

@@ -12,6 +12,7 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { bucketTest, uploadedDirectory } from '../backup/tasks.ts';
 import { preflightChecks } from '../preflight.ts';
 import { addons, cilium } from './addons.ts';
 import { apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects, kubeVipServices } from './api-objects.ts';
@@ -37,6 +38,7 @@ const API_OBJECTS = [kubeVipObjects, newEndpoint, apiObjects, formerKubeVip, sha
 export const APPLY: TasksFor = (cluster) => [
   wholeFirstBoot,
   preflightChecks,
+  bucketTest,
   newPackages,
   images,
   generation,
@@ -51,6 +53,7 @@ export const APPLY: TasksFor = (cluster) => [
   oldRevisions,
   publishedPods,
   storedDirectory,
+  uploadedDirectory,
   // late: a problem with them must not prevent the tasks above
   addons,
   approveKubelets,

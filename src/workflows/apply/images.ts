@@ -1,3 +1,4 @@
+import type { Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { findingLines, unavailableImages } from '../../health/preflight/checks.ts';
 import { familyOf } from '../../kubernetes/addresses.ts';
@@ -72,6 +73,18 @@ async function planImages(
       await pullImages(lacking, run.warn);
     },
   };
+}
+
+/** Gets images onto a node, from the bundle or their registries. @throws BootstrapError `refused` if one is unavailable */
+export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode, images: readonly string[]) {
+  const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
+  const { criSocket } = node.node.kubelet;
+  const look = await node.agent.images(images.map(fullImageName), criSocket);
+  const copied = look.missing.filter((image) => bundle?.has(image, look.architecture));
+  await copyImages(run, bundle, { node, look, copied }, () => []);
+  const { missing, problem } = await node.agent.pull(images, criSocket);
+  const [first] = [...missing].map(([image, why]) => `${node.name}: ${image} is missing and cannot be pulled: ${why}`);
+  if (first ?? problem) throw new BootstrapError('refused', first ?? silentRuntime(node, problem ?? ''));
 }
 
 /** Copies images to a node and imports them. */

@@ -1,5 +1,5 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { dirname, join, normalize, sep } from 'node:path';
+import { dirname, join, normalize, relative, sep } from 'node:path';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
@@ -22,7 +22,7 @@ import { always, type Task } from './task.ts';
 const OBJECT = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
 const PATH: ApiPath<ConfigMap> = objectPath(OBJECT);
 const KEY = 'directory.tar.gz';
-const CLUSTER_FILE = 'cluster.yaml';
+export const CLUSTER_FILE = 'cluster.yaml';
 
 /** Maximum size of a Secret (pkg/apis/core: MaxSecretSize). */
 const MOST_BYTES = 1024 * 1024;
@@ -31,7 +31,7 @@ const MOST_BYTES = 1024 * 1024;
 export const storedDirectory: Task = ({ space, loaded: { cluster }, connections }) => {
   if (!cluster.controlPlaneNodes.length) return undefined;
   const run = async () => {
-    const files = ownFiles(space, cluster);
+    const files = ownFiles(space, cluster, MOST_BYTES);
     const all = gzipSync(await packFiles(files));
     const packed = all.length < MOST_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));
     const { apiVersion, kind, ...metadata } = OBJECT;
@@ -46,23 +46,33 @@ export const storedDirectory: Task = ({ space, loaded: { cluster }, connections 
 };
 
 /** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */
-function ownFiles({ dir, clusterFile }: Workspace, { spec }: Cluster): readonly TarFile[] {
-  const below = ['profiles', 'templates', 'addons', 'charts'].flatMap((name) => {
-    const folder = join(dir, name);
-    if (!existsSync(folder)) return [];
-    const entries = readdirSync(folder, { recursive: true, withFileTypes: true });
-    const paths = entries.filter((entry) => entry.isFile()).map((entry) => join(entry.parentPath, entry.name));
-    // charts can be downloaded again, and decrypted copies are temporary
-    return paths.filter((path) => !paths.includes(`${path}.sha256`) && !paths.includes(`${path}.age`));
-  });
+export function ownFiles({ dir, clusterFile }: Workspace, { spec }: Cluster, maxBytes: number): readonly TarFile[] {
+  // charts can be downloaded again
+  const below = pathsBelow(dir, ['profiles', 'templates', 'addons', 'charts']).filter(
+    (path) => !existsSync(`${path}.sha256`),
+  );
   const named = [...referencesIn(toJson(spec))].map((name) => join(dirname(clusterFile), name));
   const files = [...new Set([...below, ...named])].sort().flatMap((path): readonly TarFile[] => {
     const name = pathBelow(dir, path);
     const isStored = name !== undefined && isOwn(name) && statSync(path, { throwIfNoEntry: false })?.isFile();
-    return isStored && statSync(path).size < MOST_BYTES ? [{ path: name, content: readFileSync(path) }] : [];
+    return isStored && statSync(path).size < maxBytes ? [{ path: name, content: readFileSync(path) }] : [];
   });
   return [{ path: CLUSTER_FILE, content: readFileSync(clusterFile) }, ...files];
 }
+
+/** Without decrypted copies, which are temporary. */
+function pathsBelow(dir: string, folders: readonly string[]): readonly string[] {
+  const existing = folders.map((name) => join(dir, name)).filter((folder) => existsSync(folder));
+  const entries = existing.flatMap((folder) => readdirSync(folder, { recursive: true, withFileTypes: true }));
+  const paths = entries.filter((entry) => !entry.isDirectory()).map((entry) => join(entry.parentPath, entry.name));
+  return paths.filter((path) => !existsSync(`${path}.age`) && statSync(path, { throwIfNoEntry: false })?.isFile());
+}
+
+/** All files in these folders. Links to files elsewhere are followed only in `pki/`, whose keys may be on another disk. */
+export const filesBelow = (dir: string, folders: readonly string[]): readonly TarFile[] =>
+  pathsBelow(dir, folders)
+    .filter((path) => pathBelow(dir, path) ?? /^pki\/.*\.(?:key|crt|pub|age)$/.test(relative(dir, path)))
+    .map((path) => ({ path: relative(dir, path), content: readFileSync(path) }));
 
 /** The values of all fields that can be relative paths. */
 function* referencesIn(value: Json): Generator<string> {
@@ -75,7 +85,7 @@ function* referencesIn(value: Json): Generator<string> {
   }
 }
 
-const isOwn = (path: string): boolean =>
+export const isOwn = (path: string): boolean =>
   !/^[./]/.test(normalize(path)) && !GENERATED_DIRS.includes(path.split(sep)[0] ?? '') && path !== CLUSTER_FILE;
 
 /**

@@ -22,7 +22,7 @@ import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
-import { readNote, type SnapshotNote, sentTo, snapshotsIn, timeInName, trySnapshot } from './snapshot.ts';
+import { readNote, type SnapshotNote, sentTo, snapshotsIn, takenAt, timeInName, trySnapshot } from './snapshot.ts';
 
 export interface RestoreRequest extends RenderedCluster {
   readonly file: string;
@@ -161,7 +161,7 @@ async function prepare(
   const store = openPkiStore(space.dir);
   await rejectUnread(store, 'the snapshot', unreadBy(unread, present), present);
   const { revision, keys } = tried;
-  await confirm({ time: note?.time, revision, keys, living });
+  await confirm({ time: note?.time ?? (takenAt(file) || undefined), revision, keys, living });
   // kube-apiservers have its key now, but would lose it with the next `apply`
   const leaving = await keepReading(store, unread, present);
   if (leaving.length)

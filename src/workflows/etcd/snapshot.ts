@@ -184,7 +184,7 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
 }
 
 /** The cluster directory is usually a git repository, and snapshots contain secrets. */
-async function makeFolderOf(file: string, dir: string): Promise<void> {
+export async function makeFolderOf(file: string, dir: string): Promise<void> {
   await makeDirectory(dirname(file), 0o700);
   const own = join(dir, FOLDER);
   if (file.startsWith(`${own}/`)) await keepFolderOutOfGit(own);
@@ -245,11 +245,12 @@ export const sentTo =
   (bytes: number): void =>
     run.waiting(`copying it to ${node}: ${bytesInWords(bytes)} of ${bytesInWords(size)}`);
 
-/** The time in the name of a snapshot: `2026-12-21T000412Z`; '' if there is none. */
-export const timeIn = (name: string): string => /-(\d{4}-\d\d-\d\dT\d{6}Z)\.db(\.age)?$/.exec(name)?.[1] ?? '';
+/** The time in the name of a snapshot or another backup, in ISO 8601; '' if there is none. */
+export const takenAt = (name: string): string =>
+  /-(\d{4}-\d\d-\d\dT\d{6}Z)\.(?:db|tar\.gz)(?:\.age)?$/.exec(name)?.[1]?.replace(/T(..)(..)/, 'T$1:$2:') ?? '';
 
 async function removeOld(folder: string): Promise<void> {
-  const all = readdirSync(folder).filter(timeIn);
-  const old = all.toSorted((a, b) => timeIn(b).localeCompare(timeIn(a))).slice(KEPT);
+  const all = readdirSync(folder).filter(takenAt);
+  const old = all.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT);
   await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, basename(name)))]));
 }

@@ -70,7 +70,7 @@ export const restOfRemoval = ({ name, addresses }: ClusterNode, willReset: boole
 
 /** Moves a node to another machine, or to the same one after it was reinstalled. */
 export function replaceNode(
-  { cluster, current }: ChangeInput,
+  { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
   name: string,
   addresses: readonly string[] | undefined,
   providerID?: string,
@@ -97,6 +97,23 @@ export function replaceNode(
       undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}${oldId}`,
     }),
   };
+}
+
+/** Gives several nodes the addresses of new machines. @param moves `NAME=ADDRESS` */
+export function moveNodes({ cluster, current }: ChangeInput, moves: readonly string[]): Change {
+  let { text } = current;
+  const said = moves.map((move) => {
+    const [, name, addresses = ''] = /^([^=]+)=(.+)$/.exec(move) ?? [];
+    if (name === undefined) throw new BootstrapError('usage', `--address ${move}: write it like cp1=10.0.0.21`);
+    if (nodeNamed(cluster, name).providerID)
+      throw new BootstrapError('usage', `${name} has a provider ID, which belongs to its old machine`, {
+        hint: `change its addresses and providerID in ${current.shown}, and leave --address out`,
+      });
+    const change = replaceNode({ cluster, current: { ...current, text } }, name, addresses.split(','));
+    text = change.text;
+    return change.said;
+  });
+  return { text, said: said.join('; '), data: {}, nodes: undefined };
 }
 
 /** The index of a node in the cluster file. */

@@ -12,6 +12,7 @@ import {
 import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import type { Cluster } from '../../config/cluster.ts';
+import { s3Of } from '../../config/cluster.ts';
 import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { runProgram } from '../../machines/run-program.ts';
@@ -131,7 +132,7 @@ function isAlwaysPulled(container: Json): boolean {
 async function addPackages(
   run: Run,
   dir: string,
-  { packages, version }: Pick<Cluster, 'packages' | 'version'>,
+  { packages, version, etcd }: Pick<Cluster, 'packages' | 'version' | 'etcd'>,
   from: { readonly distribution: string; readonly architecture: string; readonly packageDir: string },
 ): Promise<void> {
   const kubelet = packages?.kubelet.kind === 'repository' ? packages.kubelet : UPSTREAM;
@@ -139,13 +140,14 @@ async function addPackages(
   const repository = `${kubelet.url || UPSTREAM.url}/v1.${version.minor}`;
   const repoFile = (packages?.containerd.kind === 'repository' && packages.containerd.dnfRepository) || '';
   const args = ['collect', containerd, packages?.containerdVersion ?? '', version.text.slice(1), repository, repoFile];
+  const others = s3Of({ etcd }) ? ['age', 'curl', 'ca-certificates'] : [];
   const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
   const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
   // a shell, because the packages can be larger than a buffer
   const line =
     'out=$1; shift; for e in podman docker; do ! command -v $e >/dev/null || exec $e "$@" >"$out"; done; exit 127';
   const file = join(dir, 'packages.tar');
-  const command = ['sh', '-c', line, 'sh', file, ...container, 'sh', '-c', script, 'packages.sh', ...args];
+  const command = ['sh', '-c', line, 'sh', file, ...container, 'sh', '-c', script, 'packages.sh', ...args, ...others];
   const { status, stderr } = await runProgram(command, { input: Buffer.from(kubelet.key), signal: run.signal });
   if (status === 127 && !stderr.length)
     throw new BootstrapError('failed', 'neither podman nor docker is installed, which provide the package managers', {

@@ -14,6 +14,7 @@ import { serverCertificate } from '../apply/published-pods.ts';
 import { runTasks } from '../apply/run-tasks.ts';
 import { storedDirectory } from '../apply/stored-directory.ts';
 import type { Task, TaskList } from '../apply/task.ts';
+import { uploadedDirectory } from '../backup/tasks.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 
@@ -43,6 +44,8 @@ const runningControlPlane: Task = () => ({
 const PHASE: TaskList = [
   runningControlPlane,
   podImages,
+  // before the nodes take snapshots that need the new keys
+  uploadedDirectory,
   generation,
   snapshot,
   controlPlaneFiles,

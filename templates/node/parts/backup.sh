@@ -95,20 +95,23 @@ end_backup() {
   problem=
   [ "$status" = 0 ] || problem=$(one_line "${failure:-it was interrupted}")
   write_backup
-  metrics=$state/.backup.prom
-  write "$metrics" "# HELP etcd_backup_success Whether the last run succeeded.
-# TYPE etcd_backup_success gauge
-etcd_backup_success $((!status))
-# HELP etcd_backup_timestamp_seconds When the newest snapshot was taken, 0 = never.
-# TYPE etcd_backup_timestamp_seconds gauge
-etcd_backup_timestamp_seconds $taken
-# HELP etcd_backup_size_bytes Size of the newest snapshot.
-# TYPE etcd_backup_size_bytes gauge
-etcd_backup_size_bytes $size
-" && chmod 644 -- "$metrics"
-  for place in $METRICS; do
-    # other users may write there, so no file in it is opened
-    [ ! -d "$root$place" ] || { mv -fT -- "$metrics" "$root$place/etcd_backup.prom" && break; }
+  write_metrics
+  [ ! -f "$BUCKET/url" ] || [ -z "${own:-}" ] || start_upload
+}
+
+# A service of its own repeats a failed upload without taking new snapshots. Statuses 2 and 127: this script has been deleted.
+start_upload() {
+  set -- /bin/sh "$0" upload-backups "$(shown "$own")"
+  find_tool systemd-run || { "$@"; return; }
+  # if it exists, it finds the new snapshot in its next run
+  try "$tool" --unit=bootstrap-upload --description='Uploads etcd snapshots' --collect --nice=10 -p Restart=on-failure -p RestartSec=5min \
+    -p 'RestartPreventExitStatus=2 127' "$@" || say "$said"
+}
+
+# DIRECTORY: prints size and path of the snapshots there.
+do_list_backups() {
+  [ $# = 1 ] || usage
+  for file in "$root$1"/*.db; do
+    [ ! -f "$file" ] || printf 'snapshot\t%s\t%s\n' "$(stat -c %s -- "$file")" "$(one_line "$(shown "$file")")"
   done
-  rm -f -- "$metrics"
 }

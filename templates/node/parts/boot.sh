@@ -8,6 +8,7 @@ MOUNTING=30
 do_recover() {
   at_boot=yes left=
   [ ! -d "$tx" ] || left=yes
+  rm -rf -- "$state"/snapshots/open-* "$state"/snapshots/upload-*
   hold busy 60
   tidy
   finish_interrupted_commit

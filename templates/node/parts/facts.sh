@@ -84,6 +84,7 @@ facts_state() {
   ! read_lock || print_lock
   [ ! -f "$state/reverted" ] || { read -r line <"$state/reverted" && printf 'reverted\t%s\n' "$line"; }
   [ ! -f "$state/backup" ] || { read -r line <"$state/backup" && printf 'backup\t%s\n' "$line"; }
+  [ ! -f "$BUCKET/url" ] || printf 'upload\t%s\n' "$(print_files "$state/upload")"
   [ ! -f "$state/restore" ] || facts_restore "$1"
 }
 

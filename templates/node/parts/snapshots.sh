@@ -163,6 +163,6 @@ mount_image() {
 unmount_image() { "$ctr" -n k8s.io images unmount --rm "$state/$1"; rmdir -- "$state/$1"; } >/dev/null 2>&1
 
 unmount_images() {
-  for each in $mounted; do unmount_image "$each"; done
+  for each in ${mounted:-}; do unmount_image "$each"; done
   mounted=
 }

@@ -82,7 +82,7 @@ schedule_backup() {
     write_backup
   else
     systemd stop bootstrap-backup.timer bootstrap-backup.service # fails if both are unknown
-    rm -f -- "$state/backup"
+    rm -f -- "$state/backup" "$state/upload"
     for place in $METRICS; do rm -f -- "$root$place/etcd_backup.prom"; done
     systemd daemon-reload
   fi
@@ -91,6 +91,11 @@ schedule_backup() {
 read_backup() {
   taken=0 size=0 due=0 problem=
   [ ! -f "$state/backup" ] || IFS=$tab read -r taken size due problem <"$state/backup"
+}
+
+read_upload() {
+  uploaded=0 upload_problem=
+  [ ! -f "$state/upload" ] || IFS=$tab read -r uploaded upload_problem <"$state/upload"
 }
 
 write_backup() { put "$state/backup" "$taken$tab$size$tab$due$tab$problem"; }
@@ -108,4 +113,30 @@ next_backup() {
   done
   words
   ! second=$(date -d "$second" +%s 2>/dev/null) || due=$((second + 3600))
+}
+
+# For node_exporter.
+write_metrics() {
+  read_backup
+  read_upload
+  metrics=$state/.backup.prom.$$ off_site=
+  [ ! -f "$BUCKET/url" ] || off_site="# HELP etcd_backup_uploaded_timestamp_seconds When the newest snapshot in the bucket was taken, 0 = never.
+# TYPE etcd_backup_uploaded_timestamp_seconds gauge
+etcd_backup_uploaded_timestamp_seconds $uploaded
+"
+  write "$metrics" "# HELP etcd_backup_success Whether the last run succeeded.
+# TYPE etcd_backup_success gauge
+etcd_backup_success $((!${#problem}))
+# HELP etcd_backup_timestamp_seconds When the newest snapshot was taken, 0 = never.
+# TYPE etcd_backup_timestamp_seconds gauge
+etcd_backup_timestamp_seconds $taken
+# HELP etcd_backup_size_bytes Size of the newest snapshot.
+# TYPE etcd_backup_size_bytes gauge
+etcd_backup_size_bytes $size
+$off_site" && chmod 644 -- "$metrics"
+  for place in $METRICS; do
+    # other users may write there, so no file in it is opened
+    [ ! -d "$root$place" ] || { mv -fT -- "$metrics" "$root$place/etcd_backup.prom" && break; }
+  done
+  rm -f -- "$metrics"
 }

@@ -13,6 +13,10 @@ export interface Running {
   /** Waits for a line on stderr. @throws Error if the program exits without it */
   line(pattern: RegExp): Promise<string>;
   isOver(): boolean;
+  /** Its output so far. */
+  stdout(): string;
+  /** Like Ctrl-C. */
+  interrupt(): void;
   /** Sends SIGKILL to the program and all its ssh processes, including shared connections that outlive it. */
   kill(): void;
   readonly ended: Promise<Ran & { readonly seconds: number }>;
@@ -46,6 +50,10 @@ function startProgram(program: readonly string[], args: readonly string[]): Runn
     }
     for (const look of waiting) look();
   });
+  let stdout = '';
+  child.stdout?.on('data', (part) => {
+    stdout += part;
+  });
   let isOver = false;
   const limit = setTimeout(() => child.kill('SIGTERM'), LIMIT);
   const end = ended(child).then((ran) => {
@@ -58,6 +66,8 @@ function startProgram(program: readonly string[], args: readonly string[]): Runn
   return {
     ended: end,
     isOver: () => isOver,
+    stdout: () => stdout,
+    interrupt: () => void child.kill('SIGINT'),
     kill: () => {
       const others = child.pid === undefined ? [] : startedBy(child.pid);
       child.kill('SIGKILL');

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path';
 import { BootstrapError } from '../../../util/errors.ts';
+import { downloadSnapshot, isS3Url } from '../../../workflows/backup/bucket.ts';
 import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
@@ -7,7 +8,7 @@ import { openRendered, withRun } from '../../run.ts';
 
 export async function etcdRestore(
   options: CommonOptions & { readonly acceptUnknown?: boolean },
-  file = '',
+  source = '',
 ): Promise<number> {
   const { io, space, loaded, cluster, rendered } = await openRendered(options, 'install');
   if (cluster.etcd.kind === 'external') {
@@ -19,12 +20,16 @@ export async function etcdRestore(
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   rejectIfCannotAsk(io, consent);
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
-  const kept = await withRun(io, { command: 'bootstrap etcd restore', locked: space, saying }, (run) =>
+  const command = 'bootstrap etcd restore';
+  const file = isS3Url(source)
+    ? await withRun(io, { command }, (run) => downloadSnapshot(run, { space, loaded, rendered }, source))
+    : resolve(source);
+  const kept = await withRun(io, { command, locked: space, saying }, (run) =>
     restore(run, {
       space,
       loaded,
       rendered,
-      file: resolve(file),
+      file,
       acceptsUnknown: options.acceptUnknown === true,
       confirm: async (loss) => {
         io.note(restoreSummary(loss, nodes));
@@ -32,9 +37,9 @@ export async function etcdRestore(
       },
     }),
   );
-  io.result({ restored: resolve(file), kept: Object.fromEntries(kept) }, () =>
+  io.result({ restored: file, kept: Object.fromEntries(kept) }, () =>
     [
-      `Restored ${space.show(resolve(file))} on ${nodes.join(', ')}.`,
+      `Restored ${space.show(file)} on ${nodes.join(', ')}.`,
       ...(kept.size ? ['The previous data is kept; delete it when you no longer need it:'] : []),
       ...[...kept].map(([node, place]) => `  ${node}  ${place}`),
     ].join('\n'),

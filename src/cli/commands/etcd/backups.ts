@@ -1,0 +1,50 @@
+import { s3Of } from '../../../config/cluster.ts';
+import { BUCKET_LOGIN, isBucketLogin } from '../../../pki/bucket-keys.ts';
+import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { bytesInWords, count } from '../../../util/text.ts';
+import { type Backup, pruneBackups } from '../../../workflows/backup/bucket.ts';
+import { listSnapshots } from '../../../workflows/backup/list-snapshots.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { storeLogin } from '../../login.ts';
+import { parseTime, table } from '../../output/format.ts';
+import { confirm, consentFor } from '../../rollout/rollout-request.ts';
+import { openRendered, withRun } from '../../run.ts';
+
+export async function etcdSnapshots(options: CommonOptions): Promise<number> {
+  const opened = await openRendered(options);
+  const { io } = opened;
+  const { snapshots, failures } = await withRun(io, { command: 'bootstrap etcd snapshots' }, (run) =>
+    listSnapshots(run, opened),
+  );
+  const rows = snapshots.map(({ time, bytes, source }) => [time || 'unknown', bytesInWords(bytes), source]);
+  io.result({ snapshots, errors: failures.map(({ message }) => message) }, () =>
+    rows.length ? table(['TIME', 'SIZE', 'SNAPSHOT'], rows) : 'no snapshots found: `bootstrap etcd snapshot` takes one',
+  );
+  for (const { message, hint } of failures) io.warn(`the list is incomplete: ${message}${hint ? `\n  ${hint}` : ''}`);
+  return failures.length ? EXIT_STATUS.unreachable : 0;
+}
+
+export async function etcdPrune(options: CommonOptions & { readonly olderThan: string }): Promise<number> {
+  const before = Date.now() - parseTime('--older-than', options.olderThan);
+  const opened = await openRendered(options);
+  const { io, space, cluster } = opened;
+  if (!s3Of(cluster)) throw new BootstrapError('usage', 'the cluster file has no spec.etcd.backup.s3');
+  const summary = (old: readonly Backup[]) =>
+    `${count(old.length, 'backup')} (${bytesInWords(old.reduce((sum, { bytes }) => sum + bytes, 0))})`;
+  const ask = async (old: readonly Backup[]) => {
+    if (options.dryRun) return false;
+    await confirm(io, `Delete ${summary(old)} from the bucket?`, consentFor(space, cluster, new Set(), options.yes));
+    return true;
+  };
+  const old = await withRun(io, { command: 'bootstrap etcd prune' }, (run) => pruneBackups(run, opened, before, ask));
+  const urls = old.map(({ url }) => url);
+  io.result({ deleted: urls, dryRun: options.dryRun === true }, () =>
+    options.dryRun ? [...urls, `would delete ${summary(old)}`].join('\n') : `deleted ${summary(old)}`,
+  );
+  return 0;
+}
+
+export function etcdLogin(options: CommonOptions & { readonly accessKeyId: string }): Promise<number> {
+  const login = { file: BUCKET_LOGIN, user: options.accessKeyId, secret: 'secret access key', isValid: isBucketLogin };
+  return storeLogin(options, 'etcd login', login, 'set spec.etcd.backup.s3');
+}

@@ -1,0 +1,74 @@
+import { once } from 'node:events';
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
+import { join, resolve } from 'node:path';
+import { pipeline } from 'node:stream';
+import { makeRunDir, removeRunDir } from '../../../machines/run-program.ts';
+import { personKubeconfig } from '../../../render/kubeconfig.ts';
+import { writeFileAtomic } from '../../../util/atomic-file.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { downloadSnapshot, isS3Url } from '../../../workflows/backup/bucket.ts';
+import {
+  type OpenedSnapshot,
+  onOneNode,
+  SNAPSHOT_READER,
+  withOpenedSnapshot,
+} from '../../../workflows/etcd/open-snapshot.ts';
+import { readSnapshotFile } from '../../../workflows/etcd/restore.ts';
+import type { CommonOptions } from '../../command-parts.ts';
+import { openRendered, withRun } from '../../run.ts';
+
+/** `etcd open`: serves a snapshot as a read-only API until the user ends the command. */
+export async function etcdOpen(options: CommonOptions, snapshot = ''): Promise<number> {
+  const opened = await openRendered(options);
+  const { io, space, loaded, cluster } = opened;
+  const [, holder, path] = /^([^/:]+):(\/[^/].*)$/.exec(snapshot) ?? [];
+  const [name, second] = new Set([...(holder ? [holder] : []), ...(options.node ?? [])]);
+  if (second !== undefined)
+    throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${name} and ${second}`);
+  const serve = async ({ reach, credentials, notReady, signal }: OpenedSnapshot, node: string) => {
+    const server = await forwardPort(reach);
+    const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+    try {
+      const [kubeconfig, place] = [join(dir, 'snapshot.conf'), { host: '127.0.0.1', port: server.port }];
+      const named = { ...cluster, name: `${cluster.name}-snapshot` };
+      const text = personKubeconfig(loaded.context, named, SNAPSHOT_READER, credentials.authority, credentials.client, {
+        place,
+      });
+      await writeFileAtomic(kubeconfig, text, 0o600);
+      if (notReady.length)
+        io.warn(`some objects may be unreadable: these checks of kube-apiserver fail: ${notReady.join(', ')}`);
+      io.note(`The snapshot is open on ${node}, read-only, until you press Ctrl-C. In another terminal:`);
+      io.result({ kubeconfig, node }, () => `kubectl --kubeconfig ${kubeconfig} get namespaces`);
+      if (!signal.aborted) await once(signal, 'abort');
+    } finally {
+      server.close();
+      removeRunDir(dir);
+    }
+  };
+  await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
+    const file = isS3Url(snapshot) ? await downloadSnapshot(run, opened, snapshot) : resolve(snapshot);
+    const source = path
+      ? { path }
+      : await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
+    await onOneNode(run, opened, name, (node, connections) =>
+      withOpenedSnapshot(run, opened, { node, connections, source, access: 'read' }, (each) => serve(each, node.name)),
+    );
+  });
+  return 0;
+}
+
+/** kubectl needs a TCP port, but ssh forwards to a Unix socket. */
+async function forwardPort(reach: OpenedSnapshot['reach']) {
+  const sockets = new Set<Socket>();
+  const server = createServer(async (socket) => {
+    sockets.add(socket.on('error', () => undefined).on('close', () => sockets.delete(socket)));
+    const way = await reach().catch(() => void socket.destroy());
+    if (way) pipeline(socket, connect({ ...way }), socket, () => undefined);
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const close = () => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  };
+  return { port: (server.address() as AddressInfo).port, close };
+}

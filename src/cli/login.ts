@@ -1,0 +1,43 @@
+import { textOf } from '../config/read-file.ts';
+import { writeGitignore } from '../operation/gitignore.ts';
+import { isEncrypted } from '../pki/age/keys.ts';
+import { openPlainStore, SEALED } from '../pki/store.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { SecretText } from '../util/secret.ts';
+import { readCurrent } from '../workflows/change-cluster-file.ts';
+import type { CommonOptions } from './command-parts.ts';
+import { processIo, readStdin } from './io.ts';
+import { promptSecret, unlock } from './unlock.ts';
+import { withLock, workspace } from './workspace.ts';
+
+interface Login {
+  /** Relative to `pki/`. */
+  readonly file: string;
+  readonly name?: string;
+  readonly user: string;
+  /** What the secret is called: `password`. */
+  readonly secret: string;
+  readonly isValid?: (login: string) => boolean;
+}
+
+/** Reads a secret, and stores it in `pki/`, encrypted if the keys are. The cluster file must exist, but need not be valid yet. */
+export async function storeLogin(options: CommonOptions, command: string, login: Login, next: string): Promise<number> {
+  const [io, space] = [processIo(options), workspace(options)];
+  const { file: path, name, user, secret, isValid = () => true } = login;
+  readCurrent(space);
+  await unlock(io, space);
+  const password = io.interactive
+    ? (await promptSecret(`${secret.replace(/^./, (first) => first.toUpperCase())} of ${user}`, secret)).reveal()
+    : textOf(await readStdin(), 'stdin').replace(/\n$/, '');
+  if (!password.trim()) throw new BootstrapError('usage', `the ${secret} is empty`);
+  if (!isValid(`${user}:${password}`))
+    throw new BootstrapError('usage', `the ${secret} or its ID contains a space, a quote or a backslash`);
+  const store = openPlainStore(space.dir);
+  await withLock(space.dir, `bootstrap ${command}`, io, async () => {
+    await writeGitignore(space.dir);
+    await store.write([{ path, content: new SecretText(`${user}:${password}\n`) }]);
+  });
+  const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? SEALED : '');
+  io.result({ ...(name && { name }), file }, () => `wrote ${file}\nnext: ${next}, then bootstrap apply`);
+  return 0;
+}

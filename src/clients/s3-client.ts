@@ -1,0 +1,83 @@
+import { once } from 'node:events';
+import { type IncomingMessage, request as requestHttp } from 'node:http';
+import { request as requestHttps } from 'node:https';
+import { text } from 'node:stream/consumers';
+import aws4 from 'aws4';
+import { BootstrapError, errorText } from '../util/errors.ts';
+import { logged } from '../util/log.ts';
+import type { SecretText } from '../util/secret.ts';
+import { oneLine } from '../util/text.ts';
+import { scaled } from '../util/timeouts.ts';
+
+export interface Bucket {
+  /** The URL of the bucket, without a final `/`. */
+  readonly url: string;
+  readonly region: string;
+  /** PEM; undefined for the CAs of this machine. */
+  readonly ca: string | undefined;
+  /** `ACCESS_KEY_ID:SECRET_ACCESS_KEY`. */
+  readonly login: SecretText;
+  readonly sessionToken: string | undefined;
+  readonly signal: AbortSignal;
+}
+
+/** All objects whose keys begin with the prefix. @throws BootstrapError, like all functions here */
+export async function listObjects(bucket: Bucket, prefix: string) {
+  const objects: { readonly key: string; readonly bytes: number }[] = [];
+  let next = '';
+  do {
+    const page = next && `&continuation-token=${encodeURIComponent(next)}`;
+    const xml = await send(bucket, 'GET', `?list-type=2&prefix=${encodeURIComponent(prefix)}${page}`, text);
+    if (!xml.includes('<ListBucketResult'))
+      throw new BootstrapError('failed', `${bucket.url} does not respond like an S3 bucket`);
+    for (const entry of xml.split('<Contents>').slice(1))
+      objects.push({ key: field(entry, 'Key'), bytes: Number(field(entry, 'Size')) });
+    next = field(xml, 'NextContinuationToken');
+  } while (next);
+  return objects;
+}
+
+export const readS3Object = <T>(bucket: Bucket, key: string, read: (body: AsyncIterable<Buffer>) => Promise<T>) =>
+  send(bucket, 'GET', key, read);
+
+export const deleteS3Object = (bucket: Bucket, key: string): Promise<unknown> => send(bucket, 'DELETE', key, text);
+
+/** Timeout in seconds without any data. */
+const IDLE_SECONDS = 30;
+
+async function send<T>(bucket: Bucket, method: string, path: string, read: (body: IncomingMessage) => Promise<T>) {
+  const { region, ca, login, sessionToken, signal } = bucket;
+  const url = new URL(`${bucket.url}/${path}`);
+  const [, accessKeyId = '', secretAccessKey = ''] = /^([^:]*):(.*)$/s.exec(login.reveal()) ?? [];
+  const { headers } = aws4.sign(
+    { service: 's3', region, method, host: url.host, path: url.pathname + url.search },
+    { accessKeyId, secretAccessKey, ...(sessionToken && { sessionToken }) },
+  );
+  const exchange = async () => {
+    const options = { method, headers, ca, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
+    const sent = (url.protocol === 'https:' ? requestHttps : requestHttp)(url, options);
+    // the code that waits for the response or its body gets the error
+    sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));
+    const [response] = (await once(sent.end(), 'response')) as [IncomingMessage];
+    const { statusCode: status = 0 } = response;
+    if (status < 300) return read(response);
+    const xml = await text(response);
+    const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
+    const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
+    throw new BootstrapError(
+      'failed',
+      `${method} ${url.origin}${url.pathname}: ${why}`,
+      status === 403 ? { hint } : {},
+    );
+  };
+  return logged(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
+    signal.throwIfAborted();
+    if (cause instanceof BootstrapError) throw cause;
+    const hint =
+      'check the endpoint. Its CA is in spec.etcd.backup.s3.caFile, or without a cluster file in AWS_CA_BUNDLE';
+    throw new BootstrapError('unreachable', `${bucket.url}: ${errorText(cause)}`, { cause, hint });
+  });
+}
+
+const field = (xml: string, name: string): string =>
+  new RegExp(`<${name}>([^<]*)<`).exec(xml)?.[1]?.replaceAll('&amp;', '&') ?? '';

@@ -1,0 +1,206 @@
+import { randomBytes } from 'node:crypto';
+import { type ApiClient, openApi } from '../../clients/api-client.ts';
+import { etcdReports } from '../../health/etcd-report.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { manifestsOf } from '../../health/pods/desired.ts';
+import { manifestFor, processOf } from '../../health/process.ts';
+import { fullImageName } from '../../kubernetes/manifest.ts';
+import type { SnapshotFile } from '../../machines/agent.ts';
+import type { Reach } from '../../machines/transport.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { type Connections, clientOf, refreshAll, withConnections } from '../../operation/connections.ts';
+import { nodeNamed } from '../../operation/nodes.ts';
+import type { Run } from '../../operation/run.ts';
+import { readableEncryption } from '../../pki/encryption.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import { issueTemporary } from '../../pki/temporary.ts';
+import { encryptionConfig } from '../../render/encryption.ts';
+import type { PodComponent } from '../../render/layout.ts';
+import { API_SERVER_REPLACED, ETCD_REPLACED, startFiles } from '../../render/opened-snapshot.ts';
+import { pause } from '../../util/concurrency.ts';
+import { BootstrapError, errorText } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { ensureImages } from '../apply/images.ts';
+import { encryptsItself } from '../encryption-status.ts';
+import { sentTo } from './snapshot.ts';
+
+/** On the loopback interface of the node. */
+const PORT = 6449;
+const START_SECONDS = 900;
+/** A kube-apiserver that cannot read some objects serves the others, but never becomes ready. */
+const READY_SECONDS = 30;
+
+export const SNAPSHOT_READER = 'snapshot-reader';
+
+/** A snapshot on this machine, a path on the node, or a new snapshot of the node's etcd member. */
+export type SnapshotSource = SnapshotFile | { readonly path: string } | { readonly url: string; readonly size: number };
+
+export interface OpenedSnapshot {
+  readonly api: ApiClient;
+  readonly reach: () => Promise<Reach>;
+  readonly credentials: Awaited<ReturnType<typeof issueTemporary>>;
+  /** The checks of /readyz that fail. */
+  readonly notReady: readonly string[];
+  /** Aborted if the user interrupts the run, or the processes on the node have ended. */
+  readonly signal: AbortSignal;
+}
+
+/** Connects to the control-plane nodes, and chooses one: by default not the leader of etcd, which has the most load. */
+export function onOneNode<T>(
+  run: Run,
+  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  name: string | undefined,
+  work: (node: ManagedNode, connections: Connections, databaseBytes: number) => Promise<T>,
+): Promise<T> {
+  if (cluster.etcd.kind === 'external')
+    throw new BootstrapError('usage', 'the etcd of this cluster is external, so its nodes cannot open snapshots');
+  if (name !== undefined && nodeNamed(cluster, name).role !== 'control-plane')
+    throw new BootstrapError('usage', `${name} is not a control-plane node`);
+  const needed = new Set(name === undefined ? [] : [name]);
+  return withConnections(run, { space, cluster, rendered, needed }, async (connections) => {
+    await refreshAll(connections);
+    const reports = await etcdReports([...connections.nodeClients.keys()], connections.nodeClients, 'answers');
+    const follower = reports.find(({ status, serves }) => serves && status?.leaderId !== status?.memberId);
+    const { controlPlane, unreachable } = connections;
+    const node = controlPlane.find((each) => each.name === (name ?? follower?.node)) ?? controlPlane[0];
+    if (!node) throw [...unreachable.values()][0];
+    return work(node, connections, Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0)));
+  });
+}
+
+/**
+ * Runs etcd and kube-apiserver on a snapshot while `work` runs, with the images and flags in the node's file set.
+ * @param access `read`: only the returned client has access, and cannot write
+ * @throws BootstrapError `refused` if the node lacks memory, disk space or an image; `failed` if a process exits
+ */
+export async function withOpenedSnapshot<T>(
+  run: Run,
+  own: RenderedCluster,
+  {
+    node,
+    connections,
+    source,
+    access,
+  }: {
+    readonly node: ManagedNode;
+    readonly connections: Connections;
+    readonly source: SnapshotSource;
+    readonly access: 'read' | 'all';
+  },
+  work: (opened: OpenedSnapshot) => Promise<T>,
+): Promise<T> {
+  const { agent, name } = node;
+  const credentials = await issueTemporary({
+    commonName: SNAPSHOT_READER,
+    ...(access === 'all' && { organization: 'system:masters' }),
+  });
+  const { images, files } = await filesFor(own, node, credentials, access);
+  await run.step(`pulling images on ${name}`, () => ensureImages(run, own.loaded.cluster, node, images));
+  const id = `open-${randomBytes(6).toString('hex')}`;
+  const ended = new AbortController();
+  const signal = AbortSignal.any([run.signal, ended.signal]);
+  let api: ApiClient | undefined;
+  const keepOpen = async () => {
+    for (; !signal.aborted; await pause(2000, signal)) await agent.opened('keep', id);
+  };
+  try {
+    // containerd stores an image with a digest without its tag
+    const names = images.map((image) => fullImageName(image).replace(/:[^:/@]+@/, '@'));
+    await agent.open(id, ['path' in source ? source.path : String(source.size), String(PORT), ...names], files);
+    void keepOpen().catch((error: unknown) => ended.abort(error));
+    if ('read' in source) await agent.takeSnapshot({ ...source, sha256: id }, sentTo(run, name, source.size));
+    await agent.opened('start', id, ...('url' in source ? [source.url] : []));
+    const reach = () => clientOf(connections, name).reach({ address: '127.0.0.1', port: PORT });
+    const { authority, client } = credentials;
+    const tls = { identity: '127.0.0.1', ca: authority.bundle, cert: client.certificate, key: client.key };
+    const opened = openApi({ ...tls, reach: await reach(), what: 'the apiserver on the snapshot' });
+    api = opened;
+    const notReady = await run.step(`starting etcd and kube-apiserver on ${name}`, () => awaitApi(opened, signal));
+    const result = await work({ api, reach, credentials, notReady, signal });
+    ended.signal.throwIfAborted();
+    return result;
+  } catch (error) {
+    throw ended.signal.aborted && !run.signal.aborted ? ended.signal.reason : error;
+  } finally {
+    ended.abort();
+    api?.close();
+    await agent
+      .opened('close', id)
+      .catch(() => run.note('deletes the opened snapshot by itself within a minute', name));
+  }
+}
+
+async function filesFor(
+  { space, loaded, rendered }: RenderedCluster,
+  { fileSet, name }: ManagedNode,
+  { authority, server }: OpenedSnapshot['credentials'],
+  access: 'read' | 'all',
+) {
+  const settingsOf = (component: PodComponent) => {
+    const process = processOf(manifestFor(manifestsOf(fileSet), component)?.text ?? '', component);
+    if (typeof process === 'string') throw new BootstrapError('failed', `${name}: ${component}: ${process}`);
+    return process;
+  };
+  const [etcd, apiServer] = [settingsOf('etcd'), settingsOf('kube-apiserver')];
+  const isReader = access === 'read';
+  const encryption =
+    isReader &&
+    !encryptsItself(rendered) &&
+    encryptionConfig(await readableEncryption(loaded.cluster.encryption, openPkiStore(space.dir)));
+  const rule = {
+    user: SNAPSHOT_READER,
+    readonly: true,
+    apiGroup: '*',
+    namespace: '*',
+    resource: '*',
+    nonResourcePath: '*',
+  };
+  // with RBAC, the tokens of that time would have their rights again
+  const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
+  const byFlag = Object.entries({
+    'client-ca-file': authority.bundle,
+    'tls-cert-file': server.certificate,
+    'tls-private-key-file': server.key.reveal(),
+    ...(encryption && { 'encryption-provider-config': encryption }),
+    ...(isReader && { 'authorization-policy-file': policy }),
+  });
+  const flags = {
+    ...Object.fromEntries(byFlag.map(([flag]) => [flag, flag])),
+    'etcd-servers': 'http://127.0.0.1:2379',
+    'bind-address': '127.0.0.1',
+    // it would keep all objects in memory
+    'watch-cache': 'false',
+    ...(isReader && { 'authorization-mode': 'ABAC' }),
+  };
+  const replaced = [
+    API_SERVER_REPLACED,
+    ...(isReader ? [/^(?:authorization-.*|requestheader-.*|token-auth-file)$/] : []),
+  ];
+  const files = [
+    ...byFlag,
+    ...startFiles('etcd', etcd, fileSet, { 'data-dir': 'data', 'unsafe-no-fsync': 'true' }, [ETCD_REPLACED]),
+    ...startFiles('kube-apiserver', apiServer, fileSet, flags, replaced),
+  ];
+  return {
+    images: [etcd.image, apiServer.image],
+    files: files.map(([path, content]) => ({ path, content: Buffer.from(content) })),
+  };
+}
+
+/** @returns the checks that still fail. @throws BootstrapError if it does not respond at all */
+async function awaitApi(api: ApiClient, signal: AbortSignal): Promise<readonly string[]> {
+  const ask = () => api.request('GET', '/readyz', { query: { verbose: true }, signal });
+  const responds = () =>
+    ask().then(
+      () => checkResult([]),
+      (error: unknown) => checkResult([errorText(error)]),
+    );
+  const [silent] = await waitFor(responds, { seconds: scaled(START_SECONDS), pauseMs: 500, signal });
+  if (silent) throw new BootstrapError('failed', silent);
+  const isReady = async () => {
+    const { status, text } = await ask();
+    return checkResult(status === 200 ? [] : (text.match(/(?<=^\[-\])\S+/gm) ?? [`HTTP ${status}`]));
+  };
+  return waitFor(isReady, { seconds: scaled(READY_SECONDS), pauseMs: 300, signal });
+}

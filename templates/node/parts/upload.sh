@@ -1,0 +1,113 @@
+# Uses: lock timers
+
+# S3 allows 10,000 parts. Only one of them is on the disk at a time.
+PART_MIB=64
+
+# DIRECTORY/NAME: uploads the verified snapshots that are not in the bucket yet, newest first. systemd repeats this until it succeeds.
+do_upload_backups() {
+  [ $# = 1 ] || usage
+  [ -f "$BUCKET/url" ] || return 0
+  read_upload
+  at_exit=end_upload
+  begin_upload "$BUCKET"
+  own=$1 sent=$(cat -- "$state/uploaded" 2>/dev/null) kept=
+  set --
+  for file in "$root$own"-????-??-??T??????Z.db; do [ ! -f "$file" ] || set -- "$file" "$@"; done
+  for file; do
+    target=$url/snapshots/${file##*/}.age
+    case $nl$sent$nl in
+      *"$nl$target$nl"*) ;;
+      *) send_file encrypt "$file" && printf '%s\n' "$target" >>"$state/uploaded" || fail "$said" ;;
+    esac
+    [ -n "$kept" ] || uploaded=$(stat -c %Y -- "$file")
+    kept=$kept$target$nl
+  done
+  put "$state/uploaded" "$kept"
+}
+
+end_upload() {
+  upload_problem=
+  [ "$status" = 0 ] || upload_problem=$(one_line "${failure:-it was interrupted}")
+  put "$state/upload" "${uploaded:-0}$tab$upload_problem"
+  write_metrics
+}
+
+# NAME encrypt|cat; on standard input a tar with the settings, and the content as `data`.
+do_upload() {
+  [ $# = 2 ] || usage
+  begin_upload
+  target=$url/$1
+  send_file "$2" "$staging/data" || fail "$said"
+}
+
+# [SETTINGS]: by default, they are read from standard input.
+begin_upload() {
+  for program in age curl; do find_program "$program" || { failure="$program is not installed"; refuse "$failure"; }; done
+  make_state
+  staging=$state/snapshots/upload-$$
+  settings=${1:-$staging}
+  try mkdir -p -- "$staging" && { [ $# = 1 ] || try tar -x -C "$staging"; } || fail "$(describe_error 'nothing can be uploaded' "$state")"
+  read -r url <"$settings/url"
+}
+
+encrypt() { age -R "$settings/recipients.txt" "$1"; }
+
+# FILTER FILE: uploads the output of the filter to $target. The object appears only when it is complete.
+send_file() {
+  said=$({ "$1" "$2" 2>"$staging/error" && : >"$staging/complete"; } | send_parts)
+}
+
+# Prints the error.
+send_parts() {
+  upload='' parts='' number=0
+  upload_parts && return
+  printf '%s' "$target cannot be uploaded: $said"
+  [ -z "$upload" ] || request DELETE "?uploadId=$upload" "$staging/empty"
+  return 1
+}
+
+upload_parts() {
+  : >"$staging/empty"
+  next_part || return 1
+  if [ -n "$is_last" ]; then
+    request PUT '' "$staging/part"
+    return
+  fi
+  request POST '?uploads=' "$staging/empty" || return 1
+  upload=$(xml_field UploadId | sed 's/+/%2B/g; s/=/%3D/g; s,/,%2F,g')
+  while [ -s "$staging/part" ]; do
+    number=$((number + 1))
+    request PUT "?partNumber=$number&uploadId=$upload" "$staging/part" || return 1
+    parts="$parts<Part><PartNumber>$number</PartNumber><ETag>$(tr -d '\r' <"$staging/headers" | sed -n 's/^etag: *//Ip' | tail -n 1)</ETag></Part>"
+    [ -z "$is_last" ] || break
+    next_part || return 1
+  done
+  write "$staging/part" "<CompleteMultipartUpload>$parts</CompleteMultipartUpload>" && request POST "?uploadId=$upload" "$staging/part"
+}
+
+# Reads the next part from standard input. Sets $is_last.
+next_part() {
+  is_last=
+  try dd of="$staging/part" bs=1M count="$PART_MIB" iflag=fullblock status=none || return 1
+  [ "$(stat -c %s -- "$staging/part")" -lt $((PART_MIB * 1048576)) ] || return 0
+  is_last=yes
+  rm -- "$staging/complete" 2>/dev/null || { said=$(head -n 1 "$staging/error"); return 1; }
+}
+
+# METHOD QUERY BODY. The server compares the body with its SHA-256. Buckets with Object Lock also require the MD5.
+request() {
+  sha=$(sha256sum <"$3") md5='' ca=
+  for byte in $(md5sum <"$3" 2>/dev/null | sed 's/ .*//; s/../0x& /g'); do md5=$md5$(printf '\\0%o' "$byte"); done
+  [ ! -f "$settings/ca.crt" ] || ca=$settings/ca.crt
+  : >"$staging/answer"
+  try curl -q -gsS -K "$settings/curlrc" -K "$settings/login" ${ca:+--cacert "$ca"} --retry 3 --connect-timeout 20 \
+    --speed-limit 1 --speed-time 120 -X "$1" -T "$3" -H "x-amz-content-sha256: ${sha%% *}" \
+    -H "Content-MD5: $(printf '%b' "$md5" | base64)" -o "$staging/answer" -D "$staging/headers" -w "$nl%{http_code}" "$target$2" </dev/null ||
+    { said=${said%%"$nl"*}; return 1; }
+  # the last request of a multipart upload can fail with status 200
+  case ${said##*"$nl"}:$(xml_field Code) in 2??:) return 0 ;; esac
+  said="HTTP ${said##*"$nl"} $(xml_field Code): $(xml_field Message)"
+  return 1
+}
+
+xml_field() { sed -n "s,.*<$1>\([^<]*\)</$1>.*,\1,p" "$staging/answer" | head -c 1000; }
