@@ -119,6 +119,8 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
     );
   // with the current CAs and keys
   await restore(run, { ...restored, rendered: await renderClusterDirectory(space, loaded, { dryRun: true }) });
+  // the objects in the snapshot can name other addresses and CAs
+  await applyCluster(run, request);
   return applied;
 }
 

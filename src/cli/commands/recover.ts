@@ -3,7 +3,6 @@ import { resolve } from 'node:path';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { listed } from '../../util/text.ts';
-import { applyCluster } from '../../workflows/apply/apply.ts';
 import { downloadSnapshot, isS3Url } from '../../workflows/backup/bucket.ts';
 import { downloadDirectory } from '../../workflows/backup/directory.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
@@ -48,7 +47,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   return applyOpened(opened, options, async (run, request) => {
     const rendered = () => renderClusterDirectory(space, loaded, { dryRun: true });
-    const applied = await recoverNow(run, {
+    return recoverNow(run, {
       ...request,
       from: url
         ? await downloadSnapshot(run, { space, loaded, rendered: await rendered() }, url)
@@ -59,9 +58,6 @@ export async function recover(options: RecoverOptions): Promise<number> {
         await confirm(io, 'Continue?', consent);
       },
     });
-    // the objects in the snapshot can name other addresses and CAs
-    if (url || address.length) await applyCluster(run, request);
-    return applied;
   });
 }
 

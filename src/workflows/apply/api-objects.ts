@@ -31,6 +31,12 @@ export const desiredObjects = shared(
   ({ controlPlane, loaded, rendered }) => controlPlane && objectsOf(loaded, rendered),
 );
 
+/** Undefined without an API server that responds. */
+export const objectChanges = shared(async (input) => {
+  const desired = desiredObjects(input);
+  return desired && input.api && (await diffObjects(input.api, desired)).changes;
+});
+
 /** Not if nothing differs, or if no API server responds and no control-plane node changes. */
 export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
   objects ? objects.length > 0 : nodes.some(nodeChanges);
@@ -55,20 +61,21 @@ export const kubeVipServices: Task = (input) => {
 };
 
 /** Everything that the cluster needs in the API. */
-export const apiObjects: Task = (input) => {
+export const apiObjects: Task = async (input) => {
   const desired = desiredObjects(input);
-  return desired && planObjects(input, desired);
+  return desired && planObjects(input, desired, await objectChanges(input));
 };
 
 /** The API objects that publish the trusted CAs and keys. */
-export const trustObjects: Task = (input) => {
+export const trustObjects: Task = async (input) => {
   const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
   const objects = desiredObjects(input)?.objects.filter(isClusterInfo);
-  return objects && planObjects(input, { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] });
+  const desired = objects && { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
+  return desired && planObjects(input, desired, input.api && (await diffObjects(input.api, desired)).changes);
 };
 
-async function planObjects(input: TaskInput, desired: ClusterObjects): Promise<PlannedTask> {
-  const { api, connections } = input;
+function planObjects(input: TaskInput, desired: ClusterObjects, changes?: readonly ObjectChange[]): PlannedTask {
+  const { connections } = input;
   const objects = desired.objects.filter((each) => !waitsForWorkers(input, each));
   const run = async (context: TaskContext) => {
     const isNew = await isNewCluster(input);
@@ -80,8 +87,7 @@ async function planObjects(input: TaskInput, desired: ClusterObjects): Promise<P
     }
     await deliver(context, input, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
   };
-  const changes = api ? (await diffObjects(api, desired)).changes : 'unknown';
-  return { step: 'API objects', objects: changes, when: areObjectsDue, run };
+  return { step: 'API objects', objects: changes ?? 'unknown', when: areObjectsDue, run };
 }
 
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
@@ -98,7 +104,7 @@ export const formerKubeVip: Task = async ({ api, loaded: { cluster }, chosen, co
 };
 
 /** Every cluster has it, including those of kubeadm. */
-const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
+export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
 
 /** Whether this is the first `apply`, or the first one has ended before it created the API objects. */
 async function isNewCluster({ controlPlane, connections }: TaskInput): Promise<boolean> {

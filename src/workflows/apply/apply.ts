@@ -28,11 +28,12 @@ import { podNetwork } from './pod-network.ts';
 import { providerIds } from './provider-ids.ts';
 import { publishedIntoVolume, publishedPods } from './published-pods.ts';
 import { removedNodes } from './removed-nodes.ts';
+import { restoredTrust } from './restored-trust.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { storedDirectory } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
 
-const API_OBJECTS = [kubeVipObjects, newEndpoint, apiObjects, formerKubeVip, sharedAddress, cilium];
+const API_OBJECTS = [kubeVipObjects, restoredTrust, newEndpoint, apiObjects, formerKubeVip, sharedAddress, cilium];
 
 /** What `apply` does, in this order. */
 export const APPLY: TasksFor = (cluster) => [

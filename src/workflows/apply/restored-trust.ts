@@ -1,0 +1,36 @@
+import type { Workload } from '../../health/workload-rollout.ts';
+import { decodeBase64 } from '../../kubernetes/objects.ts';
+import { readyApi } from '../../operation/connections.ts';
+import { authorityOf } from '../../render/kubeconfig.ts';
+import { restartWorkloads } from '../rotation/restart-workloads.ts';
+import { waitForRootCas } from '../rotation/wait-for-trust.ts';
+import { CLUSTER_INFO_PATH, desiredObjects, objectChanges } from './api-objects.ts';
+import type { Task, TaskContext } from './task.ts';
+
+/**
+ * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
+ * most never read it again. This runs before cluster-info is updated, which is how it knows.
+ */
+export const restoredTrust: Task = async (input) => {
+  const { api, changing, rendered, connections } = input;
+  if (!api || changing.length || !(await objectChanges(input))?.some(({ object }) => object.endsWith('/cluster-info')))
+    return undefined;
+  const { bundle, certificate } = authorityOf(rendered.identities, 'kubernetes');
+  const published = /certificate-authority-data: "?([^\s"]+)/.exec(
+    (await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '',
+  )?.[1];
+  if (!published || decodeBase64(published).includes(certificate.trim())) return undefined;
+  const workloads = (desiredObjects(input)?.objects ?? []).flatMap(({ kind, namespace = '', name }): Workload[] =>
+    kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
+  );
+  const run = async ({ run, signal }: TaskContext) => {
+    const [ready, options] = [await readyApi(connections), { seconds: 120, signal }];
+    await waitForRootCas(ready, bundle, options);
+    await restartWorkloads(ready, workloads, { ...options, since: Date.now() });
+    run.warn(
+      'the restored objects are from before a CA rotation, so pods that have started since may trust only the old CA',
+      'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
+    );
+  };
+  return { step: 'restarting pods that trust the old CA', run };
+};
