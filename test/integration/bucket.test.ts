@@ -22,11 +22,14 @@ import { BOOTSTRAP, bootstrapWith, clusterDir, emptyDir, filesOf } from '../supp
 import { facts, makeBox } from '../support/node-box.ts';
 import { BUCKET, s3Command, s3Curl, s3Environment, WRITER } from '../support/s3-server.ts';
 import { needTool } from '../support/tools.ts';
+import { run } from '../world/commands.ts';
 import { freePorts } from '../world/ports.ts';
-import { eventually } from '../world/world.ts';
+import { eventually, startWorld } from '../world/world.ts';
 
 const SETTINGS = '/etc/kubernetes/backup';
 const FOLDER = '/var/backups/etcd';
+
+const pathOf = (program: string) => String(execFileSync('sh', ['-c', `command -v ${program}`])).trim();
 
 describe.runIf((['weed', 'age', 'curl', 'openssl'] as const).every(needTool))(
   'with SeaweedFS',
@@ -86,8 +89,7 @@ describe.runIf((['weed', 'age', 'curl', 'openssl'] as const).every(needTool))(
       const { home } = cluster(prefix);
       const box = makeBox();
       onTestFinished(() => box.remove());
-      for (const name of ['age', 'curl'])
-        symlinkSync(String(execFileSync('sh', ['-c', `command -v ${name}`])).trim(), join(box.dir, 'bin', name));
+      for (const name of ['age', 'curl']) symlinkSync(pathOf(name), join(box.dir, 'bin', name));
       const rendered = join(home, 'nodes/cp1', SETTINGS);
       for (const name of readdirSync(rendered))
         box.write(`${SETTINGS}/${name}`, readFileSync(join(rendered, name), 'utf8'));
@@ -216,5 +218,38 @@ describe.runIf((['weed', 'age', 'curl', 'openssl'] as const).every(needTool))(
       expect(readFileSync(join(empty, 'pki/etcd/ca.key'))).toEqual(readFileSync(join(home, 'pki/etcd/ca.key')));
       expect([existsSync(join(empty, '.git')), readdirSync(dirname(empty))]).toEqual([false, ['new']]);
     });
+
+    test.runIf(needTool('etcd') && needTool('sshd'))(
+      '`apply` uploads a directory with encrypted keys, from which `recover` restores it',
+      async () => {
+        const world = await startWorld({ nodes: 1 });
+        const env = { ...s3Environment(dir, endpoint), BOOTSTRAP_AGE_IDENTITY: identity };
+        run(world.dir, ['init'], { status: 0 });
+        run(world.dir, ['pki', 'encrypt'], { env, status: 0 });
+        writeFileSync(join(world.dir, 'pki/identity.age'), 'encrypted with a passphrase');
+        writeFileSync(join(world.dir, 'ca.crt'), readFileSync(join(dir, 'ca.crt')));
+        world.clusterFile({
+          etcd: { backup: { s3: { endpoint, bucket: BUCKET, prefix: 'world', caFile: 'ca.crt' } } },
+        });
+        expect(run(world.dir, ['apply', '--yes'], { env, status: 76 }).stderr).toMatch(
+          /bootstrap etcd login.*age not found/s,
+        );
+        for (const name of ['age', 'curl']) symlinkSync(pathOf(name), join(world.node('cp1').root, 'usr/bin', name));
+        const login = [BOOTSTRAP, 'etcd', 'login', '--access-key-id', WRITER.id];
+        execFileSync(process.execPath, login, {
+          cwd: world.dir,
+          input: WRITER.secret,
+          env: { ...process.env, ...env },
+        });
+        run(world.dir, ['apply', '--yes'], { env, status: 0 });
+        const empty = emptyDir();
+        expect(run(empty, ['recover', '--from', 's3://backups/world', '--yes'], { env }).stderr).toContain(
+          'has no snapshot of this cluster',
+        );
+        const kept = (from: string) => filesOf(from).filter((path) => /^(?:pki|cluster\.yaml|ca\.crt)/.test(path));
+        expect(kept(empty)).toEqual(kept(world.dir));
+        expect(filesOf(empty)).toEqual(expect.arrayContaining(['pki/s3.login.age', 'pki/identity.age']));
+      },
+    );
   },
 );

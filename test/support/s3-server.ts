@@ -5,7 +5,7 @@ import { makeRegistryCertificates } from './registry.ts';
 export const BUCKET = 'backups';
 /** The key of the nodes can only write. */
 export const WRITER = { id: 'writer', secret: 'w/r+iter=secret' } as const;
-export const ADMIN = { id: 'admin', secret: 'admin-secret' } as const;
+const ADMIN = { id: 'admin', secret: 'admin-secret' } as const;
 
 /** The command of SeaweedFS with its S3 gateway at `https://ADDRESS:PORT`, whose CA is `ca.crt` in the directory. @param ports 8 free ones */
 export function s3Command(dir: string, address: string, ports: readonly number[]): readonly string[] {

@@ -43,6 +43,9 @@ do_upload() {
 # [SETTINGS]: by default, they are read from standard input.
 begin_upload() {
   for program in age curl; do find_program "$program" || { failure="$program is not installed"; refuse "$failure"; }; done
+  case $(curl --version) in
+    'curl 7.'[0-7]?.* | 'curl 7.8'[0-6].*) fail 'its curl cannot upload to S3: install 7.87 or later, for example in /usr/local/bin' ;;
+  esac
   make_state
   staging=$state/snapshots/upload-$$
   settings=${1:-$staging}

@@ -204,7 +204,9 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
     await backUp('cp2');
     const [snapshot = ''] = (await inBucket()).slice(-1);
     await kubectl('create', 'configmap', 'later');
-    must(await bootstrap('certs', 'rotate-ca', 'kubernetes', '--apply', '--yes', '--settle', '0s', '--restart-workloads'));
+    must(
+      await bootstrap('certs', 'rotate-ca', 'kubernetes', '--apply', '--yes', '--settle', '0s', '--restart-workloads'),
+    );
     const ca = readFileSync(join(CLUSTER, 'pki/ca.crt'), 'utf8');
     await rig('kill', 'cp1', 'cp2');
     await reinstallHosts('cp3');
@@ -232,7 +234,9 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
     const names = await kubectl('get', 'configmaps', '-o', 'name');
     expect([names.match(/write-/g)?.length, names.includes('later')]).toEqual([20, false]);
     expect((await kubeJson('get', 'secret', 'db', '-n', 'shop')).data.password).toBe(btoa('kept'));
-    must(await bootstrap('certs', 'rotate-ca', 'kubernetes', '--apply', '--yes', '--settle', '0s', '--restart-workloads'));
+    must(
+      await bootstrap('certs', 'rotate-ca', 'kubernetes', '--apply', '--yes', '--settle', '0s', '--restart-workloads'),
+    );
     expect(readFileSync(join(CLUSTER, 'pki/ca.crt'), 'utf8')).toBe(ca);
     await waitUntilHealthy();
     must(await bootstrap('plan'));

@@ -82,16 +82,10 @@ describe('a rehearsal of an upgrade', { timeout: 20 * 60_000 }, () => {
     ]);
   });
 
-  test('shows the error of a kube-apiserver that does not start with the flags of the cluster', async () => {
-    edit({
-      'spec.apiServer.extraArgs.runtime-config':
-        'admissionregistration.k8s.io/v1beta1=true,networking.k8s.io/v1alpha1=true',
-    });
-    must(await bootstrap('apply', '--yes'));
+  test('shows the error of a kube-apiserver that does not start', async () => {
+    // only the node knows that it is missing
+    edit({ 'spec.apiServer.extraArgs.audit-policy-file': '/etc/ssl/certs/missing.yaml' });
     const { status, stdout } = await rehearse();
-    expect([status, stdout]).toEqual([
-      2,
-      expect.stringMatching(/✗ .*\n.*kube-apiserver has exited: .*networking.k8s.io\/v1alpha1/s),
-    ]);
+    expect([status, stdout]).toEqual([2, expect.stringMatching(/✗ .*\n.*kube-apiserver has exited: .*missing\.yaml/s)]);
   });
 });
