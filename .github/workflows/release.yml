@@ -13,7 +13,12 @@ jobs:
       - uses: actions/setup-node@v6
         with:
           node-version: 24
-      - run: .ci/release
+      - name: The tag is the version of the package
+        run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
+      - run: npm ci && npm test
+      - run: sudo apt-get update && sudo apt-get install -y mmdebstrap debian-archive-keyring
+      # as root, because Ubuntu restricts the user namespaces that mmdebstrap would need
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/upload-artifact@v6
         with:
           name: release
@@ -51,18 +56,16 @@ jobs:
         with:
           node-version: 24
           registry-url: https://registry.npmjs.org
-      - run: |
-          tar -czf completions-and-man.tar.gz completions man
-          rm -r completions man SHA256SUMS
-          sha256sum -- * > ../SHA256SUMS
-          mv ../SHA256SUMS .
-        working-directory: release
       - uses: actions/attest-build-provenance@v3
         with:
           subject-checksums: release/SHA256SUMS
-      - run: npm publish --provenance --access public ./*.tgz
-        working-directory: release
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" -- *
+      # first, because a version on npm cannot be replaced. If only the last step fails, run this job again
+      - run: gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --verify-tag -- *
         working-directory: release
         env:
           GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+      - run: npm publish --provenance --access public ./*.tgz
+        working-directory: release
+        env:
+          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}    # only for the first version; then npm trusts this workflow

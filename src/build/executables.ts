@@ -102,9 +102,10 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   const blobFor = (platform: string): string => {
     const output = join(cache, `${platform}.blob`);
     const own = platform === host ? { 'dist/main.cache': compiled } : {};
-    const config = { main, output, disableExperimentalSEAWarning: true, assets: { ...assets, ...own } };
+    // Node.js stores this path in the executable
+    const config = { main: 'main.cjs', output, disableExperimentalSEAWarning: true, assets: { ...assets, ...own } };
     writeFileSync(`${output}.json`, JSON.stringify(config));
-    execFileSync(node, ['--experimental-sea-config', `${output}.json`], { stdio: 'pipe' });
+    execFileSync(node, ['--experimental-sea-config', `${output}.json`], { cwd: cache, stdio: 'pipe' });
     return output;
   };
   const paths = new Map(Object.keys(PACKAGES).map((platform) => [platform, join(out, `bootstrap-${platform}`)]));

@@ -1,18 +1,34 @@
 import { execFileSync } from 'node:child_process';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { sha256 } from '../util/sha256.ts';
-import { packFiles } from '../util/tar.ts';
+import { packFiles, unpackFiles } from '../util/tar.ts';
 
 const OCI = 'application/vnd.oci.image';
 
-/** Does what the installation of ca-certificates would do, and removes Perl, which only a few git commands need. */
-const FINISH =
-  'cd "$1" && cat usr/share/ca-certificates/mozilla/*.crt >etc/ssl/certs/ca-certificates.crt' +
-  ' && rm -r usr/bin/perl* usr/lib/*/perl* usr/share/perl* usr/share/locale usr/share/man';
+/**
+ * Does what the installation of ca-certificates would do, and lists the packages for scanners. Removes Perl, which only a few git commands
+ * need, and the files that come from the machine of the build.
+ */
+const FINISH = [
+  'cd "$1" && cat usr/share/ca-certificates/mozilla/*.crt >etc/ssl/certs/ca-certificates.crt',
+  'for deb in var/cache/apt/archives/*.deb; do dpkg-deb -f "$deb" && printf "Status: install ok installed\\n\\n" || exit; done >var/lib/dpkg/status',
+  'rm -r usr/bin/perl* usr/lib/*/perl* usr/share/perl* usr/share/locale usr/share/man',
+  'rm -f etc/hostname etc/resolv.conf',
+].join(' && ');
+
+/** The Debian packages in a layer. */
+export async function packagesIn(layer: Buffer): Promise<readonly (readonly [name: string, version: string])[]> {
+  const status = String((await unpackFiles(gunzipSync(layer))).get('var/lib/dpkg/status'));
+  return [...status.matchAll(/^Package: (\S+)$.*?^Version: (\S+)$/gms)].map(([, name = '', version = '']) => [
+    name,
+    version,
+  ]);
+}
 
 /** A compressed layer with ssh, git, the libraries of the program and what CI jobs need, from Debian packages. None is run, so any architecture works. */
 export function debianLayer(architecture: string, seconds: string): Buffer {
-  const packages = '--include=openssh-client,git,ca-certificates,coreutils,grep,tar,gzip,libstdc++6,dash,base-files';
+  const packages =
+    '--include=openssh-client,git,ca-certificates,coreutils,grep,sed,tar,gzip,libstdc++6,dash,base-files';
   const options = ['--quiet', '--variant=extract', `--architectures=${architecture}`, `--extract-hook=${FINISH}`];
   const args = [...options, packages, 'trixie', '-'];
   const env = { ...process.env, SOURCE_DATE_EPOCH: seconds };

@@ -4,7 +4,13 @@ import type { Metafile } from 'esbuild';
 
 /** Writes the licenses of all bundled packages, as most of them require. */
 export function writeLicences(root: string, outdir: string, metafiles: readonly Metafile[]): void {
-  const inputs = metafiles.flatMap((metafile) => Object.keys(metafile.inputs));
+  const bundled = metafiles.flatMap((metafile) => Object.keys(metafile.inputs));
+  // generated validators contain parts of ajv; esbuild names their files in comments
+  const generated = bundled.filter((path) => /generated\/validate-/.test(path));
+  const inputs = [
+    ...bundled,
+    ...generated.flatMap((path) => readFileSync(path, 'utf8').match(/^\/\/ \S*node_modules\/\S+$/gm) ?? []),
+  ];
   const names = inputs.flatMap((path) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1] ?? []);
   const texts = [...new Set(names)].sort().map((name) => {
     const dir = join(root, 'node_modules', name);

@@ -1,11 +1,11 @@
 import { execFileSync, spawnSync } from 'node:child_process';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join, relative } from 'node:path';
+import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { sha256 } from '../util/sha256.ts';
 import { buildExecutables, NODE_VERSIONS, nodeLicence } from './executables.ts';
-import { debianLayer, ociArchive } from './image.ts';
+import { debianLayer, ociArchive, packagesIn } from './image.ts';
 import { debianPackage, type Installed, installedLayer } from './packages.ts';
 import { billOfMaterials, manualPages } from './texts.ts';
 
@@ -35,20 +35,22 @@ rmSync(out, { recursive: true, force: true });
 mkdirSync(out);
 const executables = await buildExecutables(root, out);
 run('npm', 'pack', '--silent', '--ignore-scripts', '--pack-destination', out);
-write('sbom.spdx.json', billOfMaterials(root, NODE_VERSIONS, date));
 const licences = ['LICENSE', 'dist/LICENCES.txt'].map((file) => readFileSync(join(root, file), 'utf8'));
 write('LICENCES.txt', [...licences, nodeLicence(root)].join(`\n${'-'.repeat(72)}\n\n`));
 copyFileSync(join(root, 'src/build/Containerfile'), join(out, 'Containerfile'));
 
 const pages = await manualPages(version, date.slice(0, 10));
-for (const [page, text] of Object.entries(pages)) write(`man/${page}`, text);
 const completion = (shell: string) => run(process.execPath, 'dist/bootstrap.cjs', 'completion', shell);
 const completions = {
   'bootstrap.bash': completion('bash'),
   _bootstrap: completion('zsh'),
   'bootstrap.fish': completion('fish'),
 };
-for (const [file, script] of Object.entries(completions)) write(`completions/${file}`, script);
+const texts = [
+  ...Object.entries(completions).map(([file, text]) => [`completions/${file}`, text]),
+  ...Object.entries(pages).map(([page, text]) => [`man/${page}`, text]),
+];
+write('completions-and-man.tar.gz', await installedLayer(Object.fromEntries(texts)));
 
 const shared = {
   'usr/bin/bootstrap-kubernetes': { link: 'bootstrap' },
@@ -71,7 +73,7 @@ for (const [platform, architecture] of [
     Package: name,
     Version: version,
     Architecture: architecture,
-    Maintainer: name,
+    Maintainer: run('git', 'log', '-1', '--format=%cn <%ce>').trim(),
     Depends: 'libc6 (>= 2.28), libstdc++6 (>= 8)',
     Recommends: 'openssh-client',
     Section: 'admin',
@@ -92,6 +94,8 @@ for (const [platform, architecture] of [
 if (images.size) write(`${name}-${version}.oci.tar`, await ociArchive(images, { version, created: date }));
 else console.warn('no image was built: install mmdebstrap, or use release/Containerfile');
 
-const files = readdirSync(out, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
-const paths = files.map((entry) => relative(out, join(entry.parentPath, entry.name))).sort();
+const [layer] = images.get('amd64') ?? [];
+write('sbom.spdx.json', billOfMaterials(root, NODE_VERSIONS, layer ? await packagesIn(layer) : [], date));
+
+const paths = readdirSync(out).sort();
 write('SHA256SUMS', paths.map((path) => `${sha256(readFileSync(join(out, path)))}  ${path}\n`).join(''));

@@ -34,26 +34,49 @@ interface Sbom {
   readonly relationships: readonly { readonly spdxElementId: string; readonly relatedSpdxElement: string }[];
 }
 
-/** An SPDX document with the packages of the lock file that are part of the program, and Node.js. */
-export function billOfMaterials(root: string, nodes: readonly string[], created: string): string {
+/** An SPDX document with the packages of the lock file that are part of the program, those inside of them, Node.js, and Debian's. */
+export function billOfMaterials(
+  root: string,
+  nodes: readonly string[],
+  debian: readonly (readonly [name: string, version: string])[],
+  created: string,
+): string {
   const type = ['--sbom-format=spdx', '--sbom-type=application'];
   const all = execFileSync('npm', ['sbom', '--package-lock-only', ...type], { cwd: root, encoding: 'utf8' });
   const sbom = JSON.parse(all) as Sbom;
-  const bundled = readFileSync(join(root, 'dist/LICENCES.txt'), 'utf8').matchAll(/^(\S+) \S+ \(.+\)$/gm);
+  const licences = readFileSync(join(root, 'dist/LICENCES.txt'), 'utf8');
+  const bundled = licences.matchAll(/^(\S+) \S+ \(.+\)$/gm);
   const names = new Set([...bundled].map(([, name]) => name));
   const [own, ...others] = sbom.packages;
   // `node_modules/a/node_modules/b` is only bundled if a is
   const isBundled = ({ packageFileName }: Sbom['packages'][number]) =>
     packageFileName.split(/\/?node_modules\//).every((name) => name === '' || names.has(name));
-  const runtimes = nodes.map((version) => ({
-    name: 'node',
-    SPDXID: `SPDXRef-Package-node-${version}`,
+  const entry = (name: string, version: string, purl: string, license = 'NOASSERTION', cpe?: string) => ({
+    name,
+    SPDXID: `SPDXRef-Package-${purl.replace(/[^A-Za-z0-9.]+/g, '-')}`,
     versionInfo: version,
-    downloadLocation: `https://nodejs.org/dist/v${version}/`,
+    downloadLocation: 'NOASSERTION',
     filesAnalyzed: false,
-    licenseDeclared: 'MIT',
-  }));
-  const packages = [own, ...others.filter(isBundled), ...runtimes].filter((each) => each !== undefined);
+    licenseDeclared: license,
+    externalRefs: [
+      { referenceCategory: 'PACKAGE-MANAGER', referenceType: 'purl', referenceLocator: purl },
+      ...(cpe ? [{ referenceCategory: 'SECURITY', referenceType: 'cpe23Type', referenceLocator: cpe }] : []),
+    ],
+  });
+  // zx lists them with their author, repository and license
+  const within = [...licences.matchAll(/^(\S+)@(\d\S*)\n {2}.*\n {2}.*\n {2}(\S+)$/gm)];
+  const packages = [
+    ...[own ?? [], others.filter(isBundled)].flat(),
+    ...within.map(([, name = '', version = '', license]) =>
+      entry(name, version, `pkg:npm/${name.replace('@', '%40')}@${version}`, license),
+    ),
+    ...nodes.map((version) =>
+      entry('node', version, `pkg:generic/node@${version}`, 'MIT', `cpe:2.3:a:nodejs:node.js:${version}:*:*:*:*:*:*:*`),
+    ),
+    ...debian.map(([name, version]) =>
+      entry(name, version, `pkg:deb/debian/${name}@${encodeURIComponent(version)}?distro=debian-13`),
+    ),
+  ];
   const relationships = packages.slice(1).map(({ SPDXID }) => ({
     spdxElementId: own?.SPDXID,
     relatedSpdxElement: SPDXID,
