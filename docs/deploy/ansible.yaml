@@ -4,12 +4,22 @@
   connection: local
   gather_facts: false
   tasks:
-    - name: Create the cluster directory from the groups kube_control_plane and kube_node
-      ansible.builtin.shell:
-        cmd: >-
-          ansible-inventory -i {{ ansible_inventory_sources | map('quote') | join(' -i ') }} --list |
-          bootstrap init --dir {{ dir | quote }} --nodes - --endpoint {{ endpoint | quote }}
-          --profile {{ profile | default('ha') | quote }}
+    # unlike `ansible-inventory --list`, hostvars evaluates templates
+    - name: Collect the settings of the groups kube_control_plane and kube_node
+      ansible.builtin.set_fact:
+        machines: "{{ machines | default({}) | combine({item.0: {item.1: hostvars[item.0][item.1]}}) }}"
+      loop: >-
+        {{ (groups.kube_control_plane + groups.kube_node | default([])) |
+        product(['ansible_host', 'ansible_user', 'ansible_port', 'ansible_ssh_private_key_file', 'ansible_ssh_common_args', 'ip', 'ip6']) | list }}
+      when: item.1 in hostvars[item.0]
+
+    - name: Create the cluster directory
+      ansible.builtin.command:
+        argv: [bootstrap, init, --dir, "{{ dir }}", --name, "{{ dir | basename }}", --nodes, "-", --endpoint, "{{ endpoint }}",
+          --profile, "{{ profile | default('ha') }}"]
+        stdin: >-
+          {{ {'_meta': {'hostvars': machines | default({})}, 'kube_control_plane': {'hosts': groups.kube_control_plane},
+          'kube_node': {'hosts': groups.kube_node | default([])}} | to_json }}
         creates: "{{ dir }}/cluster.yaml"
 
     - name: Compare the nodes with the cluster file
@@ -22,3 +32,17 @@
     - name: Apply the cluster file
       ansible.builtin.command: {argv: [bootstrap, apply, --dir, "{{ dir }}", --yes]}
       when: plan.rc == 2
+
+    - name: Get the command that renews certificates
+      ansible.builtin.command: {argv: [bootstrap, certs, schedule, --cron, --quiet, --dir, "{{ dir }}"]}
+      register: renewal
+      changed_when: false
+      check_mode: false
+
+    - name: Run it every day; cron mails its errors
+      ansible.builtin.cron:
+        name: "bootstrap {{ dir }}"
+        minute: "{{ renewal.stdout.split().0 }}"
+        hour: "{{ renewal.stdout.split().1 }}"
+        job: "{{ renewal.stdout.split(None, 5).5 }} --quiet >/dev/null"
+      when: cron | default(true) | bool

@@ -11,10 +11,11 @@ spec:
     path: jobs
     kustomize:
       commonAnnotations:
-        revision: $ARGOCD_APP_REVISION    # all Jobs apply the commit that is synchronized
+        revision: $ARGOCD_APP_REVISION    # the Jobs apply the commit that is synchronized
       commonAnnotationsEnvsubst: true
   destination:
     server: https://kubernetes.default.svc
     namespace: clusters
   syncPolicy:
     automated: {}
+    retry: {limit: 0}    # the default repeats a failed rollout five times

@@ -11,67 +11,82 @@ on:
 jobs:
   plan:
     if: github.event_name == 'pull_request'
-    runs-on: self-hosted    # can connect to the APIs of the clusters
+    runs-on: {group: plan}    # can connect to the APIs of the clusters, and never gets keys
     container: registry.example.com/bootstrap-kubernetes:0.2.0
     permissions:
       contents: read
       pull-requests: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - name: Plan
         env:
           KUBECONFIGS: ${{ secrets.KUBECONFIGS }}
         run: |
           echo "$KUBECONFIGS" | base64 -d | tar -xz
-          bootstrap plan --dir 'clusters/*' --kubeconfig '{dir}/ci.conf' >plan.txt 2>&1 || test $? -eq 2
+          for file in clusters/*/cluster.yaml; do
+            dir=${file%/*}
+            echo "== $dir"
+            if [ -f "$dir/ci.conf" ]; then
+              bootstrap plan --dir "$dir" --kubeconfig "$dir/ci.conf" --prune --verbose --log-level off || test $? -eq 2 || failed=yes
+            else
+              bootstrap config validate --dir "$dir" || failed=yes    # a new cluster
+            fi
+          done >plan.txt 2>&1
+          test -z "$failed"
       - name: Comment
         if: always()
-        uses: actions/github-script@v7
+        uses: actions/github-script@v8
         with:
           script: |
             const title = '`bootstrap plan`\n';
             const plan = require('fs').readFileSync('plan.txt', 'utf8').slice(0, 60000);
             const body = title + '```\n' + plan + '\n```';
             const { repo, issue } = context;
-            const { data } = await github.rest.issues.listComments({ ...repo, issue_number: issue.number });
-            const last = data.find((comment) => comment.body.startsWith(title));
+            const comments = await github.paginate(github.rest.issues.listComments, { ...repo, issue_number: issue.number });
+            const last = comments.find((comment) => comment.body.startsWith(title));
             await (last
               ? github.rest.issues.updateComment({ ...repo, comment_id: last.id, body })
               : github.rest.issues.createComment({ ...repo, issue_number: issue.number, body }));
 
   apply:
     if: github.event_name != 'pull_request'
-    runs-on: self-hosted    # can connect to the nodes with SSH
+    runs-on: {group: apply}    # can connect to the nodes with SSH. Allow only this workflow of the branch main to use the group
     container: registry.example.com/bootstrap-kubernetes:0.2.0
     environment: clusters    # restrict its secrets to the branch main
     concurrency: clusters
     permissions:
-      contents: write
+      contents: read
+    env:
+      BOOTSTRAP_AGE_IDENTITY: ${{ secrets.AGE_IDENTITY }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0    # to recognize older commits
+          ssh-key: ${{ secrets.DEPLOY_KEY }}    # the token of the workflow cannot push to a protected branch
       # the clone belongs to the user of the runner, not to that of the container
       - run: git config --global --add safe.directory "$PWD"
       - name: Renew
         if: github.event_name == 'schedule'
-        env:
-          BOOTSTRAP_AGE_IDENTITY: ${{ secrets.AGE_IDENTITY }}
         run: |
-          bootstrap render --dir 'clusters/*'
-          git add clusters/*/pki
-          git diff --cached --quiet || git -c user.name=CI -c user.email=ci@example.com commit -m 'Renew certificates'
-          git push origin HEAD:main
+          bootstrap render --dir 'clusters/*' && git add clusters/*/pki &&
+            { git diff --cached --quiet || git -c user.name=CI -c user.email=ci@example.com commit -m 'Renew certificates'; } &&
+            git push origin HEAD:main || { git reset --hard "$GITHUB_SHA"; git clean -df; exit 1; }
       - name: Apply
+        if: ${{ !cancelled() }}    # if the push has failed, this renews the certificates on the nodes anyway
         env:
           SSH_KEY: ${{ secrets.SSH_KEY }}
           SSH_KNOWN_HOSTS: ${{ secrets.SSH_KNOWN_HOSTS }}
-          BOOTSTRAP_AGE_IDENTITY: ${{ secrets.AGE_IDENTITY }}
         run: |
-          umask 077
           mkdir -p /root/.ssh
-          echo "$SSH_KEY" >/root/.ssh/id_ed25519
+          (umask 077; echo "$SSH_KEY" >/root/.ssh/id_ed25519)
           echo "$SSH_KNOWN_HOSTS" >/root/.ssh/known_hosts
-          for cluster in canary eu us; do
-            bootstrap apply --dir "clusters/$cluster" --frozen --yes || exit
+          for file in clusters/*/cluster.yaml; do
+            mkdir -p "${file%/*}/snapshots"
+            bootstrap apply --dir "${file%/*}" --frozen --prune --yes
           done
+      - if: always()
+        uses: actions/upload-artifact@v6
+        with:
+          name: snapshots    # from before risky changes, encrypted
+          path: clusters/*/snapshots/**/*.age
+          if-no-files-found: ignore

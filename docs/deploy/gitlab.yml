@@ -2,7 +2,7 @@ default:
   image:
     name: registry.example.com/bootstrap-kubernetes:0.2.0
     entrypoint: ['']
-  tags: [clusters]    # a runner that can connect to the clusters
+  tags: [plan]    # a runner that can connect to the APIs of the clusters, and never gets keys
 
 plan:
   rules: &merge-request
@@ -10,7 +10,17 @@ plan:
       changes: ['clusters/**/*']
   script:
     - base64 -d "$KUBECONFIGS" | tar -xz
-    - bootstrap plan --dir 'clusters/*' --kubeconfig '{dir}/ci.conf' >plan.txt 2>&1 || test $? -eq 2
+    - |
+      for file in clusters/*/cluster.yaml; do
+        dir=${file%/*}
+        echo "== $dir"
+        if [ -f "$dir/ci.conf" ]; then
+          bootstrap plan --dir "$dir" --kubeconfig "$dir/ci.conf" --prune --verbose --log-level off || test $? -eq 2 || failed=yes
+        else
+          bootstrap config validate --dir "$dir" || failed=yes    # a new cluster
+        fi
+      done >plan.txt 2>&1
+    - test -z "$failed"
   after_script:
     - cat plan.txt
   artifacts:
@@ -31,23 +41,34 @@ comment:
         "$CI_API_V4_URL/projects/$CI_PROJECT_ID/merge_requests/$CI_MERGE_REQUEST_IID/notes"
 
 apply:
+  tags: [apply]    # a protected runner, which takes no jobs of other branches, and can connect to the nodes with SSH
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
       changes: ['clusters/**/*']    # always true in a scheduled pipeline
   environment: clusters
   resource_group: clusters    # one at a time
+  timeout: 6h
   variables:
+    GIT_STRATEGY: clone    # nothing of an earlier job is used
     GIT_DEPTH: 0    # to recognize older commits
   script:
+    # if the push fails, `apply` renews the certificates on the nodes anyway
     - |
       if [ "$CI_PIPELINE_SOURCE" = schedule ]; then
-        bootstrap render --dir 'clusters/*'
-        git add clusters/*/pki
-        git diff --cached --quiet || git -c user.name=CI -c user.email=ci@example.com commit -m 'Renew certificates'
-        git push origin "HEAD:$CI_DEFAULT_BRANCH"
+        bootstrap render --dir 'clusters/*' && git add clusters/*/pki &&
+          { git diff --cached --quiet || git -c user.name=CI -c user.email=ci@example.com commit -m 'Renew certificates'; } &&
+          git push origin "HEAD:$CI_DEFAULT_BRANCH" || { git reset --hard "$CI_COMMIT_SHA"; git clean -df; failed=yes; }
       fi
-    - umask 077
     - mkdir -p /root/.ssh
-    - cat "$SSH_KEY" >/root/.ssh/id_ed25519
+    - (umask 077; { cat "$SSH_KEY"; echo; } >/root/.ssh/id_ed25519)
     - cat "$SSH_KNOWN_HOSTS" >/root/.ssh/known_hosts
-    - for cluster in canary eu us; do bootstrap apply --dir "clusters/$cluster" --frozen --yes || exit; done
+    - |
+      for file in clusters/*/cluster.yaml; do
+        mkdir -p "${file%/*}/snapshots"
+        bootstrap apply --dir "${file%/*}" --frozen --prune --yes || exit
+      done
+    - test -z "$failed"
+  artifacts:    # snapshots from before risky changes, encrypted
+    when: always
+    access: none
+    paths: ['clusters/*/snapshots/**/*.age']

@@ -27,29 +27,20 @@ describe.runIf(needTool('kubectl') && hasLabels())('the Jobs in docs/deploy', ()
       input,
       env: { PATH: process.env['PATH'], HOME: '/nonexistent' },
     });
-  const readJobs = () =>
+  const read = (kind: string) =>
     parseAllDocuments(kubectl(['kustomize', JOBS]))
       .map((document) => document.toJS())
-      .filter(({ kind }) => kind === 'Job');
+      .filter((each) => each.kind === kind);
 
-  test('are one for each cluster, all of the same revision, the canary first', () => {
-    expect(
-      readJobs().map(({ kind, metadata, spec: { template } }) => [
-        kind,
-        metadata.name,
-        template.metadata.labels.cluster,
-        metadata.annotations['argocd.argoproj.io/sync-wave'],
-        template.metadata.annotations.revision,
-      ]),
-    ).toEqual([
-      ['Job', 'apply-canary', 'canary', '1', 'main'],
-      ['Job', 'apply-eu', 'eu', '2', 'main'],
-      ['Job', 'apply-us', 'us', '2', 'main'],
-    ]);
+  test('run the same Pod for a commit and for the weekly renewal', () => {
+    const [[job], [renewal]] = [read('Job'), read('CronJob')];
+    expect(renewal.spec.jobTemplate.spec).toEqual(job.spec);
+    expect(job.spec.template.metadata.annotations.revision).toBe('main');
+    expect(job.spec.template.spec.containers[0].image).toBe('registry.example.com/bootstrap-kubernetes:0.2.0');
   });
 
   test('contain only fields and types of a Job', () => {
-    for (const job of readJobs()) {
+    for (const job of read('Job')) {
       // decoding with types drops unknown fields
       const typed = kubectl(['annotate', '--local', '-f', '-', 'round=trip', '-o', 'json'], stringify(job));
       const { status, ...rest } = JSON.parse(typed);
@@ -64,28 +55,35 @@ describe.runIf(needTool('kubectl') && hasLabels())('the Jobs in docs/deploy', ()
 const terraform = ['tofu', 'terraform'].find((program) => spawnSync(program, ['version']).status === 0);
 if (!terraform) leftOut('install OpenTofu to test the module in docs/deploy');
 
-test.runIf(terraform)('the Terraform module creates a cluster directory, and has no keys in its state', () => {
-  const dir = emptyDir();
-  symlinkSync(BOOTSTRAP, join(dir, 'bootstrap'));
-  const cluster = {
-    source: MODULE,
-    dir: 'prod',
-    name: 'prod',
-    endpoint: 'api.example.com',
-    control_plane: { cp1: '10.0.0.11', cp2: '10.0.0.12', cp3: '10.0.0.13' },
-    workers: { node01: '10.0.0.21' },
-    options: ['--profile=ha', '--set=spec.ssh.user=ubuntu'],
-    apply: false,
-  };
-  writeFileSync(join(dir, 'main.tf.json'), JSON.stringify({ module: { cluster } }));
-  const env = { ...process.env, PATH: `${dir}:${process.env['PATH']}`, CHECKPOINT_DISABLE: '1' };
-  const run = (...args: readonly string[]) => execFileSync(terraform ?? '', args, { cwd: dir, env, stdio: 'pipe' });
-  run('init');
-  run('apply', '-auto-approve');
-  expect(readFileSync(join(dir, 'prod/cluster.yaml'), 'utf8')).toMatch(
-    /name: cp3\n.*10\.0\.0\.13.*name: node01\n *role: worker/s,
-  );
-  const state = readFileSync(join(dir, 'terraform.tfstate'), 'utf8');
-  expect(state).toContain('prod/admin.conf');
-  expect(state).not.toMatch(/PRIVATE KEY|LS0tLS1CRUdJTiB/);
-});
+test.runIf(terraform)(
+  'the Terraform module creates a cluster directory, has no keys in its state, and never uses old addresses',
+  () => {
+    const dir = emptyDir();
+    symlinkSync(BOOTSTRAP, join(dir, 'bootstrap'));
+    const cluster = {
+      source: MODULE,
+      dir: 'prod',
+      name: 'prod',
+      endpoint: 'api.example.com',
+      control_plane: { cp1: '10.0.0.11', cp2: '10.0.0.12', cp3: '10.0.0.13' },
+      workers: { node01: '10.0.0.21' },
+      options: ['--profile=ha', '--set=spec.ssh.user=ubuntu'],
+      apply: false,
+      accept_new_host_keys: true,
+    };
+    writeFileSync(join(dir, 'main.tf.json'), JSON.stringify({ module: { cluster } }));
+    const env = { ...process.env, PATH: `${dir}:${process.env['PATH']}`, CHECKPOINT_DISABLE: '1' };
+    const run = (...args: readonly string[]) => execFileSync(terraform ?? '', args, { cwd: dir, env, stdio: 'pipe' });
+    run('init');
+    run('apply', '-auto-approve');
+    expect(readFileSync(join(dir, 'prod/cluster.yaml'), 'utf8')).toMatch(
+      /name: cp3\n.*10\.0\.0\.13.*name: node01\n *role: worker/s,
+    );
+    const state = readFileSync(join(dir, 'terraform.tfstate'), 'utf8');
+    expect(state).toContain('prod/admin.conf');
+    expect(state).not.toMatch(/PRIVATE KEY|LS0tLS1CRUdJTiB/);
+    run('destroy', '-auto-approve');
+    writeFileSync(join(dir, 'main.tf.json'), JSON.stringify({ module: { cluster: { ...cluster, workers: {} } } }));
+    expect(() => run('apply', '-auto-approve')).toThrow(/has the addresses\s.*10\.0\.0\.21, not/s);
+  },
+);

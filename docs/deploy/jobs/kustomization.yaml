@@ -1,5 +1,12 @@
-resources: [canary, eu, us]
-# Hooks alone never start a sync in Argo CD. This object does, because its annotation `revision` changes with each commit.
-configMapGenerator:
-  - name: clusters
-    options: {disableNameSuffixHash: true}
+resources: [job.yaml, renewal.yaml, snapshots.yaml]
+commonAnnotations:
+  revision: "main"    # git branch, tag or full commit hash, in quotes
+images:
+  - name: bootstrap-kubernetes
+    newName: registry.example.com/bootstrap-kubernetes    # to where you copied the image of the release
+    newTag: 0.2.0
+replacements:
+  - source: {kind: Job, fieldPath: spec}
+    targets:
+      - select: {kind: CronJob}
+        fieldPaths: [spec.jobTemplate.spec]

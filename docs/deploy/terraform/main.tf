@@ -32,6 +32,17 @@ variable "options" {
   description = "Options of `bootstrap init`, such as --set=spec.ssh.user=ubuntu"
 }
 
+variable "accept_new_host_keys" {
+  type        = bool
+  description = "Whether to trust the host keys that the machines present first. With false, they must be in known_hosts"
+}
+
+variable "cron" {
+  type        = bool
+  default     = true
+  description = "Whether to add the renewal of certificates to your crontab. With false, use one of the pipelines"
+}
+
 variable "apply" {
   type        = bool
   default     = true
@@ -46,15 +57,43 @@ resource "terraform_data" "cluster" {
     interpreter = ["sh", "-ec"]
     command     = <<-END
       [ -e "$DIR/cluster.yaml" ] || printf %s "$MACHINES" | bootstrap init --dir "$DIR" --nodes - ${local.options}
-      ${var.apply ? "exec bootstrap apply --dir \"$DIR\" --yes" : ""}
+      found=$(bootstrap config show --dir "$DIR" -o json | tr -d ' \n' | grep -o '"addresses":\["[^"]*' | cut -d '"' -f 4 | LC_ALL=C sort | xargs)
+      if [ "$found" != "$ADDRESSES" ]; then
+        echo "$DIR/cluster.yaml has the addresses $found, not $ADDRESSES. For a new cluster, move that directory away." >&2
+        exit 1
+      fi
+      ${var.apply ? "exec bootstrap apply --dir \"$DIR\" --yes --wait-for-ssh 10m ${var.accept_new_host_keys ? "--accept-new-host-keys" : ""}" : ""}
     END
     environment = {
-      DIR = var.dir
+      DIR       = var.dir
+      ADDRESSES = join(" ", sort(concat(values(var.control_plane), values(var.workers))))
       MACHINES = jsonencode({
         control_plane = { value = var.control_plane }
         workers       = { value = var.workers }
       })
     }
+  }
+}
+
+resource "terraform_data" "renewal" {
+  count      = var.apply && var.cron ? 1 : 0
+  input      = abspath(var.dir)
+  depends_on = [terraform_data.cluster]
+
+  # cron mails the errors
+  provisioner "local-exec" {
+    interpreter = ["sh", "-ec"]
+    command     = <<-END
+      line=$(bootstrap certs schedule --cron --quiet --dir "$DIR")
+      { crontab -l | grep -vF "# bootstrap $DIR;" || :; echo "$line --quiet >/dev/null # bootstrap $DIR;"; } | crontab -
+    END
+    environment = { DIR = self.input }
+  }
+
+  provisioner "local-exec" {
+    when        = destroy
+    command     = "crontab -l | grep -vF \"# bootstrap $DIR;\" | crontab -"
+    environment = { DIR = self.input }
   }
 }
 

@@ -37,10 +37,12 @@ async function planCommit({ space, connections }: TaskInput, allowsOlder: boolea
     return api && act(api).catch(ignoreProbeError);
   };
   const last = COMMIT.exec((await inApi((api) => recordAnnotation(api, 'commit'))) ?? '');
-  if (last && !allowsOlder && Number(last[2]) > Number(own[2])) {
-    // clocks of committers may differ
-    const isNewer = (await git('merge-base', '--is-ancestor', last[1] ?? '', 'HEAD')).status === 0;
-    if (!isNewer) throw olderCommit(own, last);
+  if (last && !allowsOlder && last[1] !== own[1]) {
+    const isAncestor = async (a = '', b = '') => (await git('merge-base', '--is-ancestor', a, b)).status === 0;
+    // the dates decide only if the history does not, because the clocks of committers may differ
+    const isOlder =
+      Number(last[2]) > Number(own[2]) ? !(await isAncestor(last[1], 'HEAD')) : await isAncestor('HEAD', last[1]);
+    if (isOlder) throw olderCommit(own, last);
   }
   let isRecorded = false;
   const record = async () => {

@@ -1,26 +1,12 @@
 import { execFileSync } from 'node:child_process';
-import {
-  cpSync,
-  existsSync,
-  mkdirSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  symlinkSync,
-  writeFileSync,
-} from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { fileURLToPath } from 'node:url';
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from 'vitest';
-import { parse } from 'yaml';
 import { newIdentity } from '../../../src/pki/age/age.ts';
-import { BOOTSTRAP, emptyDir, snapshot } from '../../support/cli.ts';
+import { snapshot } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
 import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
-
-const JOB = fileURLToPath(new URL('../../../docs/deploy/jobs/base/job.yaml', import.meta.url));
 
 // @module-tag slow: 75 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -162,33 +148,6 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         /commit \w{12} of 2026-03-01T00:00:00Z is older than \w{12} of 2026-03-02T00:00:00Z, which was applied last/,
       );
       frozen(0, '--allow-older');
-    });
-
-    test('the Kubernetes Job in docs/deploy clones the repository, applies a cluster and reports the result', () => {
-      const [repository, work] = [emptyDir(), emptyDir()];
-      const git = (...args: readonly string[]) =>
-        execFileSync('git', ['-C', repository, '-c', 'user.name=ann', '-c', 'user.email=ann@example.com', ...args]);
-      git('init', '-q', '-b', 'main');
-      cpSync(clone, join(repository, 'clusters/prod'), { recursive: true });
-      // spec.serve needs the directory, and git does not keep empty ones
-      mkdirSync(join(repository, 'clusters/prod/serve'));
-      writeFileSync(join(repository, 'clusters/prod/serve/README'), '');
-      git('add', '--all');
-      git('commit', '-qm', 'prod');
-      symlinkSync(BOOTSTRAP, join(work, 'bootstrap'));
-      const { initContainers, containers } = parse(readFileSync(JOB, 'utf8')).spec.template.spec;
-      const result = join(work, 'result');
-      for (const { command } of [...initContainers, ...containers]) {
-        const [program, ...args] = command.map((word: string) =>
-          word.replaceAll('/work/', `${work}/`).replace('/dev/termination-log', result),
-        );
-        const inputs = { REPOSITORY: repository, REVISION: 'main', CLUSTER: 'prod' };
-        execFileSync(program, args, {
-          stdio: 'pipe',
-          env: { ...process.env, ...inputs, PATH: `${work}:${process.env['PATH']}` },
-        });
-      }
-      expect(readFileSync(result, 'utf8')).toMatch(/nothing to do|cp1 is at revision/);
     });
   },
 );

@@ -98,22 +98,32 @@ describe('a management cluster', { timeout: 30 * 60_000 }, () => {
     writeFileSync(join(DIR, 'secret.yaml'), stringify(secret), { mode: 0o600 });
     await kubectl('apply', '-f', join(DIR, 'secret.yaml'));
     cpSync(join(ROOT, 'docs/deploy/jobs'), join(DIR, 'jobs'), { recursive: true });
-    writeFileSync(join(DIR, 'jobs/kustomization.yaml'), 'resources: [eu]\n');
+    await inHost('cp1', 'mkdir -m 777 /srv/snapshots');
+    const spec = {
+      capacity: { storage: '10Gi' },
+      accessModes: ['ReadWriteOnce'],
+      hostPath: { path: '/srv/snapshots' },
+    };
+    writeFileSync(
+      join(DIR, 'volume.yaml'),
+      stringify({ apiVersion: 'v1', kind: 'PersistentVolume', metadata: { name: 'one' }, spec }),
+    );
+    await kubectl('apply', '-f', join(DIR, 'volume.yaml'));
   });
   afterAll(() => void server?.kill());
 
   async function applyRevision(revision: string): Promise<void> {
     const manifest = await admin(join(KUBE_BIN, 'kubectl'), 'kustomize', join(DIR, 'jobs'));
     writeFileSync(join(DIR, 'job.yaml'), manifest.replaceAll('revision: main', `revision: ${revision}`));
-    await kubectl('delete', 'job', '-l', 'cluster=eu', '--cascade=foreground', '--ignore-not-found');
+    await kubectl('delete', 'job', 'apply', '--cascade=foreground', '--ignore-not-found');
     await kubectl('apply', '-f', join(DIR, 'job.yaml'));
   }
   async function complete(): Promise<void> {
-    await kubectl('wait', 'job/apply-eu', '--for=jsonpath={.status.conditions[0].type}', '--timeout=15m');
-    const { status } = await kubeJson('get', 'job', 'apply-eu');
+    await kubectl('wait', 'job/apply', '--for=jsonpath={.status.conditions[0].type}', '--timeout=15m');
+    const { status } = await kubeJson('get', 'job', 'apply');
     expect(status.conditions[0].type, await log()).toMatch(/^(SuccessCriteriaMet|Complete)$/);
   }
-  const log = () => kubectl('logs', '-l', 'cluster=eu', '-c', 'apply', '--tail=-1').catch(() => '');
+  const log = () => kubectl('logs', '-l', 'job-name=apply', '-c', 'apply', '--tail=-1').catch(() => '');
 
   test('creates another cluster by a Job from a git commit', async () => {
     const began = Date.now();
@@ -129,15 +139,22 @@ describe('a management cluster', { timeout: 30 * 60_000 }, () => {
     const began = Date.now();
     await applyRevision(commit('More log lines'));
     await until('the node changes', async () => /copied to the node/.test(await log()) || undefined);
-    await kubectl('delete', 'pod', '-l', 'cluster=eu', '--grace-period=0', '--force');
+    await kubectl('delete', 'pod', '-l', 'job-name=apply', '--grace-period=0', '--force');
     await complete();
     figure(SCENARIO, 'a changed flag, with a killed Pod', (Date.now() - began) / 1000, 's');
     expect(await inHost('cp2', 'cat /etc/kubernetes/manifests/kube-scheduler.yaml')).toContain('--v=4');
-    const { status } = await kubeJson('get', 'job', 'apply-eu');
+    const { status } = await kubeJson('get', 'job', 'apply');
     expect(status.failed).toBeGreaterThanOrEqual(1);
-    expect(await kubectl('get', 'events', '--field-selector', 'involvedObject.name=apply-eu')).toContain('Completed');
+    expect(await kubectl('get', 'events', '--field-selector', 'involvedObject.name=apply')).toContain('Completed');
     const history = await inClone('bootstrap history --dir clusters/eu');
     expect(history).toContain(run('git rev-parse --short=7 HEAD', CLONE).trim());
+  });
+
+  test('runs the Job of the weekly renewal', async () => {
+    await kubectl('create', 'job', 'weekly', '--from=cronjob/renew');
+    await kubectl('wait', 'job/weekly', '--for=condition=complete', '--timeout=3m');
+    const { items } = await kubeJson('get', 'pods', '-l', 'job-name=weekly');
+    expect(items[0].status.containerStatuses[0].state.terminated.message).toContain('nothing to do');
   });
 
   test('gets the Secret for Argo CD with the commands in the docs', async () => {

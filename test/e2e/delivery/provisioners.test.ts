@@ -1,11 +1,13 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { HOME, ROOT } from '../support/places.ts';
-import { rig } from '../support/rig.ts';
+import { inHost, rig } from '../support/rig.ts';
 import { addRigProfile, asUser } from '../support/shell.ts';
+import { until } from '../support/until.ts';
 
 const DIR = join(HOME, 'provisioners');
+const CRONTAB = join(DIR, 'cron.txt');
 const EXAMPLES = join(ROOT, 'docs/deploy');
 
 describe('the examples in docs/deploy', { timeout: 15 * 60_000 }, () => {
@@ -15,37 +17,69 @@ describe('the examples in docs/deploy', { timeout: 15 * 60_000 }, () => {
     rmSync(DIR, { recursive: true, force: true });
     mkdirSync(DIR);
     addRigProfile(DIR);
+    // instead of the crontab of this machine
+    const crontab = `#!/bin/sh
+for last; do :; done
+case $last in -l) cat ${CRONTAB} ;; -) cat >${CRONTAB}.new && mv ${CRONTAB}.new ${CRONTAB} ;; *) cp "$last" ${CRONTAB} ;; esac`;
+    writeFileSync(join(DIR, 'crontab'), crontab, { mode: 0o755 });
+    writeFileSync(CRONTAB, '# of the user\n');
   });
   // the next scenario needs new hosts
   afterAll(() => rig('down'));
 
   const nodesOf = (cluster: string) => asUser(DIR, `kubectl --kubeconfig ${cluster}/admin.conf get nodes -o name`);
 
-  test('OpenTofu creates a cluster, and has no keys in its state', async () => {
-    const cluster = {
-      source: join(EXAMPLES, 'terraform'),
-      dir: 'eu',
-      name: 'eu',
-      endpoint: '10.99.0.11',
-      control_plane: { cp1: '10.99.0.11' },
-      options: ['--profile=single', '--profile=rig'],
+  test('OpenTofu creates a cluster on a machine that boots later, and later one at another address', async () => {
+    const tofu = (address: string, command: string) => {
+      const cluster = {
+        ...{
+          source: join(EXAMPLES, 'terraform'),
+          dir: 'eu',
+          name: 'eu',
+          endpoint: address,
+          control_plane: { cp1: address },
+        },
+        ...{ options: ['--profile=single', '--profile=rig'], accept_new_host_keys: true },
+      };
+      writeFileSync(join(DIR, 'main.tf.json'), JSON.stringify({ module: { cluster } }));
+      return asUser(DIR, `PATH=${DIR}:$PATH; tofu init && tofu ${command}`);
     };
-    writeFileSync(join(DIR, 'main.tf.json'), JSON.stringify({ module: { cluster } }));
-    await asUser(DIR, 'tofu init && tofu apply -auto-approve');
+    await rig('fresh', 'cp4');
+    const created = tofu('10.99.0.14', 'apply -auto-approve');
+    await until('the module has started', async () => existsSync(join(DIR, 'eu/admin.conf')) || undefined);
+    await rig('start', 'cp4');
+    await created;
     expect(await nodesOf('eu')).toContain('node/cp1');
     expect(readFileSync(join(DIR, 'terraform.tfstate'), 'utf8')).not.toMatch(/PRIVATE KEY|LS0tLS1CRUdJTiB/);
-    expect(await asUser(DIR, 'tofu plan')).toContain('No changes');
+    expect(await tofu('10.99.0.14', 'plan')).toContain('No changes');
+    expect(readFileSync(CRONTAB, 'utf8')).toMatch(/^# of the user\n\d+ \d+ \* \* \* .* certs renew .*\/eu .*\n$/);
+    await tofu('10.99.0.14', 'destroy -auto-approve');
+    expect(readFileSync(CRONTAB, 'utf8')).toBe('# of the user\n');
+    await rig('kill', 'cp4');
+    await expect(tofu('10.99.0.11', 'apply -auto-approve')).rejects.toThrow(/has the addresses\s+10\.99\.0\.14/);
+    rmSync(join(DIR, 'eu'), { recursive: true });
+    await tofu('10.99.0.11', 'apply -auto-approve');
+    expect(await nodesOf('eu')).toContain('node/cp1');
   });
 
   test('Ansible creates a cluster with a worker, and changes nothing in a second run', async () => {
-    const hosts = '[kube_control_plane]\ncp2 ansible_host=10.99.0.12\n[kube_node]\ncp3 ansible_host=10.99.0.13\n';
+    const hosts =
+      '[kube_control_plane]\ncp2 ansible_host="10.99.0.{{ 6 * 2 }}"\n[kube_node]\ncp3 ansible_host=10.99.0.13\n';
     writeFileSync(join(DIR, 'hosts.ini'), hosts);
     const variables = `-e dir=${DIR}/us -e endpoint=10.99.0.12 -e profile=rig`;
     const play = () =>
-      asUser(DIR, `LC_ALL=C.UTF-8 ansible-playbook -i hosts.ini ${EXAMPLES}/ansible.yaml ${variables}`);
-    expect(await play()).toContain('changed=3');
+      asUser(
+        DIR,
+        `PATH=${DIR}:$PATH LC_ALL=C.UTF-8 ansible-playbook -i hosts.ini ${EXAMPLES}/ansible.yaml ${variables}`,
+      );
+    expect(await play()).toContain('changed=4');
     expect(await nodesOf('us')).toMatch(/node\/cp2\nnode\/cp3/);
     expect(await play()).toContain('changed=0');
+    const [, renewal = ''] = /^\d+ \d+ \* \* \* (.*\/us .*)$/m.exec(readFileSync(CRONTAB, 'utf8')) ?? [];
+    const expiry = () => inHost('cp2', 'openssl x509 -noout -enddate -in /etc/kubernetes/pki/apiserver.crt');
+    const before = await expiry();
+    await asUser(DIR, renewal.replace('30d', '365d'));
+    expect(await expiry()).not.toBe(before);
   });
 
   test('one command shows what a change of their common profile does to both', async () => {

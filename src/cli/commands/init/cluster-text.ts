@@ -1,10 +1,11 @@
 import { existsSync, lstatSync } from 'node:fs';
 import { homedir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { basename, dirname, join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { Document, isCollection, type Node, parse } from 'yaml';
 import { controlPlaneTrees, isWorker } from '../../../config/cluster.ts';
 import { FILE_HEAD } from '../../../config/editor-schema.ts';
+import { FORMATS } from '../../../config/formats.ts';
 import { convertKubeadm, type KubeadmConversion } from '../../../config/from-kubeadm/convert.ts';
 import type { KubeadmOptions, PlacedValue } from '../../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
@@ -98,7 +99,9 @@ function newText(space: Workspace, options: InitOptions): ClusterText {
   );
   const inProfiles = (...path: readonly string[]) =>
     profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
-  const content = newClusterText(options, inProfiles);
+  // the metrics and kubeconfigs of a fleet need different names
+  const own = basename(dirname(space.dir)) === 'clusters' ? basename(space.dir) : '';
+  const content = newClusterText({ ...(!FORMATS['name']?.(own) && { name: own }), ...options }, inProfiles);
   // the next steps take long for a text of this size
   checkNewClusterFile(content, shown);
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };

@@ -48,20 +48,29 @@ spec:
           volumeMounts: &volumes
             - {name: work, mountPath: /work}
             - {name: tmp, mountPath: /tmp}
+            - {name: snapshots, mountPath: /snapshots}
             - {name: secrets, mountPath: /home/bootstrap/.ssh, readOnly: true}
       containers:
         - name: apply
           image: bootstrap-kubernetes
-          # the result becomes the termination message; `exec`, because a shell does not forward SIGTERM
+          # the results become the termination message. A shell does not forward SIGTERM by itself
           command:
             - sh
             - -ec
             - |
-              cd "/work/clone/clusters/$CLUSTER"
-              exec bootstrap apply --frozen --yes >/dev/termination-log
+              cd /work/clone
+              echo snapshots >>.git/info/exclude
+              trap 'kill $!; wait; exit 143' TERM
+              for file in clusters/*/cluster.yaml; do
+                dir=${file%/*}
+                echo "== $dir" >&2
+                mkdir -p "/snapshots/$dir"
+                [ -e "$dir/snapshots" ] || ln -s "/snapshots/$dir" "$dir/snapshots"
+                bootstrap apply --dir "$dir" --frozen --prune --yes >>/work/results &
+                wait $!
+              done
+              cat /work/results >/dev/termination-log
           env:
-            - name: CLUSTER
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['cluster']"}}
             - name: BOOTSTRAP_AGE_IDENTITY
               value: /home/bootstrap/.ssh/age.txt
           terminationMessagePolicy: FallbackToLogsOnError
@@ -75,5 +84,7 @@ spec:
           emptyDir: {}
         - name: tmp
           emptyDir: {}
+        - name: snapshots
+          persistentVolumeClaim: {claimName: snapshots}
         - name: secrets
           secret: {secretName: bootstrap, defaultMode: 0400}
