@@ -3,6 +3,7 @@ import { cidrsIn, contains, parseEndpoint } from '../kubernetes/addresses.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
+import { buildAccess } from './access.ts';
 import { hostCACertDirs } from './ca-directories.ts';
 import { buildCharts } from './charts.ts';
 import {
@@ -133,6 +134,7 @@ export function buildCluster(
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
     charts: buildCharts(spec),
+    access: buildAccess(spec, contents.cas),
     hasCloudProvider: at(spec, ['cloudProvider']) !== undefined,
     extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
     registries: buildRegistries(spec, contents.cas),

@@ -3,6 +3,7 @@ import type { Component } from '../kubernetes/component.ts';
 import type { KubernetesVersion } from '../kubernetes/version.ts';
 import type { Located } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
+import type { Access } from './access.ts';
 import type { Chart } from './charts.ts';
 import type { Registries } from './registries.ts';
 import { asList, asText, at, type MapTree, type Tree } from './tree.ts';
@@ -42,6 +43,7 @@ export interface Cluster {
   readonly encryption: readonly EncryptionSettings[];
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
+  readonly access: Access;
   readonly charts: readonly Chart[];
   /** `cloudProvider: external` */
   readonly hasCloudProvider: boolean;

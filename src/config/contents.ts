@@ -121,6 +121,7 @@ export function readContents(
   const servers = [
     ...entriesOf(at(spec, ['registries'])).map(([, entry]) => entry),
     at(spec, ['etcd', 'backup', 's3']),
+    ...asList(at(spec, ['access', 'oidc'])),
   ];
   const caFiles = servers.flatMap((entry) => at(entry, ['caFile']) ?? []);
   const configs = [spec, ...groups].flatMap((owner) => at(owner, ['containerd', 'config']) ?? []);

@@ -27,6 +27,11 @@ function minorAt(spec: Tree, ...path: readonly Segment[]): number | undefined {
 /** In order: later rules can use the results of earlier ones. kubeadm's defaults for the fields that kubeadm has. */
 const DEFAULTS: readonly Default[] = [
   byDefault(
+    'apiServer.extraArgs.authentication-config',
+    (spec) => (asList(at(spec, ['access', 'oidc'])).length ? '/etc/kubernetes/policy/authentication.yaml' : undefined),
+    'for spec.access.oidc',
+  ),
+  byDefault(
     'kubernetesVersion',
     DEFAULT_VERSION,
     'the newest patch of the most widely used minor version that this version of bootstrap supports',

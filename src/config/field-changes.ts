@@ -330,6 +330,8 @@ export const FIELD_CHANGES = {
   'spec.dns.disabled': { restarts: [], note: 'an existing CoreDNS is not removed: delete it yourself' },
   'spec.proxy.disabled': { restarts: [], note: 'an existing kube-proxy is not removed: delete it yourself' },
   'spec.proxy.config': { restarts: ['kube-proxy'] },
+  'spec.access.oidc': { restarts: ['kube-apiserver'], only: 'for the first issuer, and when the last one is removed' },
+  'spec.access.admins': { restarts: [] },
   'spec.monitoring': {
     restarts: ['kube-controller-manager', 'kube-scheduler'],
     only: 'if it is added or removed',

@@ -123,6 +123,11 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   bucket: matching(/^[A-Za-z0-9][\w.-]{1,254}$/, 'the name of a bucket'),
   'bucket-prefix': matching(/^\w[\w.-]*(?:\/\w[\w.-]*)*$/, 'a prefix such as clusters/prod'),
   'age-recipient': (text) => (/^age1[0-9a-z]{58}$/.test(text) ? undefined : 'is not an age recipient: age1…'),
+  'issuer-url': (text) =>
+    /^https:\/\/[^\s/?#@]+(?:\/[^\s?#]*)?$/.test(text) && URL.canParse(text)
+      ? undefined
+      : 'is not an https URL without a login or a query',
+  'name-prefix': matching(/^[a-z0-9][a-z0-9.-]*:$/, 'a prefix such as "oidc:"'),
   'group-name': fitting(isDnsLabel, 'a group name (lowercase letters, digits and "-")'),
   chart: matching(
     /^(?:oci:\/\/[\w.:-]+(?:\/[\w.-]+)+|\w[\w.-]*|[^:\p{Cc}]+\.tgz)$/u,

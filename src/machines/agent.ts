@@ -109,7 +109,7 @@ export interface NodeAgent {
   apiServer(what: 'stop' | 'start'): Promise<void>;
   /** Restarts the kubelet and deletes the state of the restore. */
   endRestore(): Promise<void>;
-  /** The last log lines of a container in this pod, or of the kubelet if `pod` is `kubelet`; '' if there are none. */
+  /** The last log lines of a container in this pod, of the `kubelet`, or of the runtime and our units (`journal`); '' if there are none. */
   logs(pod: string, lines: number): Promise<string>;
   /** The logs of all containers of this pod, by name; empty if it has not run there or its logs were deleted. */
   containerLogs(pod: string, options: ContainerLogsOptions): Promise<readonly ContainerLog[]>;

@@ -263,7 +263,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     apiServer: (what) => change('apiserver', what),
     endRestore: () => change('end-restore'),
     async logs(pod, lines) {
-      const podName = pod === 'kubelet' ? pod : `${pod}-${node.toLowerCase()}`;
+      const podName = pod === 'kubelet' || pod === 'journal' ? pod : `${pod}-${node.toLowerCase()}`;
       return cleanLog(String((await run('logs', [podName, String(lines)])).stdout));
     },
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {

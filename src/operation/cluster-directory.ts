@@ -43,7 +43,7 @@ export interface RenderDirectoryOptions {
   /** Render in memory only. */
   readonly dryRun?: boolean;
   /** Certificates to renew although they are still valid. */
-  readonly renewal?: Renewal;
+  readonly renewal?: Renewal | undefined;
   /** Allow the creation of CAs. */
   readonly founding?: boolean;
   /** Import the CAs and the service-account key from here first. */

@@ -6,20 +6,27 @@ import { type Issuing, issueClient } from './x509.ts';
 export const READERS = 'bootstrap:readers';
 
 /**
- * Issues a key and a certificate for read-only access.
- * @param name the user, for the audit log. The user name gets a prefix, because RBAC could give rights to the plain name.
+ * Issues a key and a certificate for a person.
+ * @param name the user, for the audit log. A reader's name gets a prefix, because RBAC could give rights to the plain name. An admin has
+ *   no group: only a right that is bound to the name can be taken away.
  * @throws BootstrapError `usage` for an invalid name, `failed` if the key of the cluster CA is not here
  */
-export async function issueReader({ certificate, key }: Authority, name: string, issuing: Issuing): Promise<KeyPair> {
+export async function issuePerson(
+  { certificate, key }: Authority,
+  name: string,
+  role: 'reader' | 'admin',
+  issuing: Issuing,
+): Promise<KeyPair> {
+  const subject = role === 'admin' ? { commonName: name } : { commonName: readerUser(name), organization: READERS };
   if (!/^[A-Za-z0-9][\w.@-]{0,39}$/.test(name))
     throw new BootstrapError('usage', `${JSON.stringify(name)} is not a valid name for the certificate`, {
       hint: 'use up to 40 letters, digits and . _ - @',
     });
   if (!key)
     throw new BootstrapError('failed', 'the key of the cluster CA is not here, so no certificate can be signed', {
-      hint: `copy it to pki/ca.key for this run, or let your CA sign a client certificate for O=${READERS}, CN=${readerUser(name)}`,
+      hint: `copy it to pki/ca.key for this run, or let your CA sign a client certificate for ${role === 'admin' ? '' : `O=${READERS}, `}CN=${subject.commonName}`,
     });
-  return issueClient({ certificate, key }, { commonName: readerUser(name), organization: READERS }, issuing);
+  return issueClient({ certificate, key }, subject, issuing);
 }
 
 /** The user name of a reader in Kubernetes. */

@@ -19,6 +19,8 @@ import { manifestPath, type NodeDraft } from './draft-node.ts';
 import { etcdOwner } from './etcd-user.ts';
 import type { FlagUse } from './flag-use.ts';
 import {
+  AUTHENTICATION_AT_START,
+  AUTHENTICATION_CONFIG,
   ENCRYPTION_CONFIG,
   ETCD_PART,
   ETCD_PKI,
@@ -159,7 +161,9 @@ function userFiles({ input: { node } }: NodeDraft): readonly PlainFile[] {
  */
 function podStartFiles(pod: PlannedPod, minor: number, read: ReadData): ReadonlySet<string> {
   const reloads = pod.component === 'kube-apiserver' && minorFacts(minor).clientsReloadAuthorities;
-  return startFiles(pod.component, pod.flags, minor, read, mountsOf(pod), reloads);
+  const files = [...startFiles(pod.component, pod.flags, minor, read, mountsOf(pod), reloads)];
+  const hasCopy = read(AUTHENTICATION_AT_START) !== undefined;
+  return new Set(files.map((path) => (hasCopy && path === AUTHENTICATION_CONFIG ? AUTHENTICATION_AT_START : path)));
 }
 
 /**

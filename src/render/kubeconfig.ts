@@ -68,6 +68,7 @@ export function processKubeconfigs(
 /**
  * The kubeconfig of a user, without references to files.
  * @param place address of the API
+ * @param isOnNode names the entry of the user like kubeadm. Elsewhere, it must differ from that of other clusters
  * @param ask arguments of this program with which kubectl gets certificate and key instead
  */
 export function personKubeconfig(
@@ -76,17 +77,49 @@ export function personKubeconfig(
   user: string,
   authority: Authority,
   pair: KeyPair,
-  { place = apiPlace(cluster), ask }: { readonly place?: HostPort; readonly ask?: readonly string[] | undefined } = {},
+  { place = apiPlace(cluster), ask, isOnNode }: PersonOptions = {},
 ): string {
+  const names = named(cluster, user);
+  const entry = isOnNode ? user : names.context;
   const data = fill(context, {
-    ...named(cluster, user),
+    ...names,
+    user: entry,
     authority: base64(authority.bundle),
     certificate: base64(pair.certificate),
     key: base64(pair.key.reveal()),
     embedded: true,
     server: `https://${formatHostPort(place)}`,
   });
-  return emitYaml(ask ? { ...data, users: [{ name: user, user: { exec: credentialPlugin(ask) } }] } : data);
+  return emitYaml(ask ? { ...data, users: [{ name: entry, user: { exec: credentialPlugin(ask) } }] } : data);
+}
+
+interface PersonOptions {
+  readonly place?: HostPort;
+  readonly ask?: readonly string[] | undefined;
+  readonly isOnNode?: boolean;
+}
+
+/** A kubeconfig without secrets that logs in with kubelogin. It has a context for each issuer: `oidc@prod`. */
+export function oidcKubeconfig(cluster: Cluster, authority: Authority): string {
+  const logins = cluster.access.oidc.map(({ url, clientId, scopes, ca, prefix }) => {
+    const args = [
+      ...['oidc-login', 'get-token', `--oidc-issuer-url=${url}`, `--oidc-client-id=${clientId}`],
+      ...scopes.map((scope) => `--oidc-extra-scope=${scope}`),
+      ...(ca ? [`--certificate-authority-data=${base64(ca)}`] : []),
+    ];
+    const installHint = 'Install kubelogin: https://github.com/int128/kubelogin';
+    const exec = { ...credentialPlugin(args), command: 'kubectl', installHint };
+    return { name: `${prefix.slice(0, -1)}@${cluster.name}`, user: { exec } };
+  });
+  const server = `https://${formatHostPort(apiPlace(cluster))}`;
+  return emitYaml({
+    apiVersion: 'v1',
+    clusters: [{ name: cluster.name, cluster: { 'certificate-authority-data': base64(authority.bundle), server } }],
+    contexts: logins.map(({ name }) => ({ name, context: { cluster: cluster.name, user: name } })),
+    'current-context': logins[0]?.name ?? '',
+    kind: 'Config',
+    users: logins,
+  });
 }
 
 /** https://kubernetes.io/docs/reference/access-authn-authz/authentication/#client-go-credential-plugins */

@@ -43,6 +43,9 @@ export const RESOLV_CONF = '/run/kubelet-resolv.conf';
 /** The service that takes etcd snapshots, and its timer; managed by templates/node/node.sh. */
 export const BACKUP_SERVICE = '/etc/systemd/system/bootstrap-backup.service';
 export const BACKUP_TIMER = '/etc/systemd/system/bootstrap-backup.timer';
+export const AUTHENTICATION_CONFIG = `${KUBERNETES}/policy/authentication.yaml`;
+/** With spec.access.oidc: the part of that file which kube-apiserver does not reload. Only a change of this copy restarts it. */
+export const AUTHENTICATION_AT_START = `${KUBERNETES}/policy/authentication-at-start.yaml`;
 /** The settings of spec.etcd.backup.s3. */
 export const BUCKET_DIR = '/etc/kubernetes/backup';
 export const BUCKET_LOGIN_FILE = `${BUCKET_DIR}/login`;

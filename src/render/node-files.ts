@@ -79,7 +79,10 @@ const listFile = (path: string, lines: readonly string[]): readonly DraftFile[] 
 function adminKubeconfig(input: NodeInput, pki: Pki): string {
   const pair = keyPairOf(pki, input.node.name, 'admin');
   const place = machinesPlace(input.cluster);
-  return personKubeconfig(input, input.cluster, 'kubernetes-admin', authorityOf(pki, 'kubernetes'), pair, { place });
+  return personKubeconfig(input, input.cluster, 'kubernetes-admin', authorityOf(pki, 'kubernetes'), pair, {
+    place,
+    isOnNode: true,
+  });
 }
 
 /** If the node gets pods by URL, this contains its token: only root and the server may read it. */

@@ -1,9 +1,11 @@
-import type { ClusterNode } from '../config/cluster.ts';
+import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import { at, locate } from '../config/tree.ts';
 import { minorFacts } from '../kubernetes/facts.ts';
-import type { JsonMap } from '../util/json.ts';
+import { placedError } from '../util/errors.ts';
+import { type JsonMap, listAt, withEntries } from '../util/json.ts';
 import type { NodeInput } from './context.ts';
 import { argValue } from './flag-use.ts';
-import { POLICIES } from './layout.ts';
+import { AUTHENTICATION_AT_START, AUTHENTICATION_CONFIG, POLICIES } from './layout.ts';
 import { fillAndParse } from './parse.ts';
 import type { TemplateName } from './template/template.ts';
 
@@ -36,10 +38,34 @@ export function policyTemplates({ role, apiServer, files }: ClusterNode): Readon
 
 /** The rendered documents. @throws BootstrapError `cluster-file` if a template of the user cannot be filled */
 export function policiesOf(input: NodeInput): readonly Policy[] {
-  return [...policyTemplates(input.node)].map(([path, template]) => ({
-    path,
-    data: fillAndParse(input, template, viewOf(input)),
+  const { cluster, node } = input;
+  const templates = policyTemplates(node);
+  const hasIssuers = cluster.access.oidc.length > 0 && node.role === 'control-plane';
+  if (hasIssuers && !templates.has(AUTHENTICATION_CONFIG)) {
+    const message = `conflicts with your own authentication file on ${node.name}`;
+    throw placedError(locate(cluster.spec, ['access', 'oidc']), message, 'add the issuers to that file, or remove it');
+  }
+  return [...templates].flatMap(([path, template]) => {
+    const data = fillAndParse(input, template, viewOf(input));
+    return hasIssuers && path === AUTHENTICATION_CONFIG ? withIssuers(cluster, data) : [{ path, data }];
+  });
+}
+
+function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Policy[] {
+  // the issuers alone must not restrict anonymous requests, which load balancers may send
+  const isForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
+  const data = withEntries(filled, { jwt: undefined, ...(isForIssuers && { anonymous: undefined }) });
+  const jwt = access.oidc.map(({ url, clientId, ca, usernameClaim, groupsClaim, prefix }) => ({
+    issuer: { url, audiences: [clientId], ...(ca && { certificateAuthority: ca }) },
+    claimMappings: {
+      username: { claim: usernameClaim, prefix },
+      ...(groupsClaim && { groups: { claim: groupsClaim, prefix } }),
+    },
   }));
+  return [
+    { path: AUTHENTICATION_CONFIG, data: withEntries(data, { jwt: [...listAt(filled, 'jwt'), ...jwt] }) },
+    { path: AUTHENTICATION_AT_START, data },
+  ];
 }
 
 function viewOf({ cluster }: NodeInput): object {

@@ -2,9 +2,11 @@ import type { Cluster } from '../config/cluster.ts';
 import { withSpec } from '../config/edit-lists.ts';
 import { at } from '../config/tree.ts';
 import { KNOWN_MINORS, newestPatch, parseVersion } from '../kubernetes/version.ts';
+import { inventoryOf } from '../operation/cluster-directory.ts';
 import type { HistoryEntry } from '../operation/history.ts';
-import type { ClusterOptions } from '../operation/load-cluster.ts';
+import type { ClusterOptions, Workspace } from '../operation/load-cluster.ts';
 import type { Run } from '../operation/run.ts';
+import type { Renewal } from '../pki/assess.ts';
 import type { EmulationEnd } from '../rollout/changes/versions.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
@@ -50,6 +52,19 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
   }
   const between = KNOWN_MINORS.filter((each) => each > version.minor && each < to.minor);
   return [...between.map((each) => `v1.${each}.${newestPatch(each)}`), to.text];
+}
+
+/**
+ * Like kubeadm, an upgrade renews the certificates of the control plane and of admins, but not those of kubelets. Those from the last day
+ * are kept, so that a repeated command does not issue them again.
+ */
+export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
+  const { leaves, certValidity } = inventoryOf(space, cluster);
+  const own = leaves.filter(
+    ({ use }) => use.kind !== 'serve' && !(use.kind === 'node' && use.leaf.startsWith('kubelet')),
+  );
+  const within = Math.max(certValidity - 864e5, certValidity / 2);
+  return { paths: new Set(own.map(({ path }) => path)), named: false, within, keepKeys: false };
 }
 
 /** Changes the version in the cluster file. @param keepsWayBack a new minor version emulates the previous one, to allow a downgrade */

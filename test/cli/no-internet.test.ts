@@ -36,10 +36,10 @@ const LOCAL = [
   'help',
 ];
 
-/** These only connect to nodes and the API. The hosts of `npm run e2e` have no internet access. */
-const NODES = `preflight plan apply upgrade rollback history recover reset status serve|nodes list|nodes remove|nodes drain|nodes uncordon|nodes reboot|nodes update|images collect|images login|export kubeadm|nodes replace|pods list|pods show
+/** These only connect to nodes, the API and the user's bucket. The hosts of `npm run e2e` have no internet access. */
+const NODES = `preflight plan apply upgrade rollback history recover reset status support serve|nodes list|nodes remove|nodes drain|nodes uncordon|nodes reboot|nodes update|images collect|images login|export kubeadm|nodes replace|pods list|pods show
   |pods logs|certs schedule|certs rotate-ca|certs rotate-sa-key|certs import|pki credential|pki encrypt|pki rekey|pki decrypt|etcd members|etcd alarms
-  |etcd defrag|etcd snapshot|etcd restore|encryption status|encryption rotate|token create|token list|token delete|__complete`;
+  |etcd defrag|etcd snapshot|etcd snapshots|etcd open|etcd login|etcd prune|etcd restore|encryption status|encryption rotate|token create|token list|token delete|__complete`;
 
 test('only `bundle create` and `images mirror` need the internet', () => {
   const paths = Object.keys(HELP).filter(

@@ -31,7 +31,11 @@ async function objectsOf(more: object) {
   const cluster = clusterOf(specOf(1, { ...ON, ...more }));
   const { objects, unused = [] } = clusterObjects(cluster, fakePki(cluster), await contextFor(cluster));
   const own = (kind: string) => objects.filter((each) => each.kind === kind && each.name.includes('metrics'));
-  return { services: own('Service'), proxies: own('DaemonSet'), unused: unused.map(objectName) };
+  return {
+    services: own('Service'),
+    proxies: own('DaemonSet'),
+    unused: unused.map(objectName).filter((name) => !name.endsWith('admins')),
+  };
 }
 
 const documents = (name: string) =>
@@ -98,7 +102,9 @@ describe('spec.monitoring', () => {
     const own = { name: 'cluster/monitoring.yaml', file: 'templates/cluster/monitoring.yaml.hbs', text };
     const cluster = clusterOf(specOf(1));
     const context = await contextFor(cluster, await withUserTemplates(builtinTemplates(), [own]));
-    expect(clusterObjects(cluster, fakePki(cluster), context).unused).toEqual([]);
+    expect(clusterObjects(cluster, fakePki(cluster), context).unused?.map(objectName)).toEqual([
+      'ClusterRoleBinding bootstrap:admins',
+    ]);
   });
 
   it.each([

@@ -347,6 +347,14 @@ export const ALONE: readonly string[] = [
   // test/integration/charts.test.ts
   ...['name', 'namespace', ...CHART_FIELDS].map((name) => `spec.charts[].${name}`),
   ...CHART_FIELDS.map((name) => `spec.networking.cilium.${name}`),
+  // test/integration/bucket.test.ts
+  ...['endpoint', 'region', 'bucket', 'prefix', 'caFile'].map((name) => `spec.etcd.backup.s3.${name}`),
+  'spec.etcd.backup.recipients',
+  // test/cli/access.test.ts and test/integration/access.test.ts
+  ...['issuer', 'clientID', 'usernameClaim', 'groupsClaim', 'prefix', 'scopes', 'caFile'].map(
+    (name) => `spec.access.oidc[].${name}`,
+  ),
+  ...['users', 'groups'].map((name) => `spec.access.admins.${name}`),
   // these do not change files: test/machines and test/e2e
   'spec.bundle.file',
   'spec.bundle.url',

@@ -18,11 +18,18 @@ export const BROKEN = 'broken';
 /** Jobs with this text in an image never end. */
 export const ENDLESS = 'endless';
 
+interface ApiOptions {
+  /** The settings of the first rendering. */
+  readonly spec?: (directory: { write(name: string, content: string | Buffer): void }) => object;
+  /** More flags of kube-apiserver. */
+  readonly flags?: object;
+}
+
 /**
  * The real etcd and kube-apiserver on loopback, with a cluster directory for `apply --objects`. No pod runs: a stand-in for the controllers
  * and the kubelet only writes the status of workloads and Jobs.
  */
-export function realApi() {
+export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
   const servers: ChildProcess[] = [];
   let [api, base, isRunning, controlling] = [undefined as unknown as ApiClient, {}, true, Promise.resolve()];
@@ -69,7 +76,7 @@ export function realApi() {
       nodes: [{ name: 'cp1', addresses: ['192.0.2.11'], taints: [] }],
       apiServer: { bindPort: port, extraArgs: { 'bind-address': '127.0.0.1' } },
     };
-    setSpec({});
+    setSpec(spec({ write }));
     expect(bootstrapProcess(dir, 'init')).toMatchObject({ status: 0 });
     const start = (program: string, flags: Readonly<Record<string, unknown>>) =>
       servers.unshift(
@@ -105,6 +112,7 @@ export function realApi() {
       'service-cluster-ip-range': '10.96.0.0/12',
       'tls-cert-file': `${pki}/apiserver.crt`,
       'tls-private-key-file': `${pki}/apiserver.key`,
+      ...flags,
     });
     api = apiClient('localhost', port, identityIn(join(dir, 'super-admin.conf')));
     const isReady = async () => (await api.request('/readyz').catch(() => undefined))?.status === 200;

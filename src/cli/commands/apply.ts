@@ -4,7 +4,9 @@ import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
+import { notRolledBack } from '../../workflows/apply/rolled-back.ts';
 import type { Applied } from '../../workflows/apply/run-tasks.ts';
+import type { TasksFor } from '../../workflows/apply/task.ts';
 import { applyWithEmulation, guardEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
@@ -34,8 +36,9 @@ export async function apply(options: ApplyOptions & SshOptions, planFile?: strin
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  if (planFile !== undefined) return applySavedPlan(opened, options, planFile);
-  const request = applyRequest(opened, options);
+  const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [notRolledBack]), ...tasksFor(options)(cluster)];
+  if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
+  const request = applyRequest(opened, { ...options, tasks });
   const applied = await withRollout(opened, 'bootstrap apply', options.frozen === true, (run) =>
     applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
       applyWithEmulation(run, request, options, error),
@@ -70,10 +73,10 @@ export async function applyOpened(
 
 function applyRequest(opened: OpenedCluster, options: ApplyOptions): ApplyClusterRequest {
   const { io, loaded, cluster } = opened;
-  const { frozen, dropEndpoint, force } = options;
+  const { frozen, dropEndpoint, force, renewal } = options;
   return {
     ...rolloutRequest(opened, options, chosenNodes(cluster, options.node)),
-    ...{ frozen, dropEndpoint, force },
+    ...{ frozen, dropEndpoint, force, renewal },
     tasks: tasksFor(options),
     onKey: keyProgress(io),
     showRendered: (rendered) => {

@@ -1,20 +1,22 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
-import { resolve } from 'node:path';
+import { homedir } from 'node:os';
+import { join, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { certificatesIn, readCertificate, shareAuthority } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
 import type { Authority } from '../../pki/pki.ts';
-import { issueReader, READERS, readerUser } from '../../pki/reader.ts';
-import { authorityOf, personKubeconfig } from '../../render/kubeconfig.ts';
+import { issuePerson, READERS, readerUser } from '../../pki/reader.ts';
+import { mergeKubeconfig } from '../../publish/merge-kubeconfig.ts';
+import { authorityOf, oidcKubeconfig, personKubeconfig } from '../../render/kubeconfig.ts';
 import { normalPath } from '../../render/view/common.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
-import { isoTime } from '../../util/text.ts';
+import { isoSeconds, isoTime, listed } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { parseTime, reportFaults } from '../output/format.ts';
 import { openRendered } from '../run.ts';
@@ -23,22 +25,66 @@ interface KubeconfigOptions extends CommonOptions {
   readonly out?: string;
   /** `30d`, `720h`. */
   readonly validityPeriod?: string;
+  readonly admin?: boolean;
+  readonly oidc?: boolean;
+  readonly merge?: boolean;
 }
 
-/** Default lifetime: short, because a certificate cannot be revoked. */
-const DEFAULT_VALIDITY_MS = 30 * 864e5;
+/** Default lifetimes: short, because a certificate cannot be revoked. */
+const VALIDITY_MS = { reader: 30 * 864e5, admin: 12 * 36e5 };
 
-/** `kubeconfig NAME`: grants read-only access to what `status`, `plan` and `certs list` need. */
-export async function kubeconfig({ out, validityPeriod, ...options }: KubeconfigOptions, name = ''): Promise<number> {
-  if (out === undefined && process.stdout.isTTY)
+/** `kubeconfig`: read-only access to what `status`, `plan` and `certs list` need, access for an admin, or logins with OIDC. */
+export async function kubeconfig(options: KubeconfigOptions, name?: string): Promise<number> {
+  const { out, merge, oidc } = options;
+  if (oidc && name !== undefined) throw new BootstrapError('usage', '--oidc takes no name: its file is for everyone');
+  if (!oidc && name === undefined)
+    throw new BootstrapError('usage', "missing required argument 'name'", { hint: 'or add --oidc' });
+  if (out === undefined && !merge && !oidc && process.stdout.isTTY)
     throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
-      hint: `\`bootstrap kubeconfig ${name} --out ${name}.conf\` writes it to a file that only you can read`,
+      hint: `\`bootstrap kubeconfig ${name}${options.admin ? ' --admin' : ''} --out ${name}.conf\` writes it to a file that only you can read`,
     });
-  const { io, space, loaded, cluster, rendered } = await openRendered(options);
+  const opened = await openRendered(options);
+  const { io, space, loaded, rendered } = opened;
+  reportFaults([...loaded.warnings, ...rendered.warnings], io);
+  const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);
+  if (merge) {
+    const [file, added = {}] = [join(homedir(), '.kube', 'config'), readManifest(text)];
+    await mergeKubeconfig(file, added);
+    const context = textAt(added, 'current-context');
+    io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: kubectl config use-context ${context}`);
+  } else if (out !== undefined) {
+    rejectOther(out, text);
+    if (!oidc) await keepOutOfGit(space.dir, resolve(out));
+    await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
+    io.result({ file: out, ...data }, () => `${out}: ${what}`);
+  } else io.document(Buffer.from(text));
+  io.note(advice);
+  return 0;
+}
+
+function forTeam({ loaded: { cluster }, rendered }: RenderedCluster) {
+  const issuers = cluster.access.oidc.map(({ url }) => url);
+  if (!issuers.length) throw new BootstrapError('usage', '--oidc: the cluster file has no spec.access.oidc');
+  const text = oidcKubeconfig(cluster, authorityOf(rendered.identities, 'kubernetes'));
+  return {
+    text,
+    data: { issuers },
+    what: `login at ${listed(issuers)}`,
+    advice: 'it contains no secret; its users need kubelogin',
+  };
+}
+
+async function forPerson(
+  { loaded, rendered }: RenderedCluster,
+  name: string,
+  { admin, validityPeriod }: KubeconfigOptions,
+) {
+  const { cluster, context } = loaded;
+  const role = admin ? 'admin' : 'reader';
   const longest = cluster.pki.certValidityHours * 3.6e6;
   const validity =
     validityPeriod === undefined
-      ? Math.min(DEFAULT_VALIDITY_MS, longest)
+      ? Math.min(VALIDITY_MS[role], longest)
       : parseTime('--validity-period', validityPeriod);
   if (!validity || validity > longest)
     throw new BootstrapError(
@@ -46,24 +92,21 @@ export async function kubeconfig({ out, validityPeriod, ...options }: Kubeconfig
       `--validity-period ${validityPeriod}: must be between 1s and ${longest / 3.6e6}h`,
       { hint: 'spec.pki.certValidity sets the maximum. Choose a short time, because the kubeconfig cannot be revoked' },
     );
-  reportFaults([...loaded.warnings, ...rendered.warnings], io);
   const authority = authorityOf(rendered.identities, 'kubernetes');
   rejectShared(authority, cluster, rendered);
-  const now = new Date();
-  const pair = await issueReader(authority, name, { now, validity, serial: randomBytes(16) });
-  const text = personKubeconfig(loaded.context, cluster, name, authority, pair);
+  const pair = await issuePerson(authority, name, role, { now: new Date(), validity, serial: randomBytes(16) });
+  if (admin && !cluster.access.admins.users.includes(name))
+    throw new BootstrapError('refused', `${name} is not in spec.access.admins.users`, {
+      hint: 'add the name, and run `bootstrap apply`',
+    });
+  const text = personKubeconfig(context, cluster, name, authority, pair);
   // the CA may expire earlier than requested
   const { notAfter } = readCertificate(pair.certificate);
-  if (out === undefined) io.document(Buffer.from(text));
-  else {
-    rejectOther(out, text);
-    await keepOutOfGit(space.dir, resolve(out));
-    await writeFileAtomic(resolve(out), text, 0o600);
-    const data = { file: out, user: readerUser(name), group: READERS, notAfter: isoTime(notAfter) };
-    io.result(data, () => `${out}: read-only access for ${name}`);
-  }
-  io.note(`it is valid until ${day(notAfter)} and cannot be revoked, so give it only to ${name}`);
-  return 0;
+  const data = { user: admin ? name : readerUser(name), group: admin ? null : READERS, notAfter: isoTime(notAfter) };
+  const advice = admin
+    ? `it is valid until ${isoSeconds(notAfter)}, or until you remove ${name} from spec.access.admins and apply that`
+    : `it is valid until ${day(notAfter)} and cannot be revoked, so give it only to ${name}`;
+  return { text, data, what: `${admin ? 'admin' : 'read-only'} access for ${name}`, advice };
 }
 
 /**

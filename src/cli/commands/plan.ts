@@ -67,7 +67,8 @@ async function planKeepingEmulation(opened: OpenedCluster, options: PlanOptions)
 export async function planOpened(opened: OpenedCluster, options: PlanOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
+  const { dropEndpoint, out, force, frozen, renewal } = options;
+  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, renewal });
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
   if (rendered.pki.length && !options.frozen) {
     const what = `${count(rendered.pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
@@ -79,8 +80,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions): P
     io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
   }
   const needed = neededNodes(cluster, chosen, options.node);
-  const { dropEndpoint, out, force, frozen } = options;
-  const request = { space, loaded, chosen, needed, dropEndpoint, force, frozen, tasks: tasksFor(options) };
+  const request = { space, loaded, chosen, needed, dropEndpoint, force, frozen, renewal, tasks: tasksFor(options) };
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request, rendered));
   if (out !== undefined) {
     if (found.input.rendered !== rendered) throw cannotKeep();

@@ -14,6 +14,7 @@ import {
   FINISH,
   finishUpgrade,
   guardEmulation,
+  renewalOnUpgrade,
   resumeUpgrade,
   UNDO,
   undoUpgrade,
@@ -56,11 +57,14 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
   const way = wayTo(cluster, to);
   const [first = to, second] = way;
+  const renewal = first === cluster.version.text ? undefined : renewalOnUpgrade(space, cluster);
   if (second !== undefined)
     io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...way].join(', ')}`);
   if (change.dryRun || !willApply)
-    return changeFile({ ...change, tasks: second === undefined ? undefined : WITHOUT_PACKAGES }, 'upgrade', (input) =>
-      upgradeTo(input, first, second === undefined),
+    return changeFile(
+      { ...change, renewal, tasks: second === undefined ? undefined : WITHOUT_PACKAGES },
+      'upgrade',
+      (input) => upgradeTo(input, first, second === undefined),
     );
   // before the first upgrade, check that the cluster file is valid for each version on the way
   for (const stop of way) await checkChange(space, options, (input) => upgradeTo(input, stop, false));
@@ -72,7 +76,12 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
     const keepsPackages =
       !isLast && stop !== cluster.version.text && minorOf(way.at(-1)) - minorOf(cluster.version.text) <= 3;
     const status = await changeFile(
-      { ...change, isStep: !isLast, tasks: keepsPackages ? WITHOUT_PACKAGES : undefined },
+      {
+        ...change,
+        ...(stop === first && { renewal }),
+        isStep: !isLast,
+        tasks: keepsPackages ? WITHOUT_PACKAGES : undefined,
+      },
       'upgrade',
       (input) => upgradeTo(input, stop, isLast),
       // the version may already be in the cluster file

@@ -4,6 +4,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { neededNodes } from '../../operation/nodes.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
+import type { Renewal } from '../../pki/assess.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -80,6 +81,9 @@ export interface ApplyOptions extends RolloutOptions {
   readonly frozen?: boolean;
   /** With `frozen`: also apply an older git commit than the last applied one. */
   readonly allowOlder?: boolean;
+  /** Apply a change again that a node has rolled back. */
+  readonly retry?: boolean;
+  readonly renewal?: Renewal | undefined;
   /** Default: all tasks. */
   readonly tasks?: TasksFor | undefined;
   /** Another step follows, which prints the result of the command. */

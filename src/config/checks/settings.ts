@@ -11,6 +11,7 @@ import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
 import { parseVersion } from '../../kubernetes/version.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
+import { checkAccess } from '../access.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
 import {
   asBoolean,
@@ -39,6 +40,7 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkPackages(spec);
   yield* checkEncryption(spec);
   yield* checkProxy(spec);
+  yield* checkAccess(spec);
 }
 
 /** Components can emulate an older minor version. Kubernetes supports and tests this only for the previous one. */

@@ -42,8 +42,15 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
   const nodes = cluster.controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) }));
   const kubeVip = (services: boolean) =>
     hasKubeVip(cluster) ? make('cluster/kube-vip.yaml', { nodes, services }) : [];
+  const { users, groups } = cluster.access.admins;
+  const subjects = [
+    ...users.map((name) => ({ kind: 'User', name })),
+    ...groups.map((name) => ({ kind: 'Group', name })),
+  ];
+  const admins = make('cluster/admins.yaml', { subjects });
   const objects = [
     ...make('cluster/access.yaml', {}),
+    ...(subjects.length ? admins : []),
     ...make('cluster/readers.yaml', { readers: READERS }),
     ...make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster)),
     ...make('cluster/kubelet-config.yaml', workerKubeletView(cluster), (of) =>
@@ -56,6 +63,7 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
   ];
   checkUnique(objects);
   const unused = [
+    ...(subjects.length ? [] : admins),
     ...monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each)),
     ...kubeVip(true).filter((each) => !objects.map(objectName).includes(objectName(each))),
   ];

@@ -6,6 +6,7 @@ import { FillError } from './helpers.ts';
 export const TEMPLATE_NAMES = [
   'cluster/Corefile',
   'cluster/access.yaml',
+  'cluster/admins.yaml',
   'cluster/bootstrap-tokens.yaml',
   'cluster/cluster-info.yaml',
   'cluster/coredns.yaml',

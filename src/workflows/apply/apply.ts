@@ -19,6 +19,7 @@ import { apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects, ku
 import { gitCommitTasks } from './commit.ts';
 import { type DesiredState, type FromNodes, newEndpoint, resolveFromNodes, sharedAddress } from './endpoints.ts';
 import { images } from './images.ts';
+import { issuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
 import { controlPlaneNodes, generation, snapshot, snapshotIntoVolume, wholeFirstBoot, workers } from './node-tasks.ts';
 import { oldRevisions } from './old-revisions.ts';
@@ -39,6 +40,7 @@ const API_OBJECTS = [kubeVipObjects, restoredTrust, newEndpoint, apiObjects, for
 export const APPLY: TasksFor = (cluster) => [
   wholeFirstBoot,
   preflightChecks,
+  issuers,
   bucketTest,
   newPackages,
   images,
@@ -82,6 +84,8 @@ export interface PlanClusterRequest extends PlanRequest, Pick<ApplyRequest, 'nee
   readonly frozen?: boolean | undefined;
   /** A previous endpoint that is removed from the certificates. */
   readonly dropEndpoint?: string | undefined;
+  /** Certificates to renew although they are still valid. */
+  readonly renewal?: RenderDirectoryOptions['renewal'];
 }
 
 export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
@@ -97,7 +101,7 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
   const { space, loaded, chosen, needed = chosen, kept, frozen = false, onKey, showRendered } = request;
   const { cluster } = loaded;
   const render = async (known: FromNodes = {}) => {
-    const options = { onKey, dryRun: frozen, ...known };
+    const options = { onKey, dryRun: frozen, renewal: request.renewal, ...known };
     if (kept) await rejectNewKeys(space, loaded, options);
     const rendered = await renderClusterDirectory(space, loaded, options);
     if (frozen) rejectUnsaved(rendered);
@@ -119,7 +123,8 @@ export function planCluster(run: Run, request: PlanClusterRequest, rendered: Ren
   const { space, loaded, chosen, needed = chosen } = request;
   const { cluster } = loaded;
   const { warn } = run;
-  const render = (known: FromNodes) => renderClusterDirectory(space, loaded, { dryRun: true, ...known });
+  const render = (known: FromNodes) =>
+    renderClusterDirectory(space, loaded, { dryRun: true, renewal: request.renewal, ...known });
   const machines = machinesFor(cluster, chosen);
   return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
     const generations = await readGenerations([...connections.controlPlane, ...connections.workers], rendered);

@@ -21,6 +21,13 @@ do_logs() {
     ! find_tool journalctl || "$tool" --no-pager -o cat -u kubelet -n "$2" 2>/dev/null
     exit 0
   fi
+  if [ "$1" = journal ]; then
+    ! find_tool journalctl || {
+      "$tool" --no-pager -o short-iso -u containerd -u crio -u 'bootstrap-*' -n "$2"
+      "$tool" --no-pager -o short-iso -k -p warning -n 200
+    } 2>/dev/null
+    exit 0
+  fi
   lines=$2
   case $1 in */*) pod=${1%%/*}_${1#*/} ;; *) pod=kube-system_$1 ;; esac
   set -- "$root/var/log/pods/${pod}_"*/*/*.log

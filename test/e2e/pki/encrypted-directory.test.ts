@@ -1,7 +1,8 @@
 import { spawn } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
-import { copyFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { bootstrap, startBootstrap } from '../support/bootstrap.ts';
@@ -125,6 +126,14 @@ describe('a cluster whose directory is encrypted', { timeout: 60 * 60_000 }, () 
     expect([...unexpectedSecrets(), ...keys.in(stdout + stderr)]).toEqual([]);
     figure(SCENARIO, 'search for unencrypted secrets', (performance.now() - began) / 1000, 's');
     expect([0, 2], stdout + stderr).toContain(status);
+  });
+
+  test('the archive of `support` contains the logs of the nodes, but no secret', async () => {
+    const { status, stderr } = await startBootstrap('support', '--out', 'report.tar.gz').ended;
+    expect(status, stderr).toBe(0);
+    const text = gunzipSync(readFileSync(join(CLUSTER, 'report.tar.gz'))).toString('latin1');
+    expect(text).toMatch(/nodes\/cp1\/journal\.log[^/]*containerd/);
+    expect([keys.in(text), text.includes('.error')]).toEqual([[], false]);
   });
 
   test('user-data with keys is written only to a pipe', async () => {

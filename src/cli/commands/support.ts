@@ -1,0 +1,76 @@
+import { existsSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { statusOf } from '../../health/status/status-of.ts';
+import { keepOutOfGit } from '../../operation/gitignore.ts';
+import { readHistory } from '../../operation/history.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { writeFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError, describeFault, faultsOf } from '../../util/errors.ts';
+import { packFiles } from '../../util/tar.ts';
+import { count } from '../../util/text.ts';
+import { emitYaml } from '../../util/yaml-emit.ts';
+import { timeInName } from '../../workflows/etcd/snapshot.ts';
+import { observeCluster } from '../../workflows/observe-cluster.ts';
+import {
+  localLogs,
+  nodeReports,
+  orError,
+  redactor,
+  type SupportFile,
+  secretsIn,
+  specWithoutSecrets,
+} from '../../workflows/support.ts';
+import type { CommonOptions } from '../command-parts.ts';
+import { processIo } from '../io.ts';
+import { openRendered, withRun } from '../run.ts';
+import { packageVersion, workspace } from '../workspace.ts';
+import { statusData } from './status.ts';
+
+/** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */
+export async function support(options: CommonOptions & { readonly out?: string }): Promise<number> {
+  const [io, space] = [processIo(options), workspace(options)];
+  const name = `support-${timeInName(Date.now())}`;
+  const file = resolve(options.out ?? `${name}.tar.gz`);
+  if (existsSync(file))
+    throw new BootstrapError('usage', `${space.show(file)} exists`, { hint: 'choose another file with --out' });
+  const version = `bootstrap ${packageVersion()}, Node.js ${process.version}, ${process.platform} ${process.arch}`;
+  const files: SupportFile[] = [['version.txt', version], ...localLogs(space.dir)];
+  const secrets: string[] = [];
+  const opened = await openRendered(options).catch((error: unknown) => {
+    if (!(error instanceof BootstrapError) || !existsSync(space.clusterFile)) throw error;
+    files.push(['cluster.yaml.error', faultsOf(error).map(describeFault).join('\n')]);
+  });
+  if (opened) {
+    const { cluster, rendered } = opened;
+    const chosen = chosenNodes(cluster, options.node);
+    const shown = specWithoutSecrets(cluster);
+    secrets.push(...shown.secrets, ...secretsIn(rendered.identities));
+    files.push(['cluster.yaml', emitYaml({ metadata: { name: cluster.name }, spec: shown.spec })]);
+    await withRun(io, { command: 'bootstrap support' }, async (run) => {
+      const status = async () => {
+        const observed = await observeCluster(run, { ...opened, chosen });
+        return JSON.stringify(statusData(statusOf(observed, observed.fileSets, Date.now())), null, 2);
+      };
+      const history = async () => JSON.stringify(await readHistory(run, opened), null, 2);
+      const all = [orError('status.json', status), orError('history.json', history)] as const;
+      files.push(...(await Promise.all([Promise.all(all), nodeReports(run, opened, chosen)])).flat());
+      run.signal.throwIfAborted();
+    });
+  }
+  const redact = redactor(secrets);
+  const entries = files.map(([path, text]) => ({
+    path: `${name}/${path}`,
+    content: Buffer.from(`${redact(text).trimEnd()}\n`),
+  }));
+  await keepOutOfGit(space.dir, file);
+  await writeFileAtomic(file, gzipSync(await packFiles(entries)), 0o600);
+  const errors = files.flatMap(([path]) => (path.endsWith('.error') ? path : []));
+  for (const path of errors) io.warn(`not everything could be read: see ${path} in the archive`);
+  io.result(
+    { file, files: files.map(([path]) => path), errors },
+    () => `${space.show(file)}: ${count(files.length, 'file')}`,
+  );
+  io.note('Keys, tokens and passwords are hidden, but not names and addresses. Read it before you share it.');
+  return 0;
+}

@@ -1,0 +1,126 @@
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Cluster } from '../config/cluster.ts';
+import { toJson } from '../config/tree.ts';
+import { factsRequest, type ManagedNode } from '../health/managed-node.ts';
+import type { RenderedCluster } from '../operation/cluster-directory.ts';
+import { withConnections } from '../operation/connections.ts';
+import type { Run } from '../operation/run.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
+import { errorText } from '../util/errors.ts';
+import { isList, isMap, type Json, mapOf } from '../util/json.ts';
+import { Secret } from '../util/secret.ts';
+
+const LINES = 2000;
+const LOCAL_LOGS = 20;
+const HIDDEN = '[hidden]';
+
+export type SupportFile = readonly [path: string, text: string];
+
+/** The text that `read` returns, or its error: a report is most needed when something does not work. */
+export const orError = async (path: string, read: () => Promise<string>): Promise<SupportFile> =>
+  read().then(
+    (text) => [path, text],
+    (error: unknown) => [`${path}.error`, errorText(error)],
+  );
+
+/** The logs of the last commands. */
+export function localLogs(dir: string): readonly SupportFile[] {
+  const folder = join(dir, 'logs');
+  const entries = existsSync(folder) ? readdirSync(folder, { withFileTypes: true }) : [];
+  const names = entries.flatMap((each) => (each.isFile() && each.name.endsWith('.log') ? each.name : []));
+  return names
+    .sort()
+    .slice(-LOCAL_LOGS)
+    .map((name) => [`logs/${name}`, readFileSync(join(folder, name), 'utf8')]);
+}
+
+/** The revisions, the journal and the logs of the static pods of each chosen node, read without the API. */
+export function nodeReports(
+  run: Run,
+  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  machines: ReadonlySet<string>,
+) {
+  const report = (node: ManagedNode) => {
+    const { name, agent, fileSet } = node;
+    const state = async () => {
+      const { current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk } = await agent.facts(
+        factsRequest(node),
+      );
+      return JSON.stringify(
+        { current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk },
+        null,
+        2,
+      );
+    };
+    // the logs of the user's own pods are not ours to share
+    const own = /^(?:etcd|kube-(?:apiserver|controller-manager|scheduler|vip)|haproxy|keepalived)$/;
+    const pods = fileSet.files.flatMap(({ effect }) =>
+      effect.kind === 'manifest' && own.test(effect.pod) ? effect.pod : [],
+    );
+    return Promise.all([
+      orError(`nodes/${name}/state.json`, state),
+      ...['kubelet', 'journal', ...pods].map((log) =>
+        orError(`nodes/${name}/${log}.log`, () => agent.logs(log, LINES)),
+      ),
+    ]);
+  };
+  return withConnections(
+    run,
+    { space, cluster, rendered, machines },
+    async ({ controlPlane, workers, unreachable }) => [
+      ...[...unreachable].map(([name, { message }]): SupportFile => [`nodes/${name}/unreachable.error`, message]),
+      ...(
+        await run.step('reading logs', () => mapConcurrent([...controlPlane, ...workers], report, MACHINES_AT_ONCE))
+      ).flat(),
+    ],
+  );
+}
+
+/** Fields that can contain anything. */
+const OPAQUE = /^(?:content|values|manifest|patch|command|value)$|passw|secret|token$|authorization$|header/i;
+
+/** The merged cluster file without the values that can be secret. @returns also these values */
+export function specWithoutSecrets({ spec }: Cluster): { readonly spec: Json; readonly secrets: readonly string[] } {
+  const secrets: string[] = [];
+  const hide = (value: Json, isOpaque: boolean): Json => {
+    if (isList(value)) return value.map((item) => hide(item, isOpaque));
+    if (isMap(value))
+      return mapOf(Object.entries(value).map(([key, item]) => [key, hide(item, isOpaque || OPAQUE.test(key))]));
+    if (!isOpaque || typeof value === 'boolean') return value;
+    secrets.push(String(value));
+    return HIDDEN;
+  };
+  return { spec: hide(toJson(spec), false), secrets };
+}
+
+/** All keys, tokens and logins in a structure. */
+export function secretsIn(value: unknown): readonly string[] {
+  if (value instanceof Secret) return [value.reveal(), value.reveal().replace(/^[^\s:]+:/, '')];
+  if (value instanceof Map) return [...value.values()].flatMap(secretsIn);
+  return typeof value === 'object' && value !== null ? Object.values(value).flatMap(secretsIn) : [];
+}
+
+const PATTERNS = [
+  /-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*(?:-----END [A-Z ]*-----)?/g,
+  // PEM in base64, a JSON Web Token, a bootstrap token, an age identity
+  /\bLS0tLS1CRUdJTi[\w+/=]+|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
+  /(?<=\b(?:Bearer|Basic) )[\w.+/=~-]{8,}|(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g,
+  /(?<=(?:passw(?:or)?d|secret|token)\\?["']? ?[=:] ?\\?["']?)[^\s"'\\,]{6,}/gi,
+];
+
+/** Shorter values are words that would make logs unreadable. */
+const MIN_SECRET_LENGTH = 8;
+
+/** @returns a function that hides these secrets, also single lines and base64 of them, and everything that looks like one */
+export function redactor(secrets: readonly string[]): (text: string) => string {
+  const parts = secrets.flatMap((secret) => [
+    secret,
+    ...secret.split(/\s*\n\s*/),
+    Buffer.from(secret).toString('base64'),
+  ]);
+  const known = [...new Set(parts)]
+    .filter(({ length }) => length >= MIN_SECRET_LENGTH)
+    .sort((a, b) => b.length - a.length);
+  return (text) => [...PATTERNS, ...known].reduce<string>((left, secret) => left.replaceAll(secret, HIDDEN), text);
+}
