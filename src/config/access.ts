@@ -53,8 +53,9 @@ export function* checkAccess(spec: Tree): Generator<Diagnostic> {
     if (reserved) yield errorAt(name, `names that start with "${reserved}" are reserved`);
   }
   const urlOf = (entry: Tree) => asText(at(entry, ['issuer']));
-  for (const [i, entry] of issuers.entries()) {
-    const earlier = issuers.slice(0, i);
+  const withUrl = issuers.filter(urlOf);
+  for (const [i, entry] of withUrl.entries()) {
+    const earlier = withUrl.slice(0, i);
     if (earlier.some((other) => urlOf(other) === urlOf(entry))) yield errorAt(entry, `${urlOf(entry)} is listed twice`);
     else if (earlier.some((other) => prefixOf(other) === prefixOf(entry)))
       yield errorAt(
