@@ -1,5 +1,6 @@
 # For the Prometheus Operator, instead of scrape.yaml. Add the labels that the `serviceMonitorSelector` of your Prometheus requires; with
-# the chart kube-prometheus-stack, this is `release: NAME`.
+# the chart kube-prometheus-stack, this is `release: NAME`. `bearerTokenFile` is deprecated, but its replacement needs a Secret with a token
+# that never expires.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

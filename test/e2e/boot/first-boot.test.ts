@@ -17,17 +17,18 @@ describe('three new hosts become a control plane', { timeout: 10 * 60_000 }, () 
   });
 
   test('`apply` starts twelve static pods, and all become Ready', { tags: ['speed'] }, async () => {
-    const before = busySeconds();
+    const [before, started] = [busySeconds(), Date.now() / 1000];
     const { seconds } = must(await bootstrap('apply', '--yes'));
-    speedFigure('first boot: `apply`', seconds);
-    speedFigure('first boot: CPU time of the machine during `apply`, divided by its CPUs', busySeconds() - before);
+    figure(SCENARIO, '`apply`', seconds, 's');
+    figure(SCENARIO, 'CPU time of the machine during `apply`, divided by its CPUs', busySeconds() - before, 's');
     const pods = await until('12 of 12 static pods are Ready', async () => {
       const found = await staticPods();
       return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
     });
     const began = Math.min(...(await Promise.all(NAMES.map(kubeletStart))));
     const lastReady = Math.max(...pods.map(({ ready = '' }: StaticPod) => Date.parse(ready) / 1000));
-    speedFigure('first boot: first kubelet start until 12 of 12 pods are Ready', lastReady - began);
+    figure(SCENARIO, 'first kubelet start until 12 of 12 pods are Ready', lastReady - began, 's');
+    speedFigure('a new cluster, until 12 of 12 pods are Ready', lastReady - started);
     figure(
       SCENARIO,
       'container restarts',
@@ -67,7 +68,7 @@ describe('three new hosts become a control plane', { timeout: 10 * 60_000 }, () 
     const logins = Object.values(NODE_ADDRESSES).map((address) => `${ssh} root@${address} echo in &`);
     const began = performance.now();
     expect(await admin('sh', '-c', `${process.execPath} -e 0; ${logins.join(' ')} wait`)).toBe('in\nin\nin\n');
-    speedFigure('`ssh true` on three nodes in parallel, after `node -e 0`', (performance.now() - began) / 1000);
+    speedFigure('`node -e 0`, then an SSH login to all nodes', (performance.now() - began) / 1000);
   });
 });
 

@@ -82,7 +82,7 @@ describe("the README's commands, on machines without containerd and a kubelet", 
   // the next scenario needs new hosts
   afterAll(() => rig('down'));
 
-  test('run a Deployment whose Service responds, and remove the cluster', { tags: ['speed'] }, async () => {
+  test('run a Deployment whose Service responds, and remove the cluster', async () => {
     const written = await quickStart();
     expect(readFileSync(KNOWN_HOSTS, 'utf8').trim().split('\n')).toHaveLength(NAMES.length);
     if (process.env['E2E_RECORD'])

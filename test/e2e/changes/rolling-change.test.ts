@@ -80,7 +80,7 @@ describe('a change is rolled out while a client writes every 50 ms', { timeout: 
       for (const node of NAMES) await inHost(node, RESTART);
       return (performance.now() - began) / 1000;
     });
-    speedFigure('three kube-apiservers are restarted in turn by moving their manifests', did);
+    speedFigure('restarting them in turn by moving their manifests', did);
     expect(written).toMatchObject({ kept: written.acknowledged });
     await waitUntilHealthy();
   });

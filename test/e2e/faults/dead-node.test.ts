@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap, startBootstrap } from '../support/bootstrap.ts';
 import { ensureCluster, must, NAMES, toggleLogLevel, waitUntilHealthy } from '../support/cluster.ts';
-import { figure, speedFigure } from '../support/figures.ts';
+import { figure } from '../support/figures.ts';
 import { kubeJson, staticPods } from '../support/kube.ts';
 import { rig } from '../support/rig.ts';
 import { startWatcher } from '../support/test-clients.ts';
@@ -25,7 +25,7 @@ async function killDuring(which: 'its own step' | "another's step") {
     const ran = await running.ended;
     const seconds = (performance.now() - killed) / 1000;
     const node = which === 'its own step' ? 'the changing node' : 'the next node';
-    speedFigure(`power failure of ${node} until \`apply\` ends`, seconds);
+    figure(SCENARIO, `power failure of ${node} until \`apply\` ends`, seconds, 's');
     figure(SCENARIO, `killed during ${which}: exit status`, String(ran.status));
     return { ...ran, victim, seen: await watch.found() };
   } finally {
@@ -37,9 +37,7 @@ describe('a control-plane node loses power during a rollout', { timeout: 20 * 60
   beforeAll(ensureCluster);
 
   for (const which of ["another's step", 'its own step'] as const)
-    test(`during ${which}: \`apply\` reports it, and continues when the node is back`, {
-      tags: ['speed'],
-    }, async () => {
+    test(`during ${which}: \`apply\` reports it, and continues when the node is back`, async () => {
       const flag = toggleLogLevel('scheduler');
       const { status, stderr, victim, seen } = await killDuring(which);
       expect(EXIT_STATUSES, stderr).toContain(status);

@@ -1,7 +1,7 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES, newHosts, waitUntilHealthy } from '../support/cluster.ts';
-import { figure, speedFigure } from '../support/figures.ts';
+import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
 import { rig } from '../support/rig.ts';
@@ -17,7 +17,7 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
     await newHosts('--endpoint', ADDRESS, '--load-balancer', 'haproxy-keepalived');
   });
 
-  test('become a cluster with one command', { tags: ['speed'] }, async () => {
+  test('become a cluster with one command', async () => {
     const ran = must(await bootstrap('apply', '--yes'));
     figure(SCENARIO, 'first `apply`', ran.seconds, 's');
     await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
@@ -25,13 +25,11 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });
 
-  test('move the address to another machine within seconds when the one with it fails, and it stays there', {
-    tags: ['speed'],
-  }, async () => {
+  test('move the address to another machine within seconds when the one with it fails, and it stays there', async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const away = await outageAfter(PORT, () => rig('kill', holder));
-    speedFigure('API address moves when its machine fails: HAProxy and keepalived', away.address);
-    speedFigure('API is ready again at that address: HAProxy and keepalived', away.api);
+    figure(SCENARIO, 'API address moves when its machine fails', away.address, 's');
+    figure(SCENARIO, 'API is ready again at that address', away.api, 's');
     const [next] = await nodesWithAddress();
     expect(next).not.toBe(holder);
     await rig('start', holder);

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES, newHosts } from '../support/cluster.ts';
-import { figure, speedFigure } from '../support/figures.ts';
+import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
 import { CLUSTER } from '../support/places.ts';
@@ -36,7 +36,7 @@ describe('three machines without a pod network and without a load balancer', { t
       for (let i = 0; i < 5; i++) expect(await inHost(node, `curl -sf -m5 http://${spec.clusterIP}/health`)).toBe('OK');
   };
 
-  test('become a cluster that serves a Deployment, with one command', { tags: ['speed'] }, async () => {
+  test('become a cluster that serves a Deployment, with one command', async () => {
     mkdirSync(join(CLUSTER, 'addons'));
     writeFileSync(join(CLUSTER, 'addons/web.yaml'), WEB);
     const ran = must(await bootstrap('apply', '--yes'));
@@ -48,11 +48,11 @@ describe('three machines without a pod network and without a load balancer', { t
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });
 
-  test('move their address to another machine when the one with it fails', { tags: ['speed'] }, async () => {
+  test('move their address to another machine when the one with it fails', async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const away = await outageAfter(PORT, () => rig('kill', holder));
-    speedFigure('API address moves when its machine fails: kube-vip', away.address);
-    speedFigure('API is ready again at that address: kube-vip', away.api);
+    figure(SCENARIO, 'API address moves when its machine fails', away.address, 's');
+    figure(SCENARIO, 'API is ready again at that address', away.api, 's');
     await rig('start', holder);
     await until(`${holder} is healthy again`, async () =>
       (await bootstrap('status', '-q')).status === 0 ? true : undefined,

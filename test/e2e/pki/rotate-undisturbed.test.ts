@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { ensureClusterWith, must, NO_SHUTDOWN_DELAY } from '../support/cluster.ts';
-import { speedFigure } from '../support/figures.ts';
+import { figure } from '../support/figures.ts';
 import { rig } from '../support/rig.ts';
 import { expectNoClientErrors } from '../support/rotation.ts';
 import { withTestClients } from '../support/test-clients.ts';
@@ -20,10 +20,10 @@ describe('all CAs are rotated with one command', { timeout: 60 * 60_000 }, () =>
     await rig('kill', 'w2');
   });
 
-  test('with a worker, while a client writes', { tags: ['speed'] }, async () => {
+  test('with a worker, while a client writes', async () => {
     const seen = await withTestClients(async () => {
       const ran = must(await bootstrap('certs', 'rotate-ca', 'all', '--apply', '--yes', '--restart-workloads'));
-      speedFigure('`rotate-ca all` with a worker', ran.seconds);
+      figure(SCENARIO, '`rotate-ca all` with a worker', ran.seconds, 's');
     });
     expectNoClientErrors(SCENARIO, seen);
     expect((await bootstrap('status')).stdout).toContain('No problems found');

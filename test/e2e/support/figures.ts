@@ -18,28 +18,29 @@ export function figure(scenario: string, what: string, value: number | string, u
   appendFileSync(FIGURES, `${JSON.stringify(kept)}\n`);
 }
 
-/** Goals in seconds for the table in docs/figures.md. Tests with the tag `speed` measure it. */
-const GOALS = {
-  'first boot: `apply`': 22,
-  'first boot: first kubelet start until 12 of 12 pods are Ready': 14,
-  'first boot with kubeadm, until 12 of 12 pods are Ready': undefined,
-  'first boot: CPU time of the machine during `apply`, divided by its CPUs': undefined,
-  '`ssh true` on three nodes in parallel, after `node -e 0`': undefined,
-  '`apply` with nothing to do': 1.2,
-  '`status`': 1.2,
-  'one kube-apiserver flag on all nodes': 28,
-  'three kube-apiservers are restarted in turn by moving their manifests': undefined,
-  '`rotate-ca all` with a worker': 200,
-  'power failure of the changing node until `apply` ends': 25,
-  'power failure of the next node until `apply` ends': 25,
-  'API address moves when its machine fails: HAProxy and keepalived': 3,
-  'API is ready again at that address: HAProxy and keepalived': undefined,
-  'API address moves when its machine fails: kube-vip': 8,
-  'API is ready again at that address: kube-vip': undefined,
+/** The speed table of docs/figures.md: each figure, and what the same work takes with kubeadm, or at least. */
+const REFERENCES = {
+  'a new cluster, until 12 of 12 pods are Ready': '`kubeadm init` and two `join`, until then',
+  '`status`': '`node -e 0`, then an SSH login to all nodes',
+  '`apply` with nothing to do': '`node -e 0`, then an SSH login to all nodes',
+  'one kube-apiserver flag on all nodes': 'restarting them in turn by moving their manifests',
 } as const;
+type Timed = keyof typeof REFERENCES | (typeof REFERENCES)[keyof typeof REFERENCES];
 
-export function speedFigure(what: keyof typeof GOALS, seconds: number): void {
-  figure('speed', `${what}${GOALS[what] ? ` (goal: ${GOALS[what]} s)` : ''}`, seconds, 's');
+/** Only for tests with the tag `speed`. */
+export const speedFigure = (what: Timed, seconds: number): void => figure('speed', what, seconds.toFixed(2), 's');
+
+/** Divides each figure of the speed table by its reference in the same run. */
+function ratios(all: readonly Figure[]): readonly Figure[] {
+  const runsOf = (what: string) => all.filter((each) => each.scenario === 'speed' && each.what === what);
+  return Object.entries(REFERENCES).flatMap(([what, reference]) =>
+    runsOf(what).flatMap((run, i) => {
+      const other = runsOf(reference)[i];
+      if (!other) return [];
+      const value = (Number(run.value) / Number(other.value)).toFixed(2);
+      return { ...run, what: `${what} ÷ ${reference}`, value, unit: '×' };
+    }),
+  );
 }
 
 /** Returns all figures as a table, with the values of several runs side by side. */
@@ -47,7 +48,8 @@ export function table(): string {
   if (!existsSync(FIGURES)) return '';
   const lines = readFileSync(FIGURES, 'utf8').trim().split('\n').filter(Boolean);
   const groups = new Map<string, Figure[]>();
-  const all = lines.map((line): Figure => JSON.parse(line));
+  const measured = lines.map((line): Figure => JSON.parse(line));
+  const all = [...measured, ...ratios(measured)];
   for (const figure of all.sort((a, b) => Number(a.scenario === 'speed') - Number(b.scenario === 'speed'))) {
     const key = `${figure.scenario}\0${figure.what}`;
     groups.set(key, [...(groups.get(key) ?? []), figure]);

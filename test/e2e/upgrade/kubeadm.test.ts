@@ -33,7 +33,7 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
       return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
     });
     const lastReady = Math.max(...pods.map(({ ready = '' }) => Date.parse(ready)));
-    speedFigure('first boot with kubeadm, until 12 of 12 pods are Ready', (lastReady - began) / 1000);
+    speedFigure('`kubeadm init` and two `join`, until then', (lastReady - began) / 1000);
   });
 
   test('is converted with its manual changes, without a change on the nodes', async () => {
