@@ -78,7 +78,8 @@ case $last in -l) cat ${CRONTAB} ;; -) cat >${CRONTAB}.new && mv ${CRONTAB}.new 
     const [, renewal = ''] = /^\d+ \d+ \* \* \* (.*\/us .*)$/m.exec(readFileSync(CRONTAB, 'utf8')) ?? [];
     const expiry = () => inHost('cp2', 'openssl x509 -noout -enddate -in /etc/kubernetes/pki/apiserver.crt');
     const before = await expiry();
-    await asUser(DIR, renewal.replace('30d', '365d'));
+    // five seconds less than their validity
+    await asUser(DIR, renewal.replace('30d', `${365 * 86_400 - 5}s`));
     expect(await expiry()).not.toBe(before);
   });
 
