@@ -159,6 +159,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver') && needTool('helm'
       onTestFinished(() => void server.close());
       const repository = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
       setSpec({ charts: [shop('3.0.0', { chart: 'shop', repository })] });
+      expect(await plan(76, '--frozen')).toContain('charts/shop-3.0.0.tgz must be downloaded first');
       await run(0, 'render');
       expect(
         execFileSync('sha256sum', ['-c', 'shop-3.0.0.tgz.sha256'], { cwd: join(dir, 'charts') }).toString(),
