@@ -50,6 +50,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       mkdirSync(join(image, 'root'));
       for (const { digest } of JSON.parse(readFileSync(join(image, 'manifest.json'), 'utf8')).layers)
         execFileSync('tar', ['-xf', digest.replace('sha256:', ''), '-C', 'root'], { cwd: image });
+      // every container runtime adds this file
+      writeFileSync(join(image, 'root/etc/hosts'), '127.0.0.1 localhost\n');
     }, TIMEOUT_MS);
     afterAll(() => {
       vi.unstubAllEnvs();
@@ -130,13 +132,13 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       const file = join(home, 'kubeconfigs');
       const create = `bootstrap kubeconfig ci --dir clusters/canary --out clusters/canary/ci.conf
         tar -cz clusters/*/ci.conf | base64 -w 0 >${file}; rm clusters/*/ci.conf`;
-      await runSteps([{ script: create }]);
+      expect(await runSteps([{ script: create }])).toMatchObject({ isOk: true });
       const PLAN = /^== clusters\/canary$.*--v=4.*^== clusters\/new$.* is valid/ms;
       const withoutKeys = { BOOTSTRAP_AGE_IDENTITY: undefined };
-      expect(await runSteps(github('plan'), { ...withoutKeys, KUBECONFIGS: readFileSync(file, 'utf8') })).toMatchObject(
-        { isOk: true },
-      );
-      expect((await runSteps([{ script: 'cat plan.txt; rm plan.txt clusters/*/ci.conf' }])).stdout).toMatch(PLAN);
+      const planned = await runSteps(github('plan'), { ...withoutKeys, KUBECONFIGS: readFileSync(file, 'utf8') });
+      const { stdout: plan } = await runSteps([{ script: 'cat plan.txt; rm plan.txt clusters/*/ci.conf' }]);
+      expect(plan).toMatch(PLAN);
+      expect(planned.isOk, plan).toBe(true);
 
       const comments: unknown[] = [];
       const server = createServer(async (request, response) => {
