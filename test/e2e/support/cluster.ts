@@ -1,6 +1,6 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { parseDocument } from 'yaml';
+import { parse, parseDocument } from 'yaml';
 import { bootstrap } from './bootstrap.ts';
 import { CLUSTER, RIG, VERSION } from './places.ts';
 import { type Ran, rig } from './rig.ts';
@@ -81,12 +81,19 @@ export function addRigSettings(): void {
 /** The load balancer of the rig notices a stopped API server at once. Rollouts that are measured do not wait for it. */
 export const NO_SHUTDOWN_DELAY = { 'spec.loadBalancer.shutdownDelay': '0s' };
 
-/** Reuses the cluster of the previous scenario if it is healthy, otherwise creates a new one. */
+/** Whether the cluster file has the nodes, the endpoint and the profile from `newHosts`. */
+function isDefaultCluster(): boolean {
+  const { nodes, controlPlaneEndpoint, profiles } = parse(readFileSync(FILE, 'utf8')).spec;
+  const names = nodes.map(({ name }: { name: string }) => name);
+  return controlPlaneEndpoint === ENDPOINT && `${names}` === `${NAMES}` && `${profiles}` === 'ha';
+}
+
+/** Reuses the cluster of the previous scenario if it is such a cluster and healthy, otherwise creates a new one. */
 export const ensureCluster = (): Promise<void> => ensureClusterWith({});
 
 /** Like `ensureCluster`, and applies these changes. */
 export async function ensureClusterWith(changes: Readonly<Record<string, unknown>>): Promise<void> {
-  const isThere = existsSync(FILE) && existsSync(join(RIG, 'run/lb.dpid'));
+  const isThere = existsSync(FILE) && existsSync(join(RIG, 'run/lb.dpid')) && isDefaultCluster();
   const isRotating = existsSync(join(CLUSTER, 'pki/rotation.json'));
   const isHealthy = isThere && !isRotating && (await bootstrap('status', '-q')).status === 0;
   if (isHealthy && !Object.keys(changes).length) return;
