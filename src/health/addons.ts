@@ -41,6 +41,8 @@ export interface AddonRecord {
   readonly isUnfinished?: boolean | undefined;
   /** The last revision that was ready, while a later one is not. */
   readonly fallback?: { readonly revision: number; readonly digest: string | undefined } | undefined;
+  /** The `sourceDigest` of the last upgrade, if that was rolled back. */
+  readonly rolledBack?: string | undefined;
   /** It is left to another tool after its installation. */
   readonly isInstalledOnce?: boolean;
 }

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { chartName, isArchive } from '../config/charts.ts';
 import type { Cluster } from '../config/cluster.ts';
@@ -79,7 +79,7 @@ function readFile({ dir }: Workspace, name: string, path: string, file: string):
 }
 
 /** Reads the values of all charts. @throws BootstrapError `cluster-file` for the first file that cannot be used */
-export function loadCharts(space: Workspace, cluster: Cluster): readonly LoadedChart[] {
+export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false): readonly LoadedChart[] {
   const pathOf = (name: Tree) =>
     referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
   return cluster.charts.map((chart) => {
@@ -95,12 +95,16 @@ export function loadCharts(space: Workspace, cluster: Cluster): readonly LoadedC
     const isSealed = ({ name }: (typeof files)[number]) => name.endsWith(SEALED);
     const ofArchive = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) => sha256(`${ofArchive}${jsonText(values)}`);
+    const publicDigest = digestOf(merged(files.filter((each) => !isSealed(each))));
+    const sealed = chart.valuesFiles.map(pathOf).filter((path) => path.endsWith(SEALED) && existsSync(path));
     return {
       ...chart,
       archive,
       values: merged(files),
       digest: digestOf(merged(files)),
-      publicDigest: digestOf(merged(files.filter((each) => !isSealed(each)))),
+      publicDigest,
+      sourceDigest: sha256([publicDigest, ...sealed.map((path) => sha256(readFileSync(path)))].join()),
+      isRetried,
       secrets: files.filter(isSealed).flatMap(({ values = {} }) => textsIn(values)),
       locked: files.flatMap(({ name, values }) => (values ? [] : name)),
     };

@@ -43,6 +43,8 @@ export interface ClusterOptions {
   readonly prune?: boolean;
   /** Do not download charts. */
   readonly frozen?: boolean;
+  /** Repeat upgrades of charts that were rolled back. */
+  readonly retry?: boolean;
 }
 
 /** A cluster file that is not on disk yet. */
@@ -140,7 +142,7 @@ export async function loadUnchecked(
     if (!addons || addons.found?.some(({ locked }) => locked)) addons = { found: loadAddons(space, cluster) };
     return addons.found;
   };
-  const charts = () => loadCharts(space, cluster);
+  const charts = () => loadCharts(space, cluster, options.retry);
   let rendered: Promise<readonly RenderedChart[]> | undefined;
   const renderCharts = async () => {
     await storeCharts(charts(), options.frozen === true);

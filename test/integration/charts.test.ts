@@ -72,6 +72,10 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver') && needTool('helm'
       const text = await apply(1, '--timeout=10s');
       expect(text).toMatch(/is not ready: .*Pod shop-abc: Failed to pull image .*was rolled back to revision 2 /);
       expect(await imageOf(SHOP)).toBe('example.com/shop:2.0.0');
+      const revisions = history('shop', 'shop');
+      expect(await apply(76)).toContain('the same upgrade of Helm release shop/shop has failed before');
+      expect(history('shop', 'shop')).toEqual(revisions);
+      expect(await apply(1, '--retry', '--timeout=3s')).toContain('was rolled back');
       setShop();
       expect(await plan(0)).toContain('nothing to do');
     });

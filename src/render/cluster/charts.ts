@@ -13,6 +13,10 @@ export interface LoadedChart extends Chart {
   readonly digest: string;
   /** The same without encrypted values, for users who cannot decrypt them. */
   readonly publicDigest: string;
+  /** Like `publicDigest`, but also changes with the encrypted files. */
+  readonly sourceDigest: string;
+  /** Whether to repeat an upgrade that was rolled back. */
+  readonly isRetried: boolean;
   /** The texts in encrypted values, which must not appear in messages. */
   readonly secrets: readonly string[];
   /** Encrypted values files that were not decrypted, and are missing from `values`. */

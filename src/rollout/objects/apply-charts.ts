@@ -6,6 +6,8 @@ import { BootstrapError, errorText } from '../../util/errors.ts';
 import { type AddonsRun, awaitReady, linesOf, withoutData, writeRecord } from './addon-run.ts';
 import { clientSide, formerReleases, previewRelease, releaseState, upgradeRelease } from './plan-charts.ts';
 
+const RETRY_HINT = 'fix its version or values, or run `bootstrap apply --retry`, if necessary with a longer --timeout';
+
 /**
  * Installs or upgrades a chart and waits until it is ready. Each step is recorded in the cluster first, so that the next run resumes.
  * @param awaitsNew whether to wait if there is no revision to roll back to
@@ -20,12 +22,14 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
   const before = record();
   const { revisions, deployed, wasReady, isCurrent } = await releaseState(run.api, chart, before);
   const fallback = wasReady && deployed ? { revision: deployed.version, digest: before?.digest } : before?.fallback;
+  if (!isCurrent && before?.rolledBack === chart.sourceDigest && !chart.isRetried)
+    throw new BootstrapError('refused', `the same upgrade of ${name} has failed before`, { hint: RETRY_HINT });
   if (!isCurrent) await removeUnfinished(run, chart, revisions);
   const preview = isCurrent ? undefined : await previewRelease(run.api, chart, deployed, run.inventory);
   try {
     if (preview) {
       const awaited = preview.objects.filter(workloadKind).map(withoutData);
-      await update({ isUnfinished: true, fallback, awaited });
+      await update({ isUnfinished: true, fallback, awaited, rolledBack: undefined });
       run.onPending(name, ['Helm is running']);
       await upgradeRelease(run.api, chart, [timeoutOf(run)], run.signal).catch(async (error: unknown) => {
         const lines = [errorText(error), ...(await warningEvents(run.api, preview.hooks))];
@@ -46,7 +50,12 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
     // nothing has changed then, and Helm cannot roll back from a revision that lacks one of the current objects
     const isUntouched = wasReady && error.message.includes('pre-upgrade hooks failed');
     if (!isUntouched) await rollBack(run, chart, fallback.revision, error);
-    await update({ isUnfinished: undefined, fallback: undefined, digest: fallback.digest });
+    await update({
+      isUnfinished: undefined,
+      fallback: undefined,
+      digest: fallback.digest,
+      rolledBack: chart.sourceDigest,
+    });
     const isReady = await awaitReady(run, name, record()?.awaited ?? []).then(
       () => true,
       () => false,
@@ -54,7 +63,7 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
     await update(isReady ? { awaited: undefined } : {});
     const outcome = isUntouched ? 'is unchanged' : `was rolled back to revision ${fallback.revision}`;
     throw new BootstrapError('failed', `${error.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`, {
-      hint: 'fix the version or values in the cluster file, or allow more time with --timeout',
+      hint: RETRY_HINT,
     });
   }
   await update({ awaited: undefined, fallback: undefined });
