@@ -421,6 +421,11 @@ describe('status reports no problem for', () => {
       withNode('cp1', { contact: reached({ lock, transaction: { state: 'placing', to: 5, digest: 'd', from: 4 } }) }),
     );
   });
+  test('an API server that is ready before the kubelet has reported it', () => {
+    none(
+      withNode('cp2', { pods: podsWith('kube-apiserver', pod({ ready: false, startedAt: '2026-11-23T11:59:30Z' })) }),
+    );
+  });
   test('an expired lock', () => {
     none(withNode('cp1', { contact: reached({ lock: { token: 't', who: 'x', since: 'y', secondsLeft: -5 } }) }));
   });

@@ -26,6 +26,8 @@ export interface Verdict {
   readonly cause: Cause;
 }
 
+const NOT_READY_YET = 'not ready yet';
+
 const OK: Verdict = { state: 'ok', detail: '', cause: 'none' };
 const starting = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'starting', detail, cause });
 const failing = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'failing', detail, cause });
@@ -85,7 +87,8 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
   }
   const isApiCurrent = node.pods !== undefined && canReport(node.health['kube-apiserver']);
   if (own?.state === 'ok') {
-    if (!isApiCurrent) return own;
+    // the kubelet probes the same /readyz, and reports its result seconds later
+    if (!isApiCurrent || (component === 'kube-apiserver' && reported?.detail === NOT_READY_YET)) return own;
     return reported ?? starting('responds, but the kubelet has not reported its pod to the API');
   }
   const startError = node.startErrors.get(component);
@@ -147,7 +150,7 @@ function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now
   if (state === 'running') return OK;
   const { waitingReason: reason, phase, restarts } = pod;
   const isPlain = !restarts && state !== 'exited' && (state === 'starting' || reason === undefined);
-  const unready = state === 'waiting' ? 'started long ago, but not ready' : 'not ready yet';
+  const unready = state === 'waiting' ? 'started long ago, but not ready' : NOT_READY_YET;
   const ended = phase === 'Failed' ? 'its pod has failed' : 'has terminated';
   const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
   return {
