@@ -23,6 +23,7 @@ import { GENERATIONS, readGenerations } from '../pki/generation.ts';
 import { day } from '../pki/life.ts';
 import { availablePki } from '../pki/list.ts';
 import type { Authority, Pki } from '../pki/pki.ts';
+import { READERS } from '../pki/reader.ts';
 import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { renderCluster } from '../render/render.ts';
@@ -86,7 +87,7 @@ export async function withReader<T>(
     throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, { hint: ANOTHER });
   const client = openApi({ ...access, what: `the API at ${server}` });
   try {
-    const api = readingOnly(client);
+    const api = readingOnly(client, certificate.x509.subject.split('\n').includes(`O=${READERS}`));
     const stored = openPkiStore(space.dir);
     const read: PkiStore['read'] = (path) => {
       rejectOutsidePaths(space, stored.shown(path));
@@ -129,8 +130,11 @@ export async function withReader<T>(
 
 const ANOTHER = 'ask someone with the keys of the cluster to create one: `bootstrap kubeconfig NAME --out FILE`';
 
-/** Prevents changes and reading Secrets, even with an admin kubeconfig. */
-function readingOnly(api: ApiClient): ReadingApi {
+/**
+ * Prevents changes and reading Secrets, even with an admin kubeconfig.
+ * @param isReader readers may not read logs, and a request for one would be a denial in the audit log
+ */
+function readingOnly(api: ApiClient, isReader: boolean): ReadingApi {
   const allowed = <Path extends string>(path: Path): Path => {
     // a namespace may be called `secrets`
     if (/^\/api\/v1\/(namespaces\/[^/]+\/)?secrets(\/|$)/.test(path)) throw new Error(`a reader asks for ${path}`);
@@ -140,8 +144,9 @@ function readingOnly(api: ApiClient): ReadingApi {
     what: api.what,
     get: (path, options) => api.get(allowed(path), options),
     list: (path, options) => api.list(allowed(path), options),
-    request: (method, path, options) => {
+    request: async (method, path, options) => {
       if (method !== 'GET') throw new Error(`a reader sends ${method}`);
+      if (isReader && /\/pods\/[^/]+\/log$/.test(path)) throw new BootstrapError('refused', 'readers cannot read logs');
       return api.request(method, allowed(path), options);
     },
   };
