@@ -81,7 +81,7 @@ export interface ApplyOptions extends RolloutOptions {
   readonly frozen?: boolean;
   /** With `frozen`: also apply an older git commit than the last applied one. */
   readonly allowOlder?: boolean;
-  /** Apply a change again that was rolled back. */
+  /** Repeat a change that was rolled back. */
   readonly retry?: boolean;
   readonly renewal?: Renewal | undefined;
   /** Default: all tasks. */

@@ -88,7 +88,7 @@ function isDefaultCluster(): boolean {
   return controlPlaneEndpoint === ENDPOINT && `${names}` === `${NAMES}` && `${profiles}` === 'ha';
 }
 
-/** Reuses the cluster of the previous scenario if it is such a cluster and healthy, otherwise creates a new one. */
+/** Reuses the cluster of the previous scenario if it is a healthy default cluster, otherwise creates a new one. */
 export const ensureCluster = (): Promise<void> => ensureClusterWith({});
 
 /** Like `ensureCluster`, and applies these changes. */

@@ -18,7 +18,7 @@ export function figure(scenario: string, what: string, value: number | string, u
   appendFileSync(FIGURES, `${JSON.stringify(kept)}\n`);
 }
 
-/** The speed table of docs/figures.md: each figure, and what the same work takes with kubeadm, or at least. */
+/** The speed table of docs/figures.md: each figure and its reference, which is kubeadm or the same work by hand. */
 const REFERENCES = {
   'a new cluster, until 12 of 12 pods are Ready': '`kubeadm init` and two `join`, until then',
   '`status`': '`node -e 0`, then an SSH login to all nodes',
