@@ -71,4 +71,5 @@ test('only src/operation connects to machines, rejects an outdated directory and
       .map(({ file }) => folderOf(file));
   for (const name of ['openTransport', 'rejectStaleDirectory', 'recordInHistory'])
     expect([name, ...new Set(callers(name))]).toEqual([name, 'operation']);
+  expect([...callers('withConnections'), ...callers('withChange')]).not.toContain('cli');
 });

@@ -1,7 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import { join } from 'node:path';
 import { closeAllNow } from '../machines/open-transport.ts';
-import { renderClusterDirectory } from '../operation/cluster-directory.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { type Run, startRun } from '../operation/run.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
@@ -9,17 +8,9 @@ import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
 import { checkTimeoutFactor, withSlowHint } from '../util/timeouts.ts';
-import type { CommonOptions } from './command-parts.ts';
 import { atMostEvery, type Io, onSignal, outlivingStreams } from './io.ts';
 import { Interrupted, reportFaults } from './output/format.ts';
-import { openCluster, packageVersion, VERSION_FILE } from './workspace.ts';
-
-/** Opens a cluster, and renders the files that its nodes should have without writing anything. */
-export async function openRendered(options: Omit<CommonOptions, 'node'>, use: 'install' | 'keep' = 'keep') {
-  const opened = await openCluster(options, use);
-  const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });
-  return { ...opened, rendered };
-}
+import { packageVersion, VERSION_FILE } from './workspace.ts';
 
 interface RunOptions {
   /** Shown to others while it holds the locks, such as `bootstrap apply`. */

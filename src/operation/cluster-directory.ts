@@ -85,12 +85,27 @@ export interface RenderedDirectory {
   readonly warnings: readonly Diagnostic[];
 }
 
-/** A cluster directory with its checked cluster file and the result of rendering it. */
-export interface RenderedCluster {
+/** A cluster directory with its checked cluster file. */
+export interface ClusterDirectory {
   readonly space: Workspace;
   readonly loaded: CheckedCluster;
+}
+
+export interface RenderedCluster extends ClusterDirectory {
   readonly rendered: RenderedDirectory;
 }
+
+/** Renders without writing anything, for work that needs keys or files but no connection. */
+export async function renderInMemory<T extends ClusterDirectory>(directory: T): Promise<T & RenderedCluster> {
+  return { ...directory, rendered: await renderClusterDirectory(directory.space, directory.loaded, { dryRun: true }) };
+}
+
+/** Undefined if the directory cannot be rendered: it may be waiting for the certificates of an external CA. */
+export const renderIfPossible = ({ space, loaded }: ClusterDirectory, options: RenderDirectoryOptions) =>
+  renderClusterDirectory(space, loaded, options).catch((error: unknown) => {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  });
 
 /**
  * Generates certificates, the files in `nodes/` and the kubeconfigs of the cluster directory, in this order. Nothing is written

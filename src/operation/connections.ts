@@ -274,11 +274,3 @@ export async function anyApi(connections: Connections): Promise<ApiClient | unde
   await refreshAll(connections);
   return readyApi(connections, 0).catch(() => undefined);
 }
-
-/** Provides the API of the cluster, through SSH. */
-export function withApi<T>(run: Run, input: ConnectionsInput, work: (api: ApiClient) => Promise<T>): Promise<T> {
-  return withConnections(run, input, async (connections) => {
-    await refreshAll(connections);
-    return work(await readyApi(connections));
-  });
-}

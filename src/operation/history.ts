@@ -1,6 +1,5 @@
 import { type ApiClient, bodyOf, isSuccess, messageOf } from '../clients/api-client.ts';
 import { GENERATIONS_PATH } from '../health/generations.ts';
-import { factsRequest, readReachable } from '../health/managed-node.ts';
 import { firstAnswer, type NodeClient } from '../health/node-client.ts';
 import type { ConfigMap } from '../kubernetes/objects.ts';
 import { runProgram } from '../machines/run-program.ts';
@@ -8,12 +7,9 @@ import { errorText } from '../util/errors.ts';
 import { isMap, type JsonMap, mapOf, parseJson, textAt } from '../util/json.ts';
 import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
-import { grouped, oneLine } from '../util/text.ts';
-import type { RenderedCluster } from './cluster-directory.ts';
-import { apisOf, type Connections, refreshAll, withConnections } from './connections.ts';
+import { oneLine } from '../util/text.ts';
+import type { Connections } from './connections.ts';
 import type { Workspace } from './load-cluster.ts';
-import { type ReaderInput, withReader } from './reader.ts';
-import type { Run } from './run.ts';
 
 /** What a change has done so far. */
 interface Changes {
@@ -131,62 +127,4 @@ export function historyIn(object: ConfigMap | undefined): readonly HistoryEntry[
       const entry = parseJson(text);
       return isMap(entry) && textAt(entry, 'begun') && textAt(entry, 'by') ? [entry as unknown as HistoryEntry] : [];
     });
-}
-
-/** A revision on a node. */
-interface NodeRevision {
-  readonly node: string;
-  readonly number: number;
-  readonly at: string;
-  readonly by: string;
-}
-
-/** Adds the revisions that are in no recorded change, because the API did not respond, or an earlier version applied them. */
-export function withRevisions(
-  entries: readonly HistoryEntry[],
-  revisions: readonly NodeRevision[],
-): readonly HistoryEntry[] {
-  const isKnown = ({ node, number }: NodeRevision) => entries.some((entry) => entry.revisions?.[node] === number);
-  // one change installs them on one node after the other
-  const groups = grouped(
-    revisions
-      .filter((each) => !isKnown(each))
-      .map((each) => [`${each.number} ${each.by} ${each.at.slice(0, 13)}`, each]),
-  );
-  const others = [...groups.values()].flatMap((group): readonly HistoryEntry[] => {
-    const times = group.map(({ at }) => at).sort();
-    const [begun = '', ended = begun] = [times[0], times.at(-1)];
-    const [{ by = '' } = {}] = group;
-    return [{ begun, ended, by, revisions: Object.fromEntries(group.map(({ node, number }) => [node, number])) }];
-  });
-  return [...entries, ...others].sort((a, b) => Date.parse(a.begun) - Date.parse(b.begun));
-}
-
-/** The changes of a cluster in the API, for read-only access. */
-export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<readonly HistoryEntry[]> {
-  return withReader(run, input, async ({ api }) => historyIn(await api.get(GENERATIONS_PATH)));
-}
-
-/**
- * The changes of a cluster, oldest first, from the API and from the revisions on its control-plane nodes.
- * @returns also why the API is unavailable, and which nodes are unreachable
- */
-export function readHistory(run: Run, { space, loaded: { cluster }, rendered }: RenderedCluster) {
-  return withConnections(run, { space, cluster, rendered }, async (connections) => {
-    await refreshAll(connections);
-    const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));
-    const [object, { found, unreachable }] = await Promise.all([
-      inApi.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error)))),
-      readReachable(connections.controlPlane, async (node) => {
-        const { revisions } = await node.agent.facts(factsRequest(node));
-        return revisions.map(({ number, at, by }) => ({ node: node.name, number, at, by }));
-      }),
-    ]);
-    const isSilent = object instanceof Error;
-    return {
-      entries: withRevisions(isSilent ? [] : historyIn(object), found.flat()),
-      silent: isSilent ? object.message : undefined,
-      unreachable: [...connections.unreachable.keys(), ...unreachable.keys()],
-    };
-  });
 }

@@ -20,27 +20,23 @@ export function chosenNodes(cluster: Cluster, names: readonly string[] | undefin
   return new Set(names.map((name) => nodeNamed(cluster, name).name));
 }
 
-/**
- * The chosen nodes that must be reachable: every control-plane node, and workers that were selected by name. Other unreachable
- * workers are skipped and reported at the end.
- */
-export function neededNodes(
-  cluster: Cluster,
-  chosen: ReadonlySet<string>,
-  names: readonly string[] | undefined,
-): ReadonlySet<string> {
-  if (names?.length) return chosen;
-  return new Set(cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => chosen.has(name)));
+/** The nodes of a rollout. */
+export interface NodeSelection {
+  readonly chosen: ReadonlySet<string>;
+  /** They must be reachable: chosen control-plane nodes, and workers selected by name. Other unreachable workers are skipped. */
+  readonly needed: ReadonlySet<string>;
+  /** They are checked: the chosen ones, and all control-plane nodes if one of them is chosen, because they depend on each other. */
+  readonly machines: ReadonlySet<string>;
 }
 
-/**
- * The machines that a rollout checks: the chosen ones, and all control-plane nodes if one of them is chosen, because they depend
- * on each other.
- */
-export function machinesFor(cluster: Cluster, chosen: ReadonlySet<string>): ReadonlySet<string> {
-  const controlPlane = cluster.controlPlaneNodes.some(({ name }) => chosen.has(name)) ? cluster.controlPlaneNodes : [];
-  const workers = cluster.workers.filter(({ name }) => chosen.has(name));
-  return new Set([...controlPlane, ...workers].map(({ name }) => name));
+/** @param names from `--node` */
+export function selectNodes(cluster: Cluster, names: readonly string[] | undefined): NodeSelection {
+  const chosen = chosenNodes(cluster, names);
+  const controlPlane = cluster.controlPlaneNodes.map(({ name }) => name);
+  const own = controlPlane.filter((name) => chosen.has(name));
+  const workers = cluster.workers.map(({ name }) => name).filter((name) => chosen.has(name));
+  const machines = new Set([...(own.length ? controlPlane : []), ...workers]);
+  return { chosen, needed: names?.length ? chosen : new Set(own), machines };
 }
 
 /** ` --node cp1 --node cp2`, or nothing for all nodes. */

@@ -5,8 +5,12 @@ import { readManifest } from '../kubernetes/manifest.ts';
 import type { ConfigMap } from '../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import { anyApi, type Connections, withConnections } from '../operation/connections.ts';
-import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
+import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { anyApi, type Connections } from '../operation/connections.ts';
+import type { CheckedCluster } from '../operation/load-cluster.ts';
+import type { NodeSelection } from '../operation/nodes.ts';
+import type { OpenRequest } from '../operation/open-cluster.ts';
+import { withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { type Audited, auditNodeFiles, isKubeletUnit, type ProxyConfig } from '../render/audit.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
@@ -24,11 +28,7 @@ export interface AuditFinding extends Audited {
   readonly isFixedByApply: boolean;
 }
 
-interface AuditInput {
-  readonly loaded: Pick<CheckedCluster, 'cluster' | 'context'>;
-  readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities'>;
-  readonly chosen: ReadonlySet<string>;
-}
+type AuditInput = OpenRequest & Pick<NodeSelection, 'chosen'>;
 
 /** The input of the checks. */
 interface Seen {
@@ -37,19 +37,23 @@ interface Seen {
 }
 
 /** Runs every check on the rendered files, in the order of the benchmark. */
-export function auditRendered({ loaded, rendered, chosen }: AuditInput): readonly AuditFinding[] {
+export async function auditRendered({
+  space,
+  loaded,
+  chosen,
+  onRendered,
+}: AuditInput): Promise<readonly AuditFinding[]> {
+  // in CI there are no keys: generate temporary ones in memory
+  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, founding: true });
+  onRendered?.(rendered);
   const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
   const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
   return findingsOf(wanted, wanted);
 }
 
 /** Runs every check on the current files of the nodes. @throws BootstrapError `unreachable` with these nodes */
-export function auditNodes(
-  run: Run,
-  { space, loaded, rendered, chosen }: AuditInput & { readonly space: Workspace },
-): Promise<readonly AuditFinding[]> {
-  const input = { space, cluster: loaded.cluster, rendered, needed: chosen, machines: chosen };
-  return withConnections(run, input, (connections) =>
+export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditFinding[]> {
+  return withCluster(run, { ...request, needed: chosen, machines: chosen }, ({ loaded, rendered, connections }) =>
     run.step('reading the nodes', async () => {
       const nodes = [...connections.controlPlane, ...connections.workers];
       const object = proxyObject(loaded, rendered);
@@ -64,7 +68,7 @@ export function auditNodes(
 }
 
 /** The ConfigMap with the configuration of kube-proxy; undefined if bootstrap does not manage kube-proxy. */
-function proxyObject({ cluster, context }: AuditInput['loaded'], { identities }: AuditInput['rendered']) {
+function proxyObject({ cluster, context }: CheckedCluster, { identities }: RenderedDirectory) {
   if (!hasApi(cluster) || cluster.proxy.disabled) return undefined;
   const { objects } = clusterObjects(cluster, identities, context);
   return objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'kube-proxy');

@@ -9,11 +9,13 @@ import { isReached, type NodeState, readNodes } from '../health/node-state.ts';
 import { type ClusterObservation, type EtcdObservation, observeEtcd, observeNode } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
-import { readGenerations } from '../operation/change.ts';
-import type { RenderedCluster, RenderedDirectory } from '../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll, withConnections } from '../operation/connections.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import { type Connections, readyApi, refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
-import { machinesFor } from '../operation/nodes.ts';
+import type { NodeSelection } from '../operation/nodes.ts';
+import type { OpenRequest } from '../operation/open-cluster.ts';
+import { readGenerations, withCluster } from '../operation/open-cluster.ts';
+import type { ReaderInput } from '../operation/reader.ts';
 import { withReader } from '../operation/reader.ts';
 import type { Run } from '../operation/run.ts';
 import { sameEndpoint } from '../pki/endpoints.ts';
@@ -26,18 +28,13 @@ import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './apply/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './apply/kubelet-certificates.ts';
 
-interface ObserveClusterInput extends RenderedCluster {
-  readonly chosen: ReadonlySet<string>;
-}
-
 /** The state of all machines of a cluster, including unreachable ones. @returns also their desired files */
 export function observeCluster(
   run: Run,
-  { space, loaded, rendered, chosen }: ObserveClusterInput,
+  request: OpenRequest & Omit<NodeSelection, 'needed'>,
 ): Promise<ClusterObservation & Pick<RenderedDirectory, 'fileSets'>> {
-  const { cluster } = loaded;
-  const machines = machinesFor(cluster, chosen);
-  return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
+  const { chosen, machines } = request;
+  return withCluster(run, request, async ({ space, loaded, cluster, rendered, connections }) => {
     const { controlPlane, workers, nodeClients, unreachable } = connections;
     // in parallel, so that both share the same request to each machine
     const [{ outdated }, reachable] = await Promise.all([
@@ -101,7 +98,7 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
 /** Observes the cluster through the API only, for read-only access. */
 export function observeThroughApi(
   run: Run,
-  { space, loaded, chosen, kubeconfig }: Omit<ObserveClusterInput, 'rendered'> & { readonly kubeconfig: string },
+  { space, loaded, chosen, kubeconfig }: ReaderInput & Pick<NodeSelection, 'chosen'>,
 ): Promise<ClusterObservation & Pick<RenderedDirectory, 'fileSets'>> {
   const { cluster } = loaded;
   return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, fileSets, outdated, unseen }) => {

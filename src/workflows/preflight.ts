@@ -14,12 +14,12 @@ import { openPackages } from '../machines/packages.ts';
 import type { MachineReport } from '../machines/preflight.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
-import { withChange } from '../operation/change.ts';
-import { renderClusterDirectory } from '../operation/cluster-directory.ts';
+import { renderIfPossible } from '../operation/cluster-directory.ts';
 import { type Connections, refreshAll, withTransports } from '../operation/connections.ts';
 import { addonsOnNodes } from '../operation/load-addons.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { nodeNamed } from '../operation/nodes.ts';
+import { withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { proxyExport } from '../render/containerd.ts';
 import { imagesByNode, usedImages } from '../render/images.ts';
@@ -142,15 +142,12 @@ async function fixAsChange(
 ): Promise<unknown> {
   const { cluster } = loaded;
   // machines can be prepared before an external CA has signed the certificates
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true }).catch((error: unknown) => {
-    if (!(error instanceof BootstrapError)) throw error;
-  });
-  if (!rendered) return confirm?.(fixable).then(fix);
+  if (!(await renderIfPossible({ space, loaded }, { dryRun: true }))) return confirm?.(fixable).then(fix);
   const needed = new Set(fixable.map(({ node }) => node));
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...needed]);
   const locks = ({ controlPlane, workers }: Connections) =>
     [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
-  return withChange(run, { space, cluster, rendered, needed, machines, locks }, async (connections, { record }) => {
+  return withChange(run, { space, loaded, needed, machines, locks }, async ({ connections }, { record }) => {
     await confirm?.(fixable);
     await refreshAll(connections);
     return record(fix);

@@ -3,10 +3,9 @@ import type { Cluster } from '../config/cluster.ts';
 import { ETCD_MANIFEST, factsRequest } from '../health/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../health/quorum.ts';
 import { begunRestore, hasRestored, type NodeFacts, type RestoreFacts } from '../machines/node-facts.ts';
-import { withChange } from '../operation/change.ts';
-import { renderClusterDirectory } from '../operation/cluster-directory.ts';
 import { type Connections, refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
+import { withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
 import { openPkiStore } from '../pki/store.ts';
@@ -78,23 +77,22 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   const { space, loaded, tell, confirmLoss: confirm } = request;
   const { cluster } = loaded;
   if (cluster.etcd.kind === 'external') return applyCluster(run, request);
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-  const input = { space, cluster, rendered };
-  const { damage, file } = await withChange(run, input, async (connections) => {
+  const { damage, file, rendered } = await withChange(run, { space, loaded }, async (opened) => {
+    const { connections } = opened;
     await refreshAll(connections);
     await startLateMembers(run, connections);
     const found = await run.step('checking the etcd data', () => damageOf(cluster, connections));
     if (found.kind === 'away') throw mayLive(found.nodes);
     const snapshot = request.from ?? snapshotFor(space, found);
     tell(found, snapshot);
-    if (found.kind !== 'quorum') return { damage: found, file: snapshot };
-    const target = snapshotFile({ space, cluster });
-    await saveSnapshot(run, { space, cluster, rendered, connections }, target);
-    return { damage: found, file: target };
+    if (found.kind !== 'quorum') return { ...opened, damage: found, file: snapshot };
+    const target = snapshotFile(opened);
+    await saveSnapshot(run, opened, target);
+    return { ...opened, damage: found, file: target };
   });
   if (damage.kind === 'none') return applyCluster(run, request);
   if (file === undefined) throw noSnapshot(damage);
-  const restored = { space, loaded, rendered, file, acceptsUnknown: false, confirm };
+  const restored = { space, loaded, file, acceptsUnknown: false, confirm };
   // before an empty cluster is created for it
   const snapshot = await readSnapshotFile(file, space.show(file));
   const { sha256 } = snapshot;
@@ -117,8 +115,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
       '`bootstrap encryption rotate --apply` rewrites them',
     );
-  // with the current CAs and keys
-  await restore(run, { ...restored, rendered: await renderClusterDirectory(space, loaded, { dryRun: true }) });
+  await restore(run, restored);
   // the objects in the snapshot can name other addresses and CAs
   await applyCluster(run, request);
   return applied;

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
-import type { RenderedCluster } from '../operation/cluster-directory.ts';
+import type { ClusterDirectory, RenderedCluster } from '../operation/cluster-directory.ts';
 import { readyApi } from '../operation/connections.ts';
 import type { Run } from '../operation/run.ts';
 import { objectName } from '../render/cluster/object.ts';
@@ -25,17 +25,18 @@ export type RehearsalCheck = {
 
 /**
  * Runs the etcd and kube-apiserver of another version on a new snapshot.
- * @param next the cluster with that version
+ * @param directory the cluster with that version
  */
-export function rehearseUpgrade(run: Run, next: RenderedCluster) {
-  return onOneNode(run, next, undefined, async (node, connections, size) => {
+export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
+  return onOneNode(run, directory, undefined, async (next) => {
+    const { node, connections, databaseBytes: size } = next;
     const live = await readyApi(connections);
     const [url = ''] = etcdClientURL(node.node, node.node).split(',');
     const checks: RehearsalCheck[] = [];
     const notShown = ['workloads, kubelets, kube-controller-manager and kube-scheduler'];
     const started = (problems: readonly string[]) =>
       checks.push({ name: 'start', text: 'etcd and kube-apiserver start with the new images and flags', problems });
-    await withOpenedSnapshot(run, next, { node, connections, source: { url, size }, access: 'all' }, async (opened) => {
+    await withOpenedSnapshot(run, next, { url, size }, 'all', async (opened) => {
       const { api, notReady, signal } = opened;
       started(notReady.map((check) => `kube-apiserver is not ready: its check ${check} fails`));
       const { skipped, texts } = await disconnectPods(api);

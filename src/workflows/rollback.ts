@@ -8,10 +8,9 @@ import {
 import { factsRequest, type ManagedNode, type WorkerNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
-import { NO_LOCKS, withChange } from '../operation/change.ts';
-import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import type { Connections } from '../operation/connections.ts';
-import { machinesFor } from '../operation/nodes.ts';
+import type { NodeSelection } from '../operation/nodes.ts';
+import type { ConnectedCluster } from '../operation/open-cluster.ts';
+import { NO_LOCKS, withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { storedUnencrypted } from '../pki/encryption.ts';
 import type { Plan } from '../rollout/plan/types.ts';
@@ -24,8 +23,7 @@ import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts'
 import type { NodesTask, Task, TaskList } from './apply/task.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
 
-export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'> {
-  readonly rendered: RenderedDirectory;
+export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
   /** The revision to roll every node back to. Default: on each node, the one before its current revision. */
   readonly to: number | undefined;
   readonly dryRun: boolean;
@@ -38,13 +36,12 @@ export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirm
  * cluster directory.
  */
 export async function rollback(run: Run, request: RollbackRequest): Promise<Applied> {
-  const { space, loaded, rendered, chosen, needed = chosen, dryRun } = request;
-  const { cluster } = loaded;
-  const machines = machinesFor(cluster, chosen);
-  const input = { space, cluster, rendered, needed, machines, ...(dryRun && { locks: NO_LOCKS }) };
-  const applied = await withChange(run, input, async (all, change) => {
-    const { connections, targets } = await run.step('finding previous revisions', () => findTargets(run, request, all));
-    const desired = { rendered, connections, endpoints: undefined };
+  const { space, dryRun } = request;
+  const applied = await withChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) }, async (opened, change) => {
+    const { connections, targets } = await run.step('finding previous revisions', () =>
+      findTargets(run, request, opened),
+    );
+    const desired = { rendered: opened.rendered, connections, endpoints: undefined };
     const tasks = rollbackTasks(request, targets);
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
@@ -82,8 +79,8 @@ function despiteObstacles(task: Task | NodesTask): Task | NodesTask {
 }
 
 /** @returns also the connections, in which the desired files of the chosen nodes are those of their targets */
-async function findTargets(run: Run, request: RollbackRequest, all: Connections) {
-  const { rendered, chosen, needed = chosen } = request;
+async function findTargets(run: Run, request: RollbackRequest, { rendered, connections: all }: ConnectedCluster) {
+  const { chosen, needed } = request;
   const { trust } = rendered;
   const interrupted = readTargets(request.space);
   const targets = new Map<string, RollbackTarget>();

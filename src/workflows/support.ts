@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { toJson } from '../config/tree.ts';
 import { factsRequest, type ManagedNode } from '../health/managed-node.ts';
-import type { RenderedCluster } from '../operation/cluster-directory.ts';
-import { withConnections } from '../operation/connections.ts';
+import type { ClusterDirectory } from '../operation/cluster-directory.ts';
+import { withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { errorText } from '../util/errors.ts';
@@ -36,11 +36,7 @@ export function localLogs(dir: string): readonly SupportFile[] {
 }
 
 /** The revisions, the journal and the logs of the static pods of each chosen node, read without the API. */
-export function nodeReports(
-  run: Run,
-  { space, loaded: { cluster }, rendered }: RenderedCluster,
-  machines: ReadonlySet<string>,
-) {
+export function nodeReports(run: Run, directory: ClusterDirectory, machines: ReadonlySet<string>) {
   const report = (node: ManagedNode) => {
     const { name, agent, fileSet } = node;
     const state = async () => {
@@ -65,10 +61,10 @@ export function nodeReports(
       ),
     ]);
   };
-  return withConnections(
+  return withCluster(
     run,
-    { space, cluster, rendered, machines },
-    async ({ controlPlane, workers, unreachable }) => [
+    { ...directory, machines },
+    async ({ connections: { controlPlane, workers, unreachable } }) => [
       ...[...unreachable].map(([name, { message }]): SupportFile => [`nodes/${name}/unreachable.error`, message]),
       ...(
         await run.step('reading logs', () => mapConcurrent([...controlPlane, ...workers], report, MACHINES_AT_ONCE))

@@ -1,5 +1,4 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
 import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
@@ -72,10 +71,10 @@ export async function applyOpened(
 }
 
 function applyRequest(opened: OpenedCluster, options: ApplyOptions): ApplyClusterRequest {
-  const { io, loaded, cluster } = opened;
+  const { io, loaded } = opened;
   const { frozen, dropEndpoint, force, renewal } = options;
   return {
-    ...rolloutRequest(opened, options, chosenNodes(cluster, options.node)),
+    ...rolloutRequest(opened, options),
     ...{ frozen, dropEndpoint, force, renewal },
     tasks: tasksFor(options),
     onKey: keyProgress(io),

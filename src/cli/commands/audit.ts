@@ -1,7 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
 import type { Component } from '../../kubernetes/component.ts';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { chosenNodes, nodeNamed } from '../../operation/nodes.ts';
 import { remedyFor } from '../../render/audit.ts';
 import { explainFlag } from '../../render/explain.ts';
@@ -27,12 +27,11 @@ export async function audit(options: AuditOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const skipped = new Set(options.skip?.map(knownCheck));
-  // in CI there are no keys: generate temporary ones in memory
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, founding: !options.live });
-  reportFaults([...loaded.warnings, ...rendered.warnings], io);
-  const all = options.live
-    ? await withRun(io, { command: 'bootstrap audit' }, (run) => auditNodes(run, { space, loaded, rendered, chosen }))
-    : auditRendered({ loaded, rendered, chosen });
+  const onRendered = ({ warnings }: RenderedDirectory) => reportFaults([...loaded.warnings, ...warnings], io);
+  const request = { space, loaded, chosen, onRendered };
+  const all = await (options.live
+    ? withRun(io, { command: 'bootstrap audit' }, (run) => auditNodes(run, request))
+    : auditRendered(request));
   const findings = all.filter(({ check }) => !skipped.has(check.id));
   io.progress('');
   const lines = findings.flatMap((finding) => linesOf(opened, finding));

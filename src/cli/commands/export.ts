@@ -1,4 +1,3 @@
-import { chosenNodes } from '../../operation/nodes.ts';
 import { exportToKubeadm, lostWithKubeadm } from '../../workflows/kubeadm/export-kubeadm.ts';
 import { appliedData } from '../output/apply-text.ts';
 import { reportFaults, wrap } from '../output/format.ts';
@@ -12,8 +11,8 @@ export async function exportKubeadm(options: RolloutOptions): Promise<number> {
   reportFaults(loaded.warnings, io);
   const lost = lostWithKubeadm(cluster);
   io.note(['kubeadm does not manage:', ...lost.flatMap((text) => wrap(text, io.columns, '  '))].join('\n'));
-  const chosen = chosenNodes(cluster, undefined);
-  const request = { ...rolloutRequest(opened, options, chosen), onKey: keyProgress(io) };
+
+  const request = { ...rolloutRequest(opened, options), onKey: keyProgress(io) };
   const applied = await withRollout(opened, 'bootstrap export kubeadm', false, (run) => exportToKubeadm(run, request));
   io.result({ ...appliedData(applied), lost }, () =>
     [

@@ -1,6 +1,6 @@
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { type HistoryEntry, readHistory, readHistoryThroughApi } from '../../operation/history.ts';
+import type { HistoryEntry } from '../../operation/history.ts';
 import { count, listed } from '../../util/text.ts';
+import { readHistory, readHistoryThroughApi } from '../../workflows/read-history.ts';
 import type { ReaderOptions } from '../command-parts.ts';
 import { pick } from '../io.ts';
 import { revisionsText } from '../output/apply-text.ts';
@@ -20,8 +20,7 @@ export async function history(options: ReaderOptions): Promise<number> {
         silent: undefined,
         unreachable: [],
       };
-    const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });
-    return readHistory(run, { ...opened, rendered });
+    return readHistory(run, opened);
   });
   io.progress('');
   if (silent !== undefined)

@@ -5,9 +5,9 @@ import { isImageReference } from '../../kubernetes/image-references.ts';
 import { fullImageName, imagesIn } from '../../kubernetes/manifest.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
-import { withApi } from '../../operation/connections.ts';
 import { allAddons } from '../../operation/load-addons.ts';
 import { loadChecked } from '../../operation/load-cluster.ts';
+import { withApi } from '../../operation/open-cluster.ts';
 import { loginFile } from '../../pki/logins.ts';
 import { usedImages } from '../../render/images.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -19,9 +19,9 @@ import { processIo } from '../io.ts';
 import { storeLogin } from '../login.ts';
 import { reportFaults } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
-import { openRendered, withRun } from '../run.ts';
+import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
-import { workspace } from '../workspace.ts';
+import { openCluster, workspace } from '../workspace.ts';
 
 /** `images list`: prints one image per line, for scripts that copy them. */
 export async function listImages(options: CommonOptions): Promise<number> {
@@ -57,7 +57,7 @@ export async function listImages(options: CommonOptions): Promise<number> {
 
 /** `images collect`: adds the images of a running cluster that `images list` lacks to `spec.extraImages`. */
 export async function collectImages(options: CommonOptions): Promise<number> {
-  const opened = await openRendered(options);
+  const opened = await openCluster(options, 'keep');
   const { io, loaded, cluster } = opened;
   const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
     withApi(run, opened, (api) => api.list(PATHS.pods.all, { signal: run.signal })),

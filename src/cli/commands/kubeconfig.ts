@@ -5,6 +5,7 @@ import { join, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { renderInMemory } from '../../operation/cluster-directory.ts';
 import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { certificatesIn, readCertificate, shareAuthority } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
@@ -19,7 +20,7 @@ import { textAt } from '../../util/json.ts';
 import { isoSeconds, isoTime, listed } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { parseTime, reportFaults } from '../output/format.ts';
-import { openRendered } from '../run.ts';
+import { openCluster } from '../workspace.ts';
 
 interface KubeconfigOptions extends CommonOptions {
   readonly out?: string;
@@ -43,7 +44,7 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
     throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
       hint: `\`bootstrap kubeconfig ${name}${options.admin ? ' --admin' : ''} --out ${name}.conf\` writes it to a file that only you can read`,
     });
-  const opened = await openRendered(options);
+  const opened = await renderInMemory(await openCluster(options, 'keep'));
   const { io, space, loaded, rendered } = opened;
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
   const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);

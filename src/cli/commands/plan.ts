@@ -1,8 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { chosenNodes, neededNodes } from '../../operation/nodes.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { chosenNodes, selectNodes } from '../../operation/nodes.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { planDocument } from '../../rollout/plan/plan-document.ts';
@@ -66,25 +66,32 @@ async function planKeepingEmulation(opened: OpenedCluster, options: PlanOptions)
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
-  const chosen = chosenNodes(cluster, options.node);
   const { dropEndpoint, out, force, frozen, renewal } = options;
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, renewal });
-  reportFaults([...loaded.warnings, ...rendered.warnings], io);
-  if (rendered.pki.length && !options.frozen) {
-    const what = `${count(rendered.pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
-    if (options.out !== undefined) {
-      throw new BootstrapError('refused', `${what}, so this plan cannot be saved`, {
-        hint: 'run `bootstrap render`, then plan again',
-      });
-    }
+
+  const showRendered = ({ warnings, pki }: RenderedDirectory) => {
+    reportFaults([...loaded.warnings, ...warnings], io);
+    if (!pki.length || frozen) return;
+    const what = `${count(pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
+    const hint = 'run `bootstrap render`, then plan again';
+    if (out !== undefined) throw new BootstrapError('refused', `${what}, so this plan cannot be saved`, { hint });
     io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
-  }
-  const needed = neededNodes(cluster, chosen, options.node);
-  const request = { space, loaded, chosen, needed, dropEndpoint, force, frozen, renewal, tasks: tasksFor(options) };
-  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request, rendered));
+  };
+  const nodes = selectNodes(cluster, options.node);
+  const request = {
+    space,
+    loaded,
+    ...nodes,
+    dropEndpoint,
+    force,
+    frozen,
+    renewal,
+    showRendered,
+    tasks: tasksFor(options),
+  };
+  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request));
   if (out !== undefined) {
-    if (found.input.rendered !== rendered) throw cannotKeep();
-    const clusterDigest = planDigest(loaded, rendered.fileSets);
+    if (!found.isComplete) throw cannotKeep();
+    const clusterDigest = planDigest(loaded, found.input.rendered.fileSets);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
     io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);

@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { listed } from '../../util/text.ts';
 import { downloadSnapshot, isS3Url } from '../../workflows/backup/bucket.ts';
@@ -42,16 +41,13 @@ export async function recover(options: RecoverOptions): Promise<number> {
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  const { cluster, loaded } = opened;
+  const { cluster } = opened;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   return applyOpened(opened, options, async (run, request) => {
-    const rendered = () => renderClusterDirectory(space, loaded, { dryRun: true });
     return recoverNow(run, {
       ...request,
-      from: url
-        ? await downloadSnapshot(run, { space, loaded, rendered: await rendered() }, url)
-        : from && resolve(from),
+      from: url ? await downloadSnapshot(run, opened, url) : from && resolve(from),
       tell: (damage, snapshot) => io.note(damageText(damage, snapshot && space.show(snapshot))),
       confirmLoss: async (loss) => {
         io.note(restoreSummary(loss, nodes));

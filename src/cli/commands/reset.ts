@@ -8,7 +8,8 @@ import type { CommonOptions } from '../command-parts.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
 import { Interrupted, wrap } from '../output/format.ts';
 import { confirm, consentFor, exitStatusWithSkipped, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
-import { openRendered, withRun } from '../run.ts';
+import { withRun } from '../run.ts';
+import { openCluster } from '../workspace.ts';
 
 interface ResetOptions extends CommonOptions {
   readonly all?: boolean;
@@ -32,7 +33,7 @@ export async function reset(options: ResetOptions): Promise<number> {
   } = options;
   const selected = selectedNames(options);
   // a cluster with errors in its settings can be removed too
-  const { io, space, cluster, rendered } = await openRendered(options, isAll ? 'keep' : 'install');
+  const { io, space, loaded, cluster } = await openCluster(options, isAll ? 'keep' : 'install');
   const targets = isAll
     ? allNodes(cluster)
     : await Promise.all(selected.map((name) => resetTarget(space, options, cluster, { name, address })));
@@ -43,7 +44,7 @@ export async function reset(options: ResetOptions): Promise<number> {
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
   const result = await withRun(io, run, (begun) =>
     resetNodes(begun, {
-      ...{ space, cluster, rendered, targets, isAll, force, skipUnreachable, keepData, dryRun },
+      ...{ space, loaded, targets, isAll, force, skipUnreachable, keepData, dryRun },
       show: (found) => {
         if (!options.quiet) io.note(resetText(found, keepData, io));
       },

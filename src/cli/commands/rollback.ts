@@ -1,4 +1,3 @@
-import { chosenNodes } from '../../operation/nodes.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
@@ -15,20 +14,18 @@ import {
   warnAboutSkipped,
   withRollout,
 } from '../rollout/rollout-request.ts';
-import { openRendered } from '../run.ts';
+import { openCluster } from '../workspace.ts';
 
 /** `rollback`: returns nodes to a revision stored on them, with the same health checks as `apply`. */
 export async function rollback(options: RolloutOptions & { readonly to?: string }): Promise<number> {
   rolloutTimes(options);
   const to = revisionNumber(options.to);
-  const opened = await openRendered(options);
-  const { io, space, loaded, cluster, rendered } = opened;
-  const chosen = chosenNodes(cluster, options.node);
+  const opened = await openCluster(options, 'keep');
+  const { io, space, loaded, cluster } = opened;
   reportFaults(loaded.warnings, io);
   const { dryRun = false } = options;
   const request: RollbackRequest = {
-    ...rolloutRequest(opened, options, chosen),
-    rendered,
+    ...rolloutRequest(opened, options),
     to,
     dryRun,
     show: (plan, unreached, targets) => {

@@ -1,8 +1,8 @@
 import { endpointData } from '../../health/endpoints/report.ts';
 import type { NodeStatus, Status } from '../../health/status/status.ts';
 import { statusOf } from '../../health/status/status-of.ts';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { selectNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/observe-cluster.ts';
 import type { ReaderOptions } from '../command-parts.ts';
@@ -13,23 +13,19 @@ import { statusText } from '../output/status-text.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
-const RUN = { command: 'bootstrap status' };
-
 /** `status`: shows the state of the nodes and their problems. Returns 2 if there are any. */
 export async function status(options: ReaderOptions): Promise<number> {
   const { io, space, loaded, cluster } = await openCluster(options, 'keep');
-  const chosen = chosenNodes(cluster, options.node);
-  const look = async () => {
-    const { kubeconfig } = options;
-    if (kubeconfig !== undefined) {
-      reportFaults(loaded.warnings, io);
-      return withRun(io, RUN, (run) => observeThroughApi(run, { space, loaded, chosen, kubeconfig }));
-    }
-    const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-    reportFaults([...loaded.warnings, ...rendered.warnings], io);
-    return withRun(io, RUN, (run) => observeCluster(run, { space, loaded, rendered, chosen }));
-  };
-  const observed = await look();
+  const { chosen, machines } = selectNodes(cluster, options.node);
+  const { kubeconfig } = options;
+  const onRendered = ({ warnings }: Pick<RenderedDirectory, 'warnings'>) =>
+    reportFaults([...loaded.warnings, ...warnings], io);
+  if (kubeconfig !== undefined) onRendered({ warnings: [] });
+  const observed = await withRun(io, { command: 'bootstrap status' }, (run) =>
+    kubeconfig === undefined
+      ? observeCluster(run, { space, loaded, chosen, machines, onRendered })
+      : observeThroughApi(run, { space, loaded, chosen, kubeconfig }),
+  );
   io.progress('');
   const now = Date.now();
   const found = statusOf(observed, observed.fileSets, now);

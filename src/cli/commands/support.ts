@@ -2,9 +2,9 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { statusOf } from '../../health/status/status-of.ts';
+import { renderInMemory } from '../../operation/cluster-directory.ts';
 import { keepOutOfGit } from '../../operation/gitignore.ts';
-import { readHistory } from '../../operation/history.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
+import { selectNodes } from '../../operation/nodes.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, describeFault, faultsOf } from '../../util/errors.ts';
 import { packFiles } from '../../util/tar.ts';
@@ -12,6 +12,7 @@ import { count } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import { timeInName } from '../../workflows/etcd/snapshot.ts';
 import { observeCluster } from '../../workflows/observe-cluster.ts';
+import { readHistory } from '../../workflows/read-history.ts';
 import {
   localLogs,
   nodeReports,
@@ -23,8 +24,8 @@ import {
 } from '../../workflows/support.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
-import { openRendered, withRun } from '../run.ts';
-import { packageVersion, workspace } from '../workspace.ts';
+import { withRun } from '../run.ts';
+import { openCluster, packageVersion, workspace } from '../workspace.ts';
 import { statusData } from './status.ts';
 
 /** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */
@@ -37,19 +38,21 @@ export async function support(options: CommonOptions & { readonly out?: string }
   const version = `bootstrap ${packageVersion()}, Node.js ${process.version}, ${process.platform} ${process.arch}`;
   const files: SupportFile[] = [['version.txt', version], ...localLogs(space.dir)];
   const secrets: string[] = [];
-  const opened = await openRendered(options).catch((error: unknown) => {
-    if (!(error instanceof BootstrapError) || !existsSync(space.clusterFile)) throw error;
-    files.push(['cluster.yaml.error', faultsOf(error).map(describeFault).join('\n')]);
-  });
+  const opened = await openCluster(options, 'keep')
+    .then(renderInMemory)
+    .catch((error: unknown) => {
+      if (!(error instanceof BootstrapError) || !existsSync(space.clusterFile)) throw error;
+      files.push(['cluster.yaml.error', faultsOf(error).map(describeFault).join('\n')]);
+    });
   if (opened) {
     const { cluster, rendered } = opened;
-    const chosen = chosenNodes(cluster, options.node);
+    const { chosen, machines } = selectNodes(cluster, options.node);
     const shown = specWithoutSecrets(cluster);
     secrets.push(...shown.secrets, ...secretsIn(rendered.identities));
     files.push(['cluster.yaml', emitYaml({ metadata: { name: cluster.name }, spec: shown.spec })]);
     await withRun(io, { command: 'bootstrap support' }, async (run) => {
       const status = async () => {
-        const observed = await observeCluster(run, { ...opened, chosen });
+        const observed = await observeCluster(run, { ...opened, chosen, machines });
         return JSON.stringify(statusData(statusOf(observed, observed.fileSets, Date.now())), null, 2);
       };
       const history = async () => JSON.stringify(await readHistory(run, opened), null, 2);

@@ -1,14 +1,14 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
-import { beginApiChange } from '../../operation/change.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { withApi } from '../../operation/connections.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { beginApiChange, withApi } from '../../operation/open-cluster.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
 import type { CommonOptions } from '../command-parts.ts';
+import type { Io } from '../io.ts';
 import { parseTime, table } from '../output/format.ts';
-import { openRendered, withRun } from '../run.ts';
-import type { OpenedCluster } from '../workspace.ts';
+import { withRun } from '../run.ts';
+import { openCluster } from '../workspace.ts';
 
 interface TokenCreateOptions extends CommonOptions {
   /** `24h`, `7d`; `0` = never expires. Default: 24h. */
@@ -18,8 +18,8 @@ interface TokenCreateOptions extends CommonOptions {
 
 /** `token create`: creates a bootstrap token and prints the `kubeadm join` command. */
 export function tokenCreate(options: TokenCreateOptions): Promise<number> {
-  return connected(options, async (api, opened) => {
-    const { io, cluster, rendered } = opened;
+  return connected(options, async (api, opened, io) => {
+    const { cluster, rendered } = opened;
     const settings = {
       ttl: parseTime('--ttl', options.ttl ?? '24h') / 1000,
       ...(options.description !== undefined && { description: options.description }),
@@ -44,7 +44,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
 
 /** `token list`: lists the bootstrap tokens without their secrets. */
 export function tokenList(options: CommonOptions): Promise<number> {
-  return connected(options, async (api, { io }) => {
+  return connected(options, async (api, _opened, io) => {
     const tokens = await listTokens(api);
     io.result(
       tokens.map(({ expires, ...token }) => ({ ...token, expires })),
@@ -66,19 +66,21 @@ export function tokenList(options: CommonOptions): Promise<number> {
 
 /** `token delete ID`: deletes a bootstrap token; accepts the full token too. */
 export function tokenDelete(options: CommonOptions, token = ''): Promise<number> {
-  return connected(options, async (api, opened) => {
+  return connected(options, async (api, opened, io) => {
     const record = await beginApiChange(api, opened);
     // without the token's secret
     const id = await record(() => deleteToken(api, token), { command: `token delete ${token.slice(0, 6)}` });
-    opened.io.result({ deleted: id }, () => `deleted the bootstrap token ${id}`);
+    io.result({ deleted: id }, () => `deleted the bootstrap token ${id}`);
     return 0;
   });
 }
 
-type Work = (api: ApiClient, opened: OpenedCluster & { readonly rendered: RenderedDirectory }) => Promise<number>;
+type Work = (api: ApiClient, opened: ConnectedCluster, io: Io) => Promise<number>;
 
 /** Connects to the API of the cluster. */
 async function connected(options: CommonOptions, work: Work): Promise<number> {
-  const opened = await openRendered(options);
-  return withRun(opened.io, { command: 'bootstrap token' }, (run) => withApi(run, opened, (api) => work(api, opened)));
+  const { io, ...directory } = await openCluster(options, 'keep');
+  return withRun(io, { command: 'bootstrap token' }, (run) =>
+    withApi(run, directory, (api, opened) => work(api, opened, io)),
+  );
 }

@@ -1,12 +1,11 @@
 import { releaseOf } from '../../kubernetes/version.ts';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { readHistory } from '../../operation/history.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import { applyCluster } from '../../workflows/apply/apply.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
+import { readHistory } from '../../workflows/read-history.ts';
 import {
   applyFinish,
   applyUndo,
@@ -110,11 +109,8 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   const [to = '', later] = wayTo(cluster, options.to);
   // without the emulation of the current version, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const { rehearseUpgrade } = await import('../../workflows/rehearse.ts');
-  const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
-    rehearseUpgrade(run, { space, loaded, rendered }),
-  );
+  const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
   const passed = found.checks.every(({ problems }) => !problems.length);
   const notShown = [...found.notShown, ...(later ? [`the steps after ${to}`] : [])];
   io.result({ kubernetesVersion: to, passed, ...found, notShown }, () =>
@@ -135,10 +131,8 @@ async function isResumed(options: UpgradeOptions, command: string): Promise<bool
   const { cluster } = await loadChecked(workspace(options), options);
   if (cluster.upgradedFrom || options.apply === false) return false;
   const opened = await openCluster(options);
-  const rendered = await renderClusterDirectory(opened.space, opened.loaded, { dryRun: true });
-  const history = withRun(opened.io, { command: 'bootstrap upgrade' }, (run) =>
-    readHistory(run, { ...opened, rendered }),
-  );
+
+  const history = withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
   // without the history, the error names `apply`, which resumes too
   return history.then(
     ({ entries }) => wasInterrupted(entries, command),
@@ -196,9 +190,8 @@ async function obstaclesTo(space: Workspace, options: UpgradeOptions, release: s
 async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Promise<void> {
   const { packages, upgradedFrom, version } = cluster;
   if (packages || upgradedFrom) return;
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const { nodes, silent } = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
-    listNodes(run, { space, cluster, rendered }),
+    listNodes(run, { space, loaded }),
   );
   if (silent !== undefined)
     io.warn(

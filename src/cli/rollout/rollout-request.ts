@@ -2,7 +2,8 @@ import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { neededNodes } from '../../operation/nodes.ts';
+import type { NodeSelection } from '../../operation/nodes.ts';
+import { selectNodes } from '../../operation/nodes.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
@@ -25,15 +26,16 @@ import type { OpenedCluster } from '../workspace.ts';
 export function rolloutRequest(
   { io, space, loaded, cluster }: OpenedCluster,
   options: RolloutOptions,
-  chosen: ReadonlySet<string>,
-): ApplyRequest {
-  const consent = options.namesThisMachine ? { yes: options.yes } : consentFor(space, cluster, chosen, options.yes);
+): ApplyRequest & NodeSelection {
+  const selection = selectNodes(cluster, options.node);
+  const consent = options.namesThisMachine
+    ? { yes: options.yes }
+    : consentFor(space, cluster, selection.chosen, options.yes);
   if (!options.dryRun) rejectWithoutTerminal(io, consent);
   return {
     space,
     loaded,
-    chosen,
-    needed: neededNodes(cluster, chosen, options.node),
+    ...selection,
     times: rolloutTimes(options),
     show: (plan, unreached) => {
       if (!options.quiet) io.note(planText(plan, io));

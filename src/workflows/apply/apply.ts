@@ -1,12 +1,12 @@
-import { readGenerations, withChange } from '../../operation/change.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { withConnections } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
-import { machinesFor } from '../../operation/nodes.ts';
+import type { NodeSelection } from '../../operation/nodes.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { readGenerations, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
@@ -17,7 +17,7 @@ import { preflightChecks } from '../preflight.ts';
 import { addons, cilium } from './addons.ts';
 import { apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects, kubeVipServices } from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
-import { type DesiredState, type FromNodes, newEndpoint, resolveFromNodes, sharedAddress } from './endpoints.ts';
+import { type DesiredState, newEndpoint, resolveEndpoints, sharedAddress, withNewerCertificates } from './endpoints.ts';
 import { images } from './images.ts';
 import { issuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
@@ -78,7 +78,7 @@ export function frozenTasks(allowsOlder: boolean): TasksFor {
 /** With an outdated cluster directory, `plan` shows the differences of the nodes and of these tasks. */
 const DIFFERENCES: TaskList = [apiObjects, formerKubeVip, addons, approveKubelets, publishedPods, publishedIntoVolume];
 
-export interface PlanClusterRequest extends PlanRequest, Pick<ApplyRequest, 'needed'> {
+export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly tasks: TasksFor;
   /** The certificates are rendered in memory, and taken from the nodes if those are newer. */
   readonly frozen?: boolean | undefined;
@@ -86,52 +86,49 @@ export interface PlanClusterRequest extends PlanRequest, Pick<ApplyRequest, 'nee
   readonly dropEndpoint?: string | undefined;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: RenderDirectoryOptions['renewal'];
+  /** Reports changes in the cluster directory; called again if clients turn out to need other certificates. */
+  readonly showRendered: (rendered: RenderedDirectory) => void;
 }
 
 export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
   /** A saved plan and its file. If the new plan differs, nothing is applied. */
   readonly kept?: { readonly file: string; readonly plan: PlanDocument } | undefined;
   readonly onKey: RenderDirectoryOptions['onKey'];
-  /** Reports changes in the cluster directory; called again if clients turn out to need other certificates. */
-  readonly showRendered: (rendered: RenderedDirectory) => void;
 }
 
 /** Applies the cluster file. The caller holds the lock of the cluster directory. */
 export async function applyCluster(run: Run, request: ApplyClusterRequest): Promise<Applied> {
-  const { space, loaded, chosen, needed = chosen, kept, frozen = false, onKey, showRendered } = request;
-  const { cluster } = loaded;
-  const render = async (known: FromNodes = {}) => {
-    const options = { onKey, dryRun: frozen, renewal: request.renewal, ...known };
-    if (kept) await rejectNewKeys(space, loaded, options);
-    const rendered = await renderClusterDirectory(space, loaded, options);
+  const { space, loaded, kept, frozen = false, onKey, renewal } = request;
+  const rendering = { onKey, renewal, dryRun: frozen };
+  const onRendered = (rendered: RenderedDirectory) => {
     if (frozen) rejectUnsaved(rendered);
-    showRendered(rendered);
+    request.showRendered(rendered);
     return rendered;
   };
-  const rendered = await run.step('rendering the cluster directory', () => render());
   const check: ApplyRequest['check'] = (plan, final) =>
     kept ? rejectOutdatedPlan(kept, plan, planDigest(loaded, final.fileSets)) : request.check?.(plan, final);
-  const machines = machinesFor(cluster, chosen);
-  return withChange(run, { space, cluster, rendered, needed, machines }, async (connections, change) => {
-    const desired = await desiredState(run, request, { rendered, connections }, render);
-    return runTasks(run, { ...request, check }, change, desired, request.tasks(cluster));
+  if (kept) await rejectNewKeys(space, loaded, rendering);
+  return withChange(run, { ...request, rendering, onRendered }, async (opened, change) => {
+    const renderWith = async (known: RenderDirectoryOptions) => {
+      if (kept) await rejectNewKeys(space, loaded, { ...rendering, ...known });
+      return onRendered(await opened.renderWith(known));
+    };
+    const desired = await desiredState(run, request, { ...opened, renderWith });
+    return runTasks(run, { ...request, check }, change, desired, request.tasks(opened.cluster));
   });
 }
 
-/** Plans what `apply` would do, without changing anything. @param rendered the result of a dry run */
-export function planCluster(run: Run, request: PlanClusterRequest, rendered: RenderedDirectory): Promise<PlannedTasks> {
-  const { space, loaded, chosen, needed = chosen } = request;
-  const { cluster } = loaded;
+/** Plans what `apply` would do, without changing anything. @returns also `isComplete`: the directory has all that the nodes know */
+export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlannedTasks & { isComplete: boolean }> {
   const { warn } = run;
-  const render = (known: FromNodes) =>
-    renderClusterDirectory(space, loaded, { dryRun: true, renewal: request.renewal, ...known });
-  const machines = machinesFor(cluster, chosen);
-  return withConnections(run, { space, cluster, rendered, needed, machines }, async (connections) => {
+  const rendering = { dryRun: true, renewal: request.renewal };
+  return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
+    const { cluster, rendered, connections } = opened;
     const generations = await readGenerations([...connections.controlPlane, ...connections.workers], rendered);
     const { outdated } = generations;
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }
-      : await desiredState(run, request, { rendered, connections }, render);
+      : await desiredState(run, request, opened);
     const tasks = request
       .tasks(cluster)
       .filter((task) => !outdated || 'planNodes' in task || DIFFERENCES.includes(task));
@@ -140,22 +137,17 @@ export function planCluster(run: Run, request: PlanClusterRequest, rendered: Ren
       if (!planned.input.unreached.has(node)) warn(`${node}: ${error.message}`);
     for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
     if (desired.unverified && !planChanges(planned.plan)) warnOfUncertified(run, desired.unverified.uncertified);
-    return planned;
+    return { ...planned, isComplete: desired.rendered === rendered };
   });
 }
 
 async function desiredState(
   run: Run,
-  { space, loaded, chosen, dropEndpoint: drop, frozen }: PlanClusterRequest,
-  opened: Pick<DesiredState, 'rendered' | 'connections'>,
-  render: (known: FromNodes) => Promise<RenderedDirectory>,
+  { chosen, dropEndpoint: drop, frozen }: PlanClusterRequest,
+  opened: ConnectedCluster,
 ): Promise<DesiredState> {
-  const resolved = await resolveFromNodes(
-    run,
-    { ...opened, space, cluster: loaded.cluster, chosen, drop, frozen },
-    render,
-  );
-  return withoutEarlyChecks(loaded, resolved, run.signal);
+  const known = frozen ? await withNewerCertificates(opened) : opened;
+  return withoutEarlyChecks(opened.loaded, await resolveEndpoints(run, { ...known, chosen, drop }), run.signal);
 }
 
 function rejectOutdatedPlan({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, now: Plan, digest: string): void {

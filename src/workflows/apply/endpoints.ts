@@ -15,9 +15,9 @@ import {
   type Reachable,
 } from '../../health/endpoints/report.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
-import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { newerCertificates } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
@@ -64,10 +64,7 @@ export const sharedAddress: Task = ({ loaded: { cluster }, rendered, connections
       }
     : undefined;
 
-interface ResolveEndpointsInput {
-  readonly cluster: Cluster;
-  readonly connections: Connections;
-  readonly rendered: RenderedDirectory;
+interface ResolveEndpointsInput extends ConnectedCluster {
   readonly chosen: ReadonlySet<string>;
   /** The previous endpoint to remove, as `host` or `host:port`. */
   readonly drop?: string | undefined;
@@ -86,41 +83,25 @@ export interface DesiredState {
 /** Maximum number of workers to check if no endpoint is removed: the oldest ones, which are most likely to use previous endpoints. */
 const MOST_ASKED = 50;
 
-/** What the nodes know and this copy of the cluster directory may lack. */
-export type FromNodes = Pick<RenderDirectoryOptions, 'endpoints' | 'certificates'>;
-
-/**
- * Completes the rendered files with what only the nodes know: previous API endpoints, and with `--frozen` also certificates.
- * @param again renders everything again
- * @throws BootstrapError `refused` if a client would lose access
- */
-export async function resolveFromNodes(
-  run: Run,
-  {
-    space,
-    frozen,
-    ...input
-  }: ResolveEndpointsInput & { readonly space: Workspace; readonly frozen?: boolean | undefined },
-  again: (known: FromNodes) => Promise<RenderedDirectory>,
-): Promise<DesiredState> {
-  const { cluster, connections } = input;
-  const nodes = frozen ? [...connections.controlPlane, ...connections.workers] : [];
+/** For `--frozen`: takes certificates from the nodes if they are newer than those in the cluster directory. */
+export async function withNewerCertificates(opened: ConnectedCluster): Promise<ConnectedCluster> {
+  const { space, cluster, connections } = opened;
+  const nodes = [...connections.controlPlane, ...connections.workers];
   const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
-  const rendered = certificates.length ? await again({ certificates }) : input.rendered;
-  const known = { ...input, rendered, connections: withDesiredFiles(connections, rendered.fileSets) };
-  return resolveEndpoints(run, known, (endpoints) => again({ endpoints, certificates }));
+  if (!certificates.length) return opened;
+  const renderWith: ConnectedCluster['renderWith'] = (known) => opened.renderWith({ certificates, ...known });
+  const rendered = await renderWith({});
+  return { ...opened, rendered, connections: withDesiredFiles(connections, rendered.fileSets), renderWith };
 }
 
 /**
  * Finds out which endpoints clients use before anything is planned: no name is removed from the certificates while a client needs
  * it, even if this copy of the cluster directory does not list it.
- * @param again renders everything again with the endpoints that were found
  * @throws BootstrapError `refused` if a client would lose access
  */
 export function resolveEndpoints(
   { signal, step }: Run,
-  { cluster, connections, rendered, chosen, drop }: ResolveEndpointsInput,
-  again: (endpoints: Endpoints) => Promise<RenderedDirectory>,
+  { cluster, connections, rendered, renderWith, chosen, drop }: ResolveEndpointsInput,
 ): Promise<DesiredState> {
   return step('finding the clients of the API', async () => {
     if (!connections.controlPlane.length) {
@@ -143,7 +124,7 @@ export function resolveEndpoints(
     const now = new Date();
     const found = endpointsFound(known, seen, wantedNames(connections), now);
     const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
-    const fresh = isDeepStrictEqual(settled, known) ? rendered : await again(settled);
+    const fresh = isDeepStrictEqual(settled, known) ? rendered : await renderWith({ endpoints: settled });
     const changed = withDesiredFiles(connections, fresh.fileSets);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
     return { rendered: fresh, connections: changed, endpoints };

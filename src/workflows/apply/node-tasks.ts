@@ -49,9 +49,9 @@ export const generation: Task = ({ connections, rendered: { trust }, generations
 };
 
 /** Takes an etcd snapshot, if the change could damage the data. */
-export function snapshot({ controlPlane, space, loaded, rendered, connections }: TaskInput): PlannedTask | undefined {
-  if (!controlPlane?.endangersData) return undefined;
-  return { run: ({ run }) => takeSnapshot(run, { space, cluster: loaded.cluster, rendered, connections }) };
+export function snapshot(input: TaskInput): PlannedTask | undefined {
+  if (!input.controlPlane?.endangersData) return undefined;
+  return { run: ({ run }) => takeSnapshot(run, input) };
 }
 
 /** Like `snapshot`, but does not create the folder. */

@@ -2,9 +2,9 @@ import { retryFor } from '../../clients/api-retry.ts';
 import { hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { findApi, rejectUnknownEndpoint, type SeenApi } from '../../health/find-api.ts';
-import { beginApiChange } from '../../operation/change.ts';
-import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
 import type { FailureReport } from '../../operation/connections.ts';
+import { beginApiChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
@@ -50,7 +50,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   const { cluster } = loaded;
   const { signal } = run;
   // a dry run, so that the cluster directory does not change: machines may have been started with its current files
-  const rendered = await run.step('rendering', () => renderClusterDirectory(space, loaded, { dryRun: true }));
+  const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
   const { identities, trust } = rendered;
   const end = performance.now() + seconds * 1000;

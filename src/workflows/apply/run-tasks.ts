@@ -1,5 +1,5 @@
-import type { Change } from '../../operation/change.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { Change } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import { allPlans, planChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
@@ -11,8 +11,6 @@ import type { NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskRe
 
 /** What is changed, and who decides on it. */
 export interface ApplyRequest extends PlanRequest {
-  /** Nodes that must be reachable; by default all chosen ones (see `neededNodes`). */
-  readonly needed?: ReadonlySet<string>;
   readonly times: RolloutTimes;
   /** Shows the plan, and the workers that are skipped because they are unreachable. */
   readonly show: (plan: Plan, unreached: NodePlans['unreached']) => void;

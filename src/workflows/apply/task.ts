@@ -1,8 +1,8 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
-import type { Generations } from '../../operation/change.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import type { Generations } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import type { Planned } from '../../rollout/control-plane/plan.ts';

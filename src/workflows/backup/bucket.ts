@@ -4,7 +4,8 @@ import { type Bucket, deleteS3Object, listObjects, readS3Object } from '../../cl
 import { bucketUrl, type S3Settings, s3Of } from '../../config/cluster.ts';
 import { FORMATS } from '../../config/formats.ts';
 import { readTextFile } from '../../config/read-file.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
+import { renderInMemory } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { streamFileAtomic } from '../../util/atomic-file.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -39,7 +40,8 @@ const NAME = /^(snapshots|directories)\/[\w.-]+-([0-9a-f]{8})-[\dT-]{17}Z\.(?:db
  * @param own undefined in an empty directory
  * @returns `chosen`: the snapshot that the URL names; `backups`: only of its cluster, or else of the own one
  */
-export async function listBackups(run: Run, own: RenderedCluster | undefined, url?: string) {
+export async function listBackups(run: Run, directory: ClusterDirectory | undefined, url?: string) {
+  const own = directory && (await renderInMemory(directory));
   const s3 = own && s3Of(own.loaded.cluster);
   const address = url ?? `s3://${s3?.bucket}/${s3?.prefix}`;
   const [, name = '', prefix = '', file] =
@@ -91,7 +93,7 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
 }
 
 /** Downloads a snapshot to the cluster directory, where it stays encrypted. @param url without a file: the newest one. @returns its path */
-export async function downloadSnapshot(run: Run, own: RenderedCluster, url: string): Promise<string> {
+export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: string): Promise<string> {
   const { bucket, chosen, backups } = await listBackups(run, own, url);
   const snapshot = chosen ?? backups.find(({ kind }) => kind === 'snapshots');
   if (!snapshot) throw new BootstrapError('refused', `${url} has no snapshot of this cluster`);
@@ -119,7 +121,7 @@ export async function downloadSnapshot(run: Run, own: RenderedCluster, url: stri
  */
 export async function pruneBackups(
   run: Run,
-  own: RenderedCluster,
+  own: ClusterDirectory,
   before: number,
   confirm: (old: readonly Backup[]) => Promise<boolean>,
 ): Promise<readonly Backup[]> {

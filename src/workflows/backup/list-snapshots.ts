@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { withConnections } from '../../operation/connections.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { readNote, snapshotsIn, takenAt } from '../etcd/snapshot.ts';
@@ -16,8 +16,8 @@ export type ListedSnapshot = {
 };
 
 /** The snapshots in the cluster directory, on the nodes and in the bucket, oldest first, and the places that could not be read. */
-export async function listSnapshots(run: Run, own: RenderedCluster) {
-  const { space, rendered } = own;
+export async function listSnapshots(run: Run, own: ClusterDirectory) {
+  const { space } = own;
   const { cluster } = own.loaded;
   const backup = cluster.etcd.kind === 'local' ? cluster.etcd.backup : undefined;
   const failures: BootstrapError[] = [];
@@ -31,7 +31,7 @@ export async function listSnapshots(run: Run, own: RenderedCluster) {
     return { time, bytes: statSync(file).size, place: 'directory', source: space.show(file) };
   });
   const onNodes = (directory: string) =>
-    withConnections(run, { space, cluster, rendered }, async ({ controlPlane, unreachable }) => {
+    withCluster(run, own, async ({ connections: { controlPlane, unreachable } }) => {
       failures.push(...unreachable.values());
       const each = controlPlane.map(async ({ name, agent }) =>
         (await agent.backups(directory).catch(failed)).map(

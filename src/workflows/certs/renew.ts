@@ -1,16 +1,15 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
-import { beginChange } from '../../operation/change.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { type Connections, withConnections, withDesiredFiles } from '../../operation/connections.ts';
+import { type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
-import { machinesFor } from '../../operation/nodes.ts';
+import type { NodeSelection } from '../../operation/nodes.ts';
+import { beginChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
-import type { Endpoints } from '../../pki/endpoints.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import type { FileChange, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files.ts';
@@ -41,7 +40,7 @@ export const renewCertificates = ({ space, loaded, ...options }: RenewalRequest)
 /** Does not renew other certificates that expire soon. Every rendering command renews those that no longer match the configuration. */
 const ONLY_CHOSEN = { renewBefore: 0 };
 
-interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed'> {
+interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed'>, NodeSelection {
   readonly showRenewed: (renewed: RenderedDirectory) => void;
 }
 
@@ -70,15 +69,10 @@ const RENEW: TaskList = [
  * renders other files differently, and while the user is still editing the cluster file.
  */
 export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise<AppliedRenewal> {
-  const { space, loaded, renewal, onKey, showRenewed, chosen, needed = chosen } = request;
-  const { cluster } = loaded;
-  const renewed = await run.step('rendering the cluster directory', () =>
-    renewCertificates({ space, loaded, renewal, onKey }),
-  );
-  showRenewed(renewed);
-  const again = (endpoints: Endpoints) => renderClusterDirectory(space, loaded, { onKey, endpoints, ...ONLY_CHOSEN });
-  const machines = machinesFor(cluster, chosen);
-  return withConnections(run, { space, cluster, rendered: renewed, needed, machines }, async (connections) => {
+  const { renewal, onKey, showRenewed, chosen } = request;
+  const opening = { ...request, rendering: { renewal, onKey, ...ONLY_CHOSEN }, onRendered: showRenewed };
+  return withCluster(run, opening, async (opened) => {
+    const { connections, rendered: renewed } = opened;
     const pending = new Set<string>();
     await run.step('reading the nodes', () =>
       mapConcurrent(managed(connections, chosen), async (node) => {
@@ -89,8 +83,9 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
     const deployed = new Set([...chosen].filter((name) => !pending.has(name)));
     // before the locks, which would be the first files on these machines
     if (!deployed.size) throw notDeployed();
-    return beginChange(run, { space, rendered: renewed }, connections, async (change) => {
-      const resolved = await resolveEndpoints(run, { cluster, connections, rendered: renewed, chosen }, again);
+    return beginChange(run, opened, {}, async (change) => {
+      const renderWith = (known: RenderDirectoryOptions) => opened.renderWith({ ...known, renewal: undefined });
+      const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith });
       const fileSets = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
         const fileSet = (await renewedFiles(node)) ?? node.fileSet;
         if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);

@@ -2,9 +2,10 @@ import { defragment as defragmentMember, disarm, endpointStatus } from '../../cl
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
-import { NO_LOCKS, withChange } from '../../operation/change.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { type Connections, clientOf, refreshAll, withConnections } from '../../operation/connections.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { clientOf, refreshAll } from '../../operation/connections.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -146,8 +147,7 @@ function causeOf({ dbSize = 0, dbSizeInUse = 0, dbSizeQuota }: EtcdMemberView, a
 }
 
 /** The reachable etcd members of a cluster. */
-export interface OpenedEtcd extends RenderedCluster {
-  readonly connections: Connections;
+export interface OpenedEtcd extends ConnectedCluster {
   /** Queries the status of all members. @throws BootstrapError `unreachable` if none responds */
   readonly look: () => Promise<EtcdView>;
 }
@@ -155,18 +155,18 @@ export interface OpenedEtcd extends RenderedCluster {
 /** Provides the etcd members. @param isChange see `withChange`. @throws BootstrapError with an external etcd */
 export function withEtcd<T>(
   run: Run,
-  input: RenderedCluster,
+  directory: ClusterDirectory,
   isChange: boolean,
   work: (etcd: OpenedEtcd) => Promise<T>,
 ) {
-  const { space, loaded, rendered } = input;
-  const { cluster } = loaded;
+  const { cluster } = directory.loaded;
   if (cluster.etcd.kind === 'external' || !cluster.controlPlaneNodes.length)
     throw new BootstrapError('usage', 'no etcd runs on the nodes of this cluster', {
       hint: 'manage an external etcd with `etcdctl --endpoints=…`',
     });
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  const open = async (connections: Connections): Promise<OpenedEtcd> => {
+  const open = async (opened: ConnectedCluster): Promise<OpenedEtcd> => {
+    const { connections } = opened;
     await refreshAll(connections);
     const look = async () => {
       const reports = await etcdReports(names, connections.nodeClients, 'certain');
@@ -174,12 +174,11 @@ export function withEtcd<T>(
       if (view.members.length) return view;
       throw noMember(reports);
     };
-    return { ...input, connections, look };
+    return { ...opened, look };
   };
-  const target = { space, cluster, rendered };
-  if (!isChange) return withConnections(run, target, async (connections) => work(await open(connections)));
-  return withChange(run, { ...target, locks: NO_LOCKS }, async (connections, { record }) => {
-    const etcd = await open(connections);
+  if (!isChange) return withCluster(run, directory, async (opened) => work(await open(opened)));
+  return withChange(run, { ...directory, locks: NO_LOCKS }, async (opened, { record }) => {
+    const etcd = await open(opened);
     return record(() => work(etcd));
   });
 }

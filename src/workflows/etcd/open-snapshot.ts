@@ -7,9 +7,11 @@ import { manifestFor, processOf } from '../../health/process.ts';
 import { fullImageName } from '../../kubernetes/manifest.ts';
 import type { SnapshotFile } from '../../machines/agent.ts';
 import type { Reach } from '../../machines/transport.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { type Connections, clientOf, refreshAll, withConnections } from '../../operation/connections.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { clientOf, refreshAll } from '../../operation/connections.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { readableEncryption } from '../../pki/encryption.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -46,26 +48,33 @@ export interface OpenedSnapshot {
   readonly signal: AbortSignal;
 }
 
+interface OneNode extends ConnectedCluster {
+  readonly node: ManagedNode;
+  readonly databaseBytes: number;
+}
+
 /** Connects to the control-plane nodes, and chooses one: by default not the leader of etcd, which has the most load. */
 export function onOneNode<T>(
   run: Run,
-  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  directory: ClusterDirectory,
   name: string | undefined,
-  work: (node: ManagedNode, connections: Connections, databaseBytes: number) => Promise<T>,
+  work: (own: OneNode) => Promise<T>,
 ): Promise<T> {
+  const { cluster } = directory.loaded;
   if (cluster.etcd.kind === 'external')
     throw new BootstrapError('usage', 'the etcd of this cluster is external, so its nodes cannot open snapshots');
   if (name !== undefined && nodeNamed(cluster, name).role !== 'control-plane')
     throw new BootstrapError('usage', `${name} is not a control-plane node`);
   const needed = new Set(name === undefined ? [] : [name]);
-  return withConnections(run, { space, cluster, rendered, needed }, async (connections) => {
+  return withCluster(run, { ...directory, needed }, async (opened) => {
+    const { connections } = opened;
     await refreshAll(connections);
     const reports = await etcdReports([...connections.nodeClients.keys()], connections.nodeClients, 'answers');
     const follower = reports.find(({ status, serves }) => serves && status?.leaderId !== status?.memberId);
     const { controlPlane, unreachable } = connections;
     const node = controlPlane.find((each) => each.name === (name ?? follower?.node)) ?? controlPlane[0];
     if (!node) throw [...unreachable.values()][0];
-    return work(node, connections, Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0)));
+    return work({ ...opened, node, databaseBytes: Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0)) });
   });
 }
 
@@ -76,26 +85,18 @@ export function onOneNode<T>(
  */
 export async function withOpenedSnapshot<T>(
   run: Run,
-  own: RenderedCluster,
-  {
-    node,
-    connections,
-    source,
-    access,
-  }: {
-    readonly node: ManagedNode;
-    readonly connections: Connections;
-    readonly source: SnapshotSource;
-    readonly access: 'read' | 'all';
-  },
+  own: OneNode,
+  source: SnapshotSource,
+  access: 'read' | 'all',
   work: (opened: OpenedSnapshot) => Promise<T>,
 ): Promise<T> {
+  const { node, connections } = own;
   const { agent, name } = node;
   const credentials = await issueTemporary({
     commonName: SNAPSHOT_READER,
     ...(access === 'all' && { organization: 'system:masters' }),
   });
-  const { images, files } = await filesFor(own, node, credentials, access);
+  const { images, files } = await filesFor(own, credentials, access);
   await run.step(`pulling images on ${name}`, () => ensureImages(run, own.loaded.cluster, node, images));
   const id = `open-${randomBytes(6).toString('hex')}`;
   const ended = new AbortController();
@@ -132,8 +133,7 @@ export async function withOpenedSnapshot<T>(
 }
 
 async function filesFor(
-  { space, loaded, rendered }: RenderedCluster,
-  { fileSet, name }: ManagedNode,
+  { space, loaded, rendered, node: { fileSet, name } }: OneNode,
   { authority, server }: OpenedSnapshot['credentials'],
   access: 'read' | 'all',
 ) {

@@ -9,9 +9,10 @@ import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
 import type { RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
-import { withChange } from '../../operation/change.ts';
-import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import { compareGenerations, type Generation, readGenerations } from '../../pki/generation.ts';
@@ -24,7 +25,7 @@ import { checkResult, waitFor } from '../../util/wait.ts';
 import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
 import { readNote, type SnapshotNote, sentTo, snapshotsIn, takenAt, timeInName, trySnapshot } from './snapshot.ts';
 
-export interface RestoreRequest extends RenderedCluster {
+export interface RestoreRequest extends ClusterDirectory {
   readonly file: string;
   /** Control-plane nodes whose members are restored; default all. The others are then no longer members. */
   readonly nodes?: ReadonlySet<string>;
@@ -54,11 +55,12 @@ export interface RestorePoint {
  *   nothing was stopped
  */
 export async function restore(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
-  const { space, loaded, rendered, file } = request;
+  const { space, loaded, file } = request;
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
-  return withChange(run, { space, cluster, rendered, needed, machines: needed }, async (connections, { record }) => {
+  return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record }) => {
+    const { connections } = opened;
     const nodes = connections.controlPlane;
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
@@ -66,7 +68,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     const living = await currentRevision(connections);
     const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
     if (from) run.note(`resuming the restore of ${from.time}`);
-    else await prepare(run, request, connections, { snapshot, living });
+    else await prepare(run, request, opened, { snapshot, living });
     return record(() => replaceData(run, connections));
   });
 }
@@ -134,8 +136,8 @@ export async function readSnapshotFile(file: string, shown: string): Promise<Sna
 /** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. */
 async function prepare(
   run: Run,
-  { space, loaded, rendered, file, nodes, acceptsUnknown, confirm }: RestoreRequest,
-  { controlPlane, observer }: Connections,
+  { space, loaded, file, nodes, acceptsUnknown, confirm }: RestoreRequest,
+  { rendered, connections: { controlPlane, observer } }: ConnectedCluster,
   { snapshot, living }: { readonly snapshot: SnapshotFile; readonly living: number | undefined },
 ): Promise<void> {
   const [first] = controlPlane;

@@ -2,13 +2,12 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
-import type { Cluster } from '../../config/cluster.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd-report.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
 import { encrypting } from '../../pki/age/stream.ts';
@@ -47,12 +46,7 @@ export interface SnapshotNote {
   readonly why: string | null;
 }
 
-interface SnapshotInput {
-  readonly space: Pick<Workspace, 'dir' | 'show'>;
-  readonly cluster: Cluster;
-  readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
-  readonly connections: Connections;
-}
+type SnapshotInput = RenderedCluster & Pick<ConnectedCluster, 'connections'>;
 
 /** Relative to the cluster directory. */
 const FOLDER = 'snapshots';
@@ -76,8 +70,8 @@ export const PIECE_SECONDS = 30;
 
 /** Takes an etcd snapshot before a change that could damage the data. If that fails, it only warns. Keeps the newest five. */
 export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void> {
-  const { space, cluster } = input;
-  if (cluster.etcd.kind === 'external') {
+  const { space, loaded } = input;
+  if (loaded.cluster.etcd.kind === 'external') {
     run.note('etcd is external: no snapshot is taken');
     return;
   }
@@ -98,7 +92,7 @@ export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void
 export const timeInName = (now: number): string => isoSeconds(now).replaceAll(':', '');
 
 /** `NAME-TIME.db` in the cluster directory, with the suffix `.age` if snapshots are encrypted there. */
-export function snapshotFile({ space, cluster }: Pick<SnapshotInput, 'space' | 'cluster'>, folder = FOLDER): string {
+export function snapshotFile({ space, loaded: { cluster } }: ClusterDirectory, folder = FOLDER): string {
   const time = timeInName(Date.now());
   const ending = isEncrypted(join(space.dir, 'pki')) ? `.db${SEALED}` : '.db';
   return join(space.dir, folder, `${cluster.name.replace(/[^\w.-]/g, '_')}-${time}${ending}`);
@@ -126,7 +120,8 @@ export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNot
  * @throws BootstrapError if no member responds, or the snapshot is incomplete
  */
 export async function saveSnapshot(run: Run, input: SnapshotInput, file: string): Promise<SnapshotNote> {
-  const { cluster, rendered, connections } = input;
+  const { loaded, rendered, connections } = input;
+  const { cluster } = loaded;
   await refreshAll(connections);
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const reports = await etcdReports(names, connections.nodeClients, 'answers');

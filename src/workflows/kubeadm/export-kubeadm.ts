@@ -5,10 +5,10 @@ import { at } from '../../config/tree.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
-import { withChange } from '../../operation/change.ts';
-import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import { withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { mountsOf } from '../../render/check/mounts.ts';
@@ -38,23 +38,16 @@ interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
  * reverts it.
  * @throws BootstrapError `refused` in the middle of an upgrade or rotation, and with settings that kubeadm would break
  */
-export async function exportToKubeadm(run: Run, request: ExportRequest): Promise<Applied> {
+export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Applied> {
   const { space, loaded, chosen, onKey } = request;
-  const { cluster } = loaded;
-  const rendered = await run.step('rendering the cluster directory', () =>
-    renderClusterDirectory(space, loaded, { onKey }),
-  );
-  rejectUnsupported(cluster, rendered.identities);
-  return withChange(
-    run,
-    { space, cluster, rendered, needed: chosen, machines: chosen },
-    async (connections, change) => {
-      const resolved = await resolveEndpoints(run, { cluster, connections, rendered, chosen }, async () => rendered);
-      const desired = await withoutEarlyChecks(loaded, resolved, run.signal);
-      const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(loaded, desired.rendered));
-      return runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
-    },
-  );
+  const onRendered = ({ identities }: RenderedDirectory) => rejectUnsupported(loaded.cluster, identities);
+  const opening = { space, loaded, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
+  return withChange(run, opening, async (opened, change) => {
+    const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith: async () => opened.rendered });
+    const desired = await withoutEarlyChecks(loaded, resolved, run.signal);
+    const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(loaded, desired.rendered));
+    return runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
+  });
 }
 
 /** What `export kubeadm` does, in this order. */

@@ -1,10 +1,10 @@
-import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node } from '../../kubernetes/objects.ts';
 import { isReady, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { readyApi, refreshAll } from '../../operation/connections.ts';
+import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { errorText } from '../../util/errors.ts';
 
@@ -21,13 +21,14 @@ export interface ListedNode {
 /** All nodes, also those that are only in the API or in etcd. @returns also `silent`: why the API is unavailable */
 export function listNodes(
   run: Run,
-  { space, cluster, rendered }: { space: Workspace; cluster: Cluster; rendered: RenderedDirectory },
+  directory: ClusterDirectory,
 ): Promise<{ readonly nodes: readonly ListedNode[]; readonly silent: string | undefined }> {
+  const { cluster } = directory.loaded;
   if (!cluster.controlPlaneNodes.length) {
     const nodes = cluster.workers.map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
     return Promise.resolve({ nodes, silent: 'the cluster has no control-plane nodes' });
   }
-  return withConnections(run, { space, cluster, rendered }, async (connections) => {
+  return withCluster(run, directory, async ({ connections }) => {
     await refreshAll(connections);
     const [{ etcd }, found] = await Promise.all([
       connections.observer.cluster(),

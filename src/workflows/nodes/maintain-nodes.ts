@@ -1,8 +1,6 @@
-import type { Cluster } from '../../config/cluster.ts';
-import { beginApiChange, NO_LOCKS, type RecordChange, withChange } from '../../operation/change.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll, withApi } from '../../operation/connections.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
+import { beginApiChange, NO_LOCKS, type RecordChange, withApi, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
@@ -10,10 +8,7 @@ import { type Disruption, disruptNode, type NodeChange } from '../../rollout/dis
 import { rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drain } from '../apply/removed-nodes.ts';
 
-export interface MaintenanceRequest {
-  readonly space: Workspace;
-  readonly cluster: Cluster;
-  readonly rendered: RenderedDirectory;
+export interface MaintenanceRequest extends ClusterDirectory {
   readonly nodes: readonly string[];
   /** Also evicts pods that lose data or have no controller. */
   readonly force: boolean;
@@ -49,8 +44,8 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
 
 /** Lets new pods run on nodes again, no matter who has cordoned them. @throws BootstrapError `usage` for an unknown name */
 export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force' | 'seconds'>): Promise<void> {
-  return withApi(run, request, async (api) => {
-    const record = await beginApiChange(api, request);
+  return withApi(run, request, async (api, opened) => {
+    const record = await beginApiChange(api, opened);
     for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
     await record(async () => {
       for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
@@ -69,15 +64,15 @@ export interface Maintenance {
 /** Connects to the control-plane nodes and these machines, and locks what will change. */
 export function withMaintenance<T>(
   run: Run,
-  { space, cluster, rendered, nodes, seconds, gate, dryRun }: MaintenanceRequest,
+  { space, loaded, nodes, seconds, gate, dryRun }: MaintenanceRequest,
   machines: readonly string[],
   work: (maintenance: Maintenance) => Promise<T>,
 ): Promise<T> {
-  const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  const input = { space, cluster, rendered, needed: new Set(machines), machines: new Set([...names, ...machines]) };
+  const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const input = { space, loaded, needed: new Set(machines), machines: new Set([...names, ...machines]) };
   const hasControlPlane = nodes.some((node) => names.includes(node));
   const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
-  return withChange(run, { ...input, locks: dryRun ? NO_LOCKS : locks }, async (connections, { record }) => {
+  return withChange(run, { ...input, locks: dryRun ? NO_LOCKS : locks }, async ({ connections }, { record }) => {
     const { controlPlane, observer } = connections;
     const { signal, onEvent } = run;
     const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };

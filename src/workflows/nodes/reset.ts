@@ -11,11 +11,11 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
-import { NO_LOCKS, readGenerations, withChange } from '../../operation/change.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, type Connections, refreshAll } from '../../operation/connections.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
+import { NO_LOCKS, readGenerations, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { MANIFESTS } from '../../render/layout.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -34,10 +34,7 @@ export interface FoundOnNode extends InstalledFiles {
   readonly needs: readonly string[];
 }
 
-export interface ResetRequest {
-  readonly space: Workspace;
-  readonly cluster: Cluster;
-  readonly rendered: Pick<RenderedDirectory, 'fileSets' | 'identities' | 'trust'>;
+export interface ResetRequest extends ClusterDirectory {
   /** Current or removed nodes of the cluster (`resetTarget`). */
   readonly targets: readonly ClusterNode[];
   /** The whole cluster is removed, so it needs no node. */
@@ -70,16 +67,13 @@ const STOP_SECONDS = 60;
  * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
  */
 export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
-  const { space, cluster, rendered, targets, isAll = false, keepData, dryRun } = request;
+  const { space, loaded, targets, isAll = false, keepData, dryRun } = request;
+  const { cluster } = loaded;
   const names = new Set(targets.map(({ name }) => name));
-  const former = targets.filter((target) => !allNodes(cluster).includes(target));
   const input = {
     space,
-    cluster: { ...cluster, workers: [...cluster.workers, ...former] },
-    rendered: {
-      ...rendered,
-      fileSets: [...rendered.fileSets, ...former.map(({ name }) => makeNodeFiles(name, [], []))],
-    },
+    loaded,
+    removed: targets.filter((target) => !allNodes(cluster).includes(target)),
     needed: request.skipUnreachable ? new Set<string>() : names,
     machines: new Set([...cluster.controlPlaneNodes.map((node) => node.name), ...names]),
     // a lock would leave a file on a machine that has nothing to remove
@@ -87,7 +81,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     ignored: names,
     tolerates: ({ kind }: StaleDirectory) => kind !== 'behind' || request.force || dryRun,
   };
-  return withChange(run, input, async (connections, { record }) => {
+  return withChange(run, input, async ({ connections, rendered }, { record }) => {
     const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
     let view: Promise<ClusterView> | undefined;
     const observe = () => {
@@ -95,7 +89,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       return view;
     };
     const inspected = await run.step(`finding installed files on ${listed([...names])}`, () =>
-      mapConcurrent(machines, (machine) => inspect(machine, request, observe), MACHINES_AT_ONCE),
+      mapConcurrent(machines, (machine) => inspect(machine, request, rendered.trust, observe), MACHINES_AT_ONCE),
     );
     const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
     const result = {
@@ -115,8 +109,8 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       await onEach('removing files from', (machine) => machine.agent.reset(what, dataDirOf(machine)));
     };
     await refreshAll(connections);
-    // the history is deleted with the cluster
-    await withNodeLocks(toReset, run.who, () => record(remove, isAll ? { apis: [] } : {}));
+    // no API is left afterwards, so the entry is completed first. It remains with --keep-data
+    await withNodeLocks(toReset, run.who, () => (isAll ? record(async () => {}).then(remove) : record(remove)));
     return result;
   });
 }
@@ -127,13 +121,14 @@ const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
 /** @returns undefined if there is nothing to remove. @throws BootstrapError `refused` */
 async function inspect(
   machine: ManagedNode,
-  { cluster, rendered, targets, isAll, force, dryRun }: ResetRequest,
+  { loaded: { cluster }, targets, isAll, force, dryRun }: ResetRequest,
+  trust: DirectoryTrust,
   observe: () => Promise<ClusterView>,
 ): Promise<FoundOnNode | undefined> {
   const { name, agent, node } = machine;
   const remains = await agent.remains(dataDirOf(machine));
   if (!remains) return undefined;
-  const foreign = await foreignOn(agent, rendered.trust);
+  const foreign = await foreignOn(agent, trust);
   if (foreign !== undefined && !force && !dryRun) throw notOurs(name, foreign);
   const neededHere = async () => {
     const { etcd, readyApis } = await observe();

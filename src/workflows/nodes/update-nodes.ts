@@ -108,7 +108,8 @@ async function findPending(
 }
 
 /** Their versions belong to the cluster file, or to the user. */
-function keptPackages({ cluster: { packages } }: UpdateRequest): readonly string[] {
+function keptPackages({ loaded }: UpdateRequest): readonly string[] {
+  const { packages } = loaded.cluster;
   const own = [packages?.kubelet, packages?.containerd].flatMap((origin) =>
     origin && 'name' in origin ? origin.name : [],
   );

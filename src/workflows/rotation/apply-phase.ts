@@ -1,7 +1,6 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import { beginChange, NO_LOCKS, readGenerations, withChange } from '../../operation/change.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import type { Connections } from '../../operation/connections.ts';
+import type { ConnectedCluster, OpenRequest } from '../../operation/open-cluster.ts';
+import { beginChange, NO_LOCKS, readGenerations, withChange } from '../../operation/open-cluster.ts';
 import { allPlans, nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { trustObjects } from '../apply/api-objects.ts';
@@ -21,14 +20,16 @@ import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from 
 /** Opens the cluster for a rotation. All control-plane nodes must be reachable; workers need not be. */
 export function withControlPlane<T>(
   run: RotationRun,
-  rendered: RenderedDirectory,
-  others: readonly string[],
-  work: (connections: Connections) => Promise<T>,
+  {
+    workers: others = [],
+    ...rendering
+  }: Pick<OpenRequest, 'rendering' | 'onRendered'> & { readonly workers?: readonly string[] },
+  work: (opened: ConnectedCluster) => Promise<T>,
 ): Promise<T> {
-  const { cluster } = run.loaded;
-  const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
+  const { space, loaded } = run;
+  const needed = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   const machines = new Set([...needed, ...others]);
-  return withChange(run, { space: run.space, cluster, rendered, needed, machines, locks: NO_LOCKS }, work);
+  return withChange(run, { space, loaded, ...rendering, needed, machines, locks: NO_LOCKS }, work);
 }
 
 const runningControlPlane: Task = () => ({
@@ -70,7 +71,7 @@ export async function applyPhase(
   const request = { space, loaded, chosen, times: settings.times, show, confirm: async () => undefined };
   // they may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
-  const { unreached } = await beginChange(run, { space, rendered, ignored }, connections, async (change) => {
+  const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
     const phase = await withPhaseFiles(connections, chosen, settings.subjects);
     const desired = await withoutEarlyChecks(
       loaded,

@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { type StaleDirectory, trustBundlesOn } from '../../health/generations.ts';
-import { NO_LOCKS, withChange } from '../../operation/change.ts';
-import { renderClusterDirectory, rosterOf } from '../../operation/cluster-directory.ts';
+import { rosterOf } from '../../operation/cluster-directory.ts';
+import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { settingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
@@ -131,10 +131,9 @@ export async function restoreRotation(
   { space, loaded, store }: Pick<RotationRun, 'space' | 'loaded' | 'store'>,
 ): Promise<Journal> {
   const { cluster } = loaded;
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const tolerates = ({ kind }: StaleDirectory) => kind === 'behind';
-  return withChange(run, { space, cluster, rendered, needed, locks: NO_LOCKS, tolerates }, async (_, change) => {
+  return withChange(run, { space, loaded, needed, locks: NO_LOCKS, tolerates }, async ({ rendered }, change) => {
     const { outdated, records } = change.generations;
     if (!outdated)
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');

@@ -7,7 +7,7 @@ import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
 import type { ApiObject } from '../../kubernetes/objects.ts';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import {
   alsoRead,
@@ -41,16 +41,16 @@ import { awaitPhaseChecks, poll } from './wait.ts';
  * @throws BootstrapError `usage` if there is nothing to do; `refused` if a change of the nodes is in progress
  */
 export async function prepareEncryption(run: RotationRun): Promise<Journal['encryption']> {
-  const { space, loaded, store } = run;
+  const { loaded, store } = run;
   const { cluster } = loaded;
-  const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
-  if (encryptsItself(rendered)) {
+  const onRendered = (rendered: RenderedDirectory) => {
+    if (!encryptsItself(rendered)) return;
     const message =
       'spec.apiServer.extraArgs.encryption-provider-config: the API servers use your own EncryptionConfiguration, which cannot be rotated';
     const hint = 'change its keys as described in the Kubernetes documentation';
     throw new BootstrapError('refused', message, { hint });
-  }
-  const from = await withControlPlane(run, rendered, [], async (connections) => {
+  };
+  const from = await withControlPlane(run, { onRendered }, async ({ connections }) => {
     const present = await readEncryption(run, connections);
     await rejectUnknownResources(connections, cluster.encryption);
     return present;

@@ -1,4 +1,5 @@
-import { type RenderDirectoryOptions, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { renderIfPossible } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { rollBackEncryption, takeUp } from '../../pki/encryption.ts';
 import {
@@ -17,7 +18,7 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { phaseText } from '../../pki/rotation/phases.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
-import { BootstrapError, type Diagnostic, describeFault, type ErrorCode, uniqueFaults } from '../../util/errors.ts';
+import { BootstrapError, describeFault, type ErrorCode, uniqueFaults } from '../../util/errors.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
@@ -37,8 +38,8 @@ export interface Outcome {
  * @throws BootstrapError `refused` if continuing would endanger the cluster; `failed` if a phase fails
  */
 export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> {
-  const { space, loaded, store } = run;
-  const warn = warnOnce(run.onEvent);
+  const { loaded, store } = run;
+  const onRendered = warnOnce(run.onEvent);
   let journal = markResumed(from, new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
   // an interrupted run may have skipped workers in the last phase
@@ -46,17 +47,19 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   // otherwise the control-plane nodes are still being updated
   const wasPlaced = !isNotDeployed(from) && currentRecord(from).placed !== undefined;
   for (let isFirst = true; nextAction(journal) !== 'end' || (isFirst && hasWorkersLeft); isFirst = false) {
-    // rendering uses the phase in the journal on disk
-    const rendered = await renderClusterDirectory(space, loaded, {});
-    warn(rendered.warnings);
     // check all machines before the first one is changed
     const workers = (isNotDeployed(journal) ? workersOf : workersBehind)(loaded.cluster, journal);
-    const outcome = await withControlPlane(run, rendered, workers, async (connections) => {
-      const context = { run, journal, rendered, connections };
-      await checkCluster(context);
-      if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
-      return enterNextPhase({ ...context, journal: await completePhase(context) });
-    });
+    // rendering uses the phase in the journal on disk
+    const outcome = await withControlPlane(
+      run,
+      { workers, rendering: {}, onRendered },
+      async ({ rendered, connections }) => {
+        const context = { run, journal, rendered, connections };
+        await checkCluster(context);
+        if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
+        return enterNextPhase({ ...context, journal: await completePhase(context) });
+      },
+    );
     if (outcome.pause !== undefined) return outcome;
     journal = outcome.journal;
   }
@@ -67,8 +70,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
 /** Runs whenever the cluster is opened for a phase. Before the first change, it also takes an etcd snapshot. */
 async function checkCluster(context: RotationContext): Promise<void> {
   const { run, journal, rendered, connections } = context;
-  const { cluster } = run.loaded;
-  if (isNotDeployed(journal)) await takeSnapshot(run, { space: run.space, cluster, rendered, connections });
+  if (isNotDeployed(journal)) await takeSnapshot(run, { ...run, rendered, connections });
   await stepsOf(journal, currentRecord(journal).phase).always?.(context);
   if (!isNotDeployed(journal)) await rejectOtherChanges(context);
 }
@@ -127,8 +129,8 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
 /** Prints each warning only once, even if it occurs in several phases. */
 function warnOnce(onEvent: Run['onEvent']) {
   const told = new Set<string>();
-  return (faults: readonly Diagnostic[]) => {
-    const fresh = uniqueFaults(faults).filter((fault) => !told.has(describeFault(fault)));
+  return ({ warnings }: RenderedDirectory) => {
+    const fresh = uniqueFaults(warnings).filter((fault) => !told.has(describeFault(fault)));
     for (const fault of fresh) told.add(describeFault(fault));
     onEvent({ kind: 'faults', faults: fresh });
   };
@@ -170,11 +172,8 @@ export async function recordRollback(run: Pick<RotationRun, 'store'>, journal: J
 
 /** Rejects a rollback before it changes the cluster directory, for the reasons that need no plan. */
 async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<void> {
-  const rendered = await renderIfPossible(run, { dryRun: true });
-  if (!rendered) return;
-  await withControlPlane(run, rendered, [], (connections) =>
-    rejectOtherChanges({ run, journal, rendered, connections }),
-  );
+  if (await renderIfPossible(run, { dryRun: true }))
+    await withControlPlane(run, {}, (opened) => rejectOtherChanges({ ...opened, run, journal }));
 }
 
 /** Restores the state of the cluster directory from before a rollback that has changed no node. */
@@ -184,10 +183,3 @@ async function cancelRollback(run: RotationRun, journal: Journal): Promise<void>
   await writeJournal(run.store, journal);
   await renderIfPossible(run, {});
 }
-
-/** Undefined if the phase cannot be rendered: it may be waiting for the certificates of an external CA. */
-const renderIfPossible = ({ space, loaded }: RotationRun, options: RenderDirectoryOptions) =>
-  renderClusterDirectory(space, loaded, options).catch((error: unknown) => {
-    if (error instanceof BootstrapError) return undefined;
-    throw error;
-  });

@@ -85,5 +85,14 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect([0, 2]).toContain(run(given().dir, words(command)).status);
       expect(lastCommand()).toBe(command.replace(/ --.*/, ''));
     });
+
+    test('`reset --all` adds an entry to the history in the data that it keeps', () => {
+      const { cluster, changes } = JSON.parse(history());
+      ok(`reset --all --confirm ${cluster} --keep-data`);
+      ok('apply --yes');
+      expect(JSON.parse(history()).changes.slice(changes.length)).toContainEqual(
+        expect.objectContaining({ command: 'reset', ended: expect.any(String) }),
+      );
+    });
   },
 );

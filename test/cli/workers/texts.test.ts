@@ -6,7 +6,7 @@ import { statusText } from '../../../src/cli/output/status-text.ts';
 import type { NodeState } from '../../../src/health/node-state.ts';
 import type { ClusterObservation } from '../../../src/health/status/observe.ts';
 import { statusOf } from '../../../src/health/status/status-of.ts';
-import { chosenNodes, machinesFor, neededNodes, nodeNamed } from '../../../src/operation/nodes.ts';
+import { chosenNodes, nodeNamed, selectNodes } from '../../../src/operation/nodes.ts';
 import { planChanges } from '../../../src/rollout/plan/has-changes.ts';
 import { emptyPlan } from '../../../src/rollout/plan/make-plan.ts';
 import { planData } from '../../../src/rollout/plan/plan-data.ts';
@@ -131,14 +131,14 @@ describe('--node', () => {
   });
 
   test('makes the connection to a worker mandatory; without it, one may be unreachable', () => {
-    const of = (...names: readonly string[]) => [...neededNodes(cluster, chosenNodes(cluster, names), names)];
+    const of = (...names: readonly string[]) => [...selectNodes(cluster, names).needed];
     expect(of()).toEqual(controlPlane);
     expect(of('node01')).toEqual(['node01']);
-    expect([...neededNodes(cluster, chosenNodes(cluster, undefined), undefined)]).toEqual(controlPlane);
+    expect([...selectNodes(cluster, undefined).needed]).toEqual(controlPlane);
   });
 
   test('with only workers skips the control-plane nodes', () => {
-    expect([...machinesFor(cluster, new Set(['node01']))]).toEqual(['node01']);
-    expect([...machinesFor(cluster, new Set(['cp2', 'node01']))]).toEqual([...controlPlane, 'node01']);
+    expect([...selectNodes(cluster, ['node01']).machines]).toEqual(['node01']);
+    expect([...selectNodes(cluster, ['cp2', 'node01']).machines]).toEqual([...controlPlane, 'node01']);
   });
 });

@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest';
-import { openRendered } from '../../../src/cli/run.ts';
+import { openCluster } from '../../../src/cli/workspace.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { GENERATIONS_PATH } from '../../../src/health/generations.ts';
 import type { NodeClient } from '../../../src/health/node-client.ts';
+import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../../src/operation/connections.ts';
 import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
@@ -49,7 +50,7 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
   const dir = clusterDir(file(THREE));
   await bootstrapHere(dir, 'init');
   const input = {
-    ...(await openRendered({ dir })),
+    ...(await renderInMemory(await openCluster({ dir }, 'keep'))),
     connections: connectionsTo({ what: 'the apiserver', request }, [true]),
     workers: [],
     controlPlane: { plan: { mode: 'rolling' } },

@@ -1,6 +1,5 @@
 import { restartsBy } from '../../../health/certificates/uses.ts';
 import { inventoryOf, type RenderedDirectory } from '../../../operation/cluster-directory.ts';
-import { chosenNodes } from '../../../operation/nodes.ts';
 import type { Renewal } from '../../../pki/assess.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import type { PkiChange } from '../../../pki/ensure.ts';
@@ -56,10 +55,9 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
     io.result(renewedData(renewed, renewing), () => renewedText(renewed, renewing, io));
     return 0;
   }
-  const chosen = chosenNodes(cluster, options.node);
   const rollout = {
     // with `namesThisMachine`: a renewal only changes this machine if it is a node already
-    ...rolloutRequest(opened, { ...options, namesThisMachine: true }, chosen),
+    ...rolloutRequest(opened, { ...options, namesThisMachine: true }),
     ...request,
     showRenewed: (renewed: RenderedDirectory) => {
       report(renewed);

@@ -8,10 +8,11 @@ import type { CommonOptions } from '../../command-parts.ts';
 import { storeLogin } from '../../login.ts';
 import { parseTime, table } from '../../output/format.ts';
 import { confirm, consentFor } from '../../rollout/rollout-request.ts';
-import { openRendered, withRun } from '../../run.ts';
+import { withRun } from '../../run.ts';
+import { openCluster } from '../../workspace.ts';
 
 export async function etcdSnapshots(options: CommonOptions): Promise<number> {
-  const opened = await openRendered(options);
+  const opened = await openCluster(options, 'keep');
   const { io } = opened;
   const { snapshots, failures } = await withRun(io, { command: 'bootstrap etcd snapshots' }, (run) =>
     listSnapshots(run, opened),
@@ -26,7 +27,7 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
 
 export async function etcdPrune(options: CommonOptions & { readonly olderThan: string }): Promise<number> {
   const before = Date.now() - parseTime('--older-than', options.olderThan);
-  const opened = await openRendered(options);
+  const opened = await openCluster(options, 'keep');
   const { io, space, cluster } = opened;
   if (!s3Of(cluster)) throw new BootstrapError('usage', 'the cluster file has no spec.etcd.backup.s3');
   const summary = (old: readonly Backup[]) =>

@@ -1,8 +1,9 @@
 import type { Run } from '../../../operation/run.ts';
 import { type OpenedEtcd, withEtcd } from '../../../workflows/etcd/defragment.ts';
 import type { CommonOptions } from '../../command-parts.ts';
-import { openRendered, withRun } from '../../run.ts';
+import { withRun } from '../../run.ts';
 import type { OpenedCluster } from '../../workspace.ts';
+import { openCluster } from '../../workspace.ts';
 
 /** Connects to the etcd of the cluster. @param isChange rejected if the cluster directory is out of date */
 export async function onEtcd<T>(
@@ -11,7 +12,7 @@ export async function onEtcd<T>(
   isChange: boolean,
   work: (run: Run, etcd: OpenedEtcd, opened: OpenedCluster) => Promise<T>,
 ): Promise<T> {
-  const opened = await openRendered(options);
+  const opened = await openCluster(options, 'keep');
   return withRun(opened.io, { command: `bootstrap ${command}` }, (run) =>
     withEtcd(run, opened, isChange, (etcd) => work(run, etcd, opened)),
   );

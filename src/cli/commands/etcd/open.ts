@@ -15,11 +15,12 @@ import {
 } from '../../../workflows/etcd/open-snapshot.ts';
 import { readSnapshotFile } from '../../../workflows/etcd/restore.ts';
 import type { CommonOptions } from '../../command-parts.ts';
-import { openRendered, withRun } from '../../run.ts';
+import { withRun } from '../../run.ts';
+import { openCluster } from '../../workspace.ts';
 
 /** `etcd open`: serves a snapshot as a read-only API until the user ends the command. */
 export async function etcdOpen(options: CommonOptions, snapshot = ''): Promise<number> {
-  const opened = await openRendered(options);
+  const opened = await openCluster(options, 'keep');
   const { io, space, loaded, cluster } = opened;
   const [, holder, path] = /^([^/:]+):(\/[^/].*)$/.exec(snapshot) ?? [];
   const [name, second] = new Set([...(holder ? [holder] : []), ...(options.node ?? [])]);
@@ -50,8 +51,8 @@ export async function etcdOpen(options: CommonOptions, snapshot = ''): Promise<n
     const source = path
       ? { path }
       : await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
-    await onOneNode(run, opened, name, (node, connections) =>
-      withOpenedSnapshot(run, opened, { node, connections, source, access: 'read' }, (each) => serve(each, node.name)),
+    await onOneNode(run, opened, name, (own) =>
+      withOpenedSnapshot(run, own, source, 'read', (each) => serve(each, own.node.name)),
     );
   });
   return 0;

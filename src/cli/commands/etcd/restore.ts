@@ -4,13 +4,14 @@ import { downloadSnapshot, isS3Url } from '../../../workflows/backup/bucket.ts';
 import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
-import { openRendered, withRun } from '../../run.ts';
+import { withRun } from '../../run.ts';
+import { openCluster } from '../../workspace.ts';
 
 export async function etcdRestore(
   options: CommonOptions & { readonly acceptUnknown?: boolean },
   source = '',
 ): Promise<number> {
-  const { io, space, loaded, cluster, rendered } = await openRendered(options, 'install');
+  const { io, space, loaded, cluster } = await openCluster(options);
   if (cluster.etcd.kind === 'external') {
     throw new BootstrapError('usage', 'the etcd of this cluster is external', {
       hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`',
@@ -22,13 +23,12 @@ export async function etcdRestore(
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
   const command = 'bootstrap etcd restore';
   const file = isS3Url(source)
-    ? await withRun(io, { command }, (run) => downloadSnapshot(run, { space, loaded, rendered }, source))
+    ? await withRun(io, { command }, (run) => downloadSnapshot(run, { space, loaded }, source))
     : resolve(source);
   const kept = await withRun(io, { command, locked: space, saying }, (run) =>
     restore(run, {
       space,
       loaded,
-      rendered,
       file,
       acceptsUnknown: options.acceptUnknown === true,
       confirm: async (loss) => {

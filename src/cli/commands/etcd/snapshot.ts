@@ -16,10 +16,9 @@ export async function etcdSnapshot(options: CommonOptions & { readonly out?: str
     const why = io.isData ? 'stdout is already used for the snapshot' : 'stdout is a terminal';
     throw new BootstrapError('usage', `--out -: ${why}`, { hint: 'use a file, or a pipe: `… --out - | restic …`' });
   }
-  const { file, note } = await onEtcd(options, 'etcd snapshot', false, async (run, { loaded, ...etcd }) => {
-    const input = { ...etcd, cluster: loaded.cluster };
-    const to = out === undefined || isPiped ? snapshotFile(input) : resolve(out);
-    return { file: to, note: await run.step('taking a snapshot of etcd', () => saveSnapshot(run, input, to)) };
+  const { file, note } = await onEtcd(options, 'etcd snapshot', false, async (run, etcd) => {
+    const to = out === undefined || isPiped ? snapshotFile(etcd) : resolve(out);
+    return { file: to, note: await run.step('taking a snapshot of etcd', () => saveSnapshot(run, etcd, to)) };
   });
   if (isPiped) {
     // write only complete and verified snapshots to stdout

@@ -1,5 +1,4 @@
 import type { ClusterNode } from '../../../config/cluster.ts';
-import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { removalTask, removedNodes } from '../../../workflows/apply/removed-nodes.ts';
@@ -64,14 +63,13 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
     const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), options.yes);
-    const rendered = await renderClusterDirectory(space, loaded, { dryRun: true });
+
     for (const [done, target] of targets.entries()) {
       const { name } = target;
       try {
         const { found } = await reset(run, {
           space,
-          cluster,
-          rendered,
+          loaded,
           targets: [target],
           force: false,
           keepData: false,

@@ -1,11 +1,12 @@
 import { type ListedNode, listNodes } from '../../../workflows/nodes/list-nodes.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
-import { openRendered, withRun } from '../../run.ts';
+import { withRun } from '../../run.ts';
+import { openCluster } from '../../workspace.ts';
 
 /** `nodes list`: compares the nodes in the cluster file, the API and etcd. */
 export async function list(options: CommonOptions): Promise<number> {
-  const opened = await openRendered(options);
+  const opened = await openCluster(options, 'keep');
   const { io, space } = opened;
   const { nodes, silent } = await withRun(io, { command: 'bootstrap nodes list' }, (run) => listNodes(run, opened));
   if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);

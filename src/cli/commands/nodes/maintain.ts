@@ -14,7 +14,7 @@ import {
   rejectIfCannotAsk,
   withRollout,
 } from '../../rollout/rollout-request.ts';
-import { openRendered } from '../../run.ts';
+import { openCluster } from '../../workspace.ts';
 
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */
 export async function drain(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
@@ -112,9 +112,8 @@ const pendingText = (pending: readonly PendingUpdate[]): string =>
 async function open(options: ApplyOptions, names: readonly string[], minutes = 5) {
   const { force = false, gate } = options;
   const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(minutes)}m`) / 1000);
-  const opened = await openRendered(options);
-  const { space, cluster, rendered } = opened;
-  const request: MaintenanceRequest = { space, cluster, rendered, nodes: [...new Set(names)], force, seconds, gate };
+  const opened = await openCluster(options, 'keep');
+  const request: MaintenanceRequest = { ...opened, nodes: [...new Set(names)], force, seconds, gate };
   return { opened, request };
 }
 

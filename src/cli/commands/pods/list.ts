@@ -3,6 +3,7 @@ import { digestIn } from '../../../health/manifest.ts';
 import { isReached } from '../../../health/node-state.ts';
 import type { ObservedPods } from '../../../health/pods/observe.ts';
 import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
+import { renderInMemory } from '../../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
@@ -13,7 +14,8 @@ import type { CommonOptions } from '../../command-parts.ts';
 import { type Data, type Io, pick, type TextOptions, yamlText } from '../../io.ts';
 import { reportFaults, table, wrap } from '../../output/format.ts';
 import { problemLines } from '../../output/problem-text.ts';
-import { openRendered, withRun } from '../../run.ts';
+import { withRun } from '../../run.ts';
+import { openCluster } from '../../workspace.ts';
 
 /** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
 export async function list(options: CommonOptions): Promise<number> {
@@ -202,7 +204,7 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
 
 /** @throws BootstrapError with errors in the cluster file, or `usage` if the node does not exist */
 export async function openPods(options: CommonOptions): Promise<PodsContext & { readonly io: Io }> {
-  const { io, space, loaded, cluster, rendered } = await openRendered(options);
+  const { io, space, loaded, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
   const chosen = chosenNodes(cluster, options.node);
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
   return { io, ...podsContext(space, cluster, rendered, chosen) };

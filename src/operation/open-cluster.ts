@@ -1,0 +1,165 @@
+import type { ApiClient } from '../clients/api-client.ts';
+import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import {
+  findStaleDirectory,
+  type GenerationRecords,
+  readApiRecord,
+  readGenerationRecords,
+  rejectStaleDirectory,
+  type StaleDirectory,
+} from '../health/generations.ts';
+import type { ManagedNode } from '../health/managed-node.ts';
+import { withNodeLocks } from '../machines/node-locks.ts';
+import { makeNodeFiles } from '../node-files/node-files.ts';
+import type { BootstrapError } from '../util/errors.ts';
+import type {
+  ClusterDirectory,
+  RenderDirectoryOptions,
+  RenderedCluster,
+  RenderedDirectory,
+} from './cluster-directory.ts';
+import { renderClusterDirectory } from './cluster-directory.ts';
+import {
+  apisOf,
+  type Connections,
+  type ConnectionsInput,
+  readyApi,
+  refreshAll,
+  withConnections,
+} from './connections.ts';
+import { type RecordOptions, recordInHistory } from './history.ts';
+import type { Run } from './run.ts';
+
+/** Runs the part of a command that changes the cluster, and adds it to the history. */
+export type RecordChange = <T>(
+  work: () => Promise<T>,
+  details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure'>,
+) => Promise<T>;
+
+/** What the connected nodes have recorded about the generations of the cluster. */
+export interface Generations {
+  readonly records: GenerationRecords;
+  /** Nodes that have become unreachable. */
+  readonly unreachable: ReadonlyMap<string, BootstrapError>;
+  /** Why the cluster directory must not change anything. */
+  readonly outdated: StaleDirectory | undefined;
+}
+
+/** A cluster that this run may change. */
+export interface Change {
+  readonly record: RecordChange;
+  readonly generations: Generations;
+}
+
+export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'needed' | 'machines'> {
+  /** Default: in memory only. To write the directory, the caller must hold its lock. */
+  readonly rendering?: RenderDirectoryOptions;
+  /** Called before any machine is connected. @throws to stop the command */
+  readonly onRendered?: ((rendered: RenderedDirectory) => void) | undefined;
+  /** Machines that are no longer in the cluster file. They are connected like workers without files. */
+  readonly removed?: readonly ClusterNode[];
+}
+
+export interface ConnectedCluster extends RenderedCluster {
+  readonly cluster: Cluster;
+  readonly connections: Connections;
+  /** Renders again, with what the nodes know and this copy of the cluster directory lacks. */
+  readonly renderWith: (known: RenderDirectoryOptions) => Promise<RenderedDirectory>;
+}
+
+interface Guards {
+  /** The nodes to lock. Default: the connected control-plane nodes. */
+  readonly locks?: (connections: Connections) => readonly ManagedNode[];
+  /** Nodes whose records are not compared with the directory, because the command does that itself. */
+  readonly ignored?: ReadonlySet<string>;
+  /** Whether the command continues although the directory is outdated. Default: never. */
+  readonly tolerates?: (outdated: StaleDirectory) => boolean;
+}
+
+/** For changes that take the locks later, or that change no node. */
+export const NO_LOCKS = () => [];
+
+/**
+ * Opens a cluster to read it: renders the desired files, connects, and disconnects at the end.
+ * @throws BootstrapError with the errors of rendering; `unreachable` with every needed node that is unreachable
+ */
+export async function withCluster<T>(
+  run: Run,
+  request: OpenRequest,
+  work: (opened: ConnectedCluster) => Promise<T>,
+): Promise<T> {
+  const { space, loaded, rendering = { dryRun: true }, removed = [] } = request;
+  const { cluster } = loaded;
+  const renderWith = (known: RenderDirectoryOptions) =>
+    renderClusterDirectory(space, loaded, { ...rendering, ...known });
+  const rendered = await run.step('rendering the cluster directory', () => renderWith({}));
+  request.onRendered?.(rendered);
+  const fileSets = [...rendered.fileSets, ...removed.map(({ name }) => makeNodeFiles(name, [], []))];
+  const workers = [...cluster.workers, ...removed];
+  const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
+  return withConnections(run, input, (connections) =>
+    work({ space, loaded, cluster, rendered, connections, renderWith }),
+  );
+}
+
+/**
+ * Opens a cluster to change it: also locks the nodes, and rejects an outdated cluster directory.
+ * @throws BootstrapError like `withCluster`; `locked`; `refused` if a connected node has newer records than the directory
+ */
+export function withChange<T>(
+  run: Run,
+  request: OpenRequest & Guards,
+  work: (opened: ConnectedCluster, change: Change) => Promise<T>,
+): Promise<T> {
+  return withCluster(run, request, (opened) => beginChange(run, opened, request, (change) => work(opened, change)));
+}
+
+/** Opens a cluster to use only its API, through SSH. */
+export function withApi<T>(
+  run: Run,
+  request: OpenRequest,
+  work: (api: ApiClient, opened: ConnectedCluster) => Promise<T>,
+): Promise<T> {
+  return withCluster(run, request, async (opened) => {
+    await refreshAll(opened.connections);
+    return work(await readyApi(opened.connections), opened);
+  });
+}
+
+/** Like `withChange`, for a cluster that is already connected. */
+export function beginChange<T>(
+  run: Run,
+  { space, rendered, connections }: Pick<ConnectedCluster, 'space' | 'rendered' | 'connections'>,
+  { locks = ({ controlPlane }) => controlPlane, ignored, tolerates }: Guards,
+  work: (change: Change) => Promise<T>,
+): Promise<T> {
+  return withNodeLocks(locks(connections), run.who, async () => {
+    const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !ignored?.has(name));
+    const generations = await readGenerations(nodes, rendered);
+    const { outdated } = generations;
+    if (outdated && !tolerates?.(outdated)) rejectStaleDirectory(outdated);
+    const apis = apisOf(connections);
+    return work({ generations, record: (change, details) => recordInHistory({ space, apis, ...details }, change) });
+  });
+}
+
+/** Compares the cluster directory with the records on these nodes. */
+export async function readGenerations(
+  nodes: readonly Pick<ManagedNode, 'agent'>[],
+  { trust }: Pick<RenderedDirectory, 'trust'>,
+): Promise<Generations> {
+  const { records, unreachable } = await readGenerationRecords(nodes);
+  return { records, unreachable, outdated: findStaleDirectory(trust, [...records.values()]) };
+}
+
+/**
+ * Like `withChange`, for a change that needs only the API.
+ * @throws BootstrapError `refused` if the API has newer records than the directory
+ */
+export async function beginApiChange(
+  api: ApiClient,
+  { space, rendered }: Pick<RenderedCluster, 'space' | 'rendered'>,
+): Promise<RecordChange> {
+  rejectStaleDirectory(findStaleDirectory(rendered.trust, [await readApiRecord(api)]));
+  return (change, details) => recordInHistory({ space, apis: [{ api: async () => api }], ...details }, change);
+}
