@@ -42,24 +42,23 @@ export function certsCommand(root: CliCommand): void {
     .rollsOutToAll()
     .runs(async () => (await import('./commands/certs/renew.ts')).certsRenew)
     .examples('bootstrap certs renew --apply', 'bootstrap certs renew apiserver etcd/server --node cp1');
-  rotation(
-    certs
-      .forCluster('rotate-ca', 'replace a CA of a running cluster in phases; run the same command again to resume')
-      .argument('[ca]', 'kubernetes, etcd, front-proxy, several such as etcd,front-proxy, or all'),
-    '90s; 5s for etcd; 5m if API servers verify kubelet certificates (spec.kubelet.serverCertificates, Kubernetes 1.36 or later)',
-  )
+  certs
+    .forCluster('rotate-ca', 'replace a CA of a running cluster in phases; run the same command again to resume')
+    .argument('[ca]', 'kubernetes, etcd, front-proxy, several such as etcd,front-proxy, or all')
+    .rotates(
+      '90s; 5s for etcd; 5m if API servers verify kubelet certificates (spec.kubelet.serverCertificates, Kubernetes 1.36 or later)',
+    )
     .option('--from-nodes', 'restore a rotation in an older copy of the cluster directory, if the newest one is lost')
     .option('--new-ca <name=file>', 'new certificate of an external CA (repeatable)', collect)
     .option('--lost-key', 'create the new CA although the key of the old one is not in the cluster directory')
     .runs(async () => (await import('./commands/certs/rotate.ts')).rotateCa)
     .examples('bootstrap certs rotate-ca all --apply', 'bootstrap certs rotate-ca all --rollback --apply');
-  rotation(
-    certs.forCluster(
+  certs
+    .forCluster(
       'rotate-sa-key',
       'replace the key that signs service-account tokens, in phases; run the same command again to resume',
-    ),
-    '0s',
-  )
+    )
+    .rotates('0s')
     .option('--tokens-last <time>', 'how long tokens of the old key must remain valid', '24h')
     .runs(async () => (await import('./commands/certs/rotate.ts')).rotateServiceAccountKey)
     .examples('bootstrap certs rotate-sa-key --apply', 'bootstrap certs rotate-sa-key --status');
@@ -86,19 +85,6 @@ export function certsCommand(root: CliCommand): void {
     .confirmed()
     .runs(async () => (await import('./commands/certs/export.ts')).certsExport)
     .examples('bootstrap certs export etcd front-proxy --out /media/safe --remove-key');
-}
-
-/** @param settle the default of --settle */
-function rotation(command: CliCommand, settle: string): CliCommand {
-  return command
-    .option('--apply', 'carry out the rotation; without it, only creates the new keys and shows the steps')
-    .option('--status', 'show the progress, change nothing')
-    .option('--pause-before <phase>', 'stop before this phase: trust, issue (CAs), sign (key) or distrust')
-    .option('--rollback', 'return to the old CA or key; possible until the phase distrust begins')
-    .option('--settle <time>', `how long each phase waits for processes to read their new files (default: ${settle})`)
-    .option('--restart-workloads', 'restart pods that trust only the old CA, like `kubectl rollout restart`')
-    .option('--accept-losses', 'continue even if the listed clients lose access')
-    .rollsOutToAll();
 }
 
 /** `etcd`: the members on the control-plane nodes, and their data. */
@@ -200,16 +186,10 @@ export function pkiCommand(root: CliCommand): void {
     .command('credential')
     .description('print credentials for kubectl; admin.conf runs this command')
     .addArgument(new Argument('<identity>', 'whose credentials').choices(['admin', 'super-admin']))
-    .option('-d, --dir <dir>', 'cluster directory', '.')
+    .inDirectory()
     .runs(async () => (await import('./commands/pki/credential.ts')).credential)
     .examples('kubectl --kubeconfig admin.conf get nodes');
 }
-
-const NODE_NAMES = 'their names';
-const FORCE = [
-  '--force',
-  'evict pods that have no controller or use an emptyDir; respects PodDisruptionBudgets',
-] as const;
 
 export function nodesCommand(root: CliCommand): void {
   const nodes = root.group('nodes', 'list, add, remove, replace, drain and reboot control-plane nodes and workers');
@@ -229,7 +209,7 @@ export function nodesCommand(root: CliCommand): void {
     .argument('<name...>', 'their names in the cluster file')
     .changesFile()
     .option('--reset', 'also remove everything that bootstrap installed on the machines')
-    .option(...FORCE)
+    .drains()
     .option('--address <address>', 'address of the machine, to resume after the cluster file was changed')
     .runs(async () => (await import('./commands/nodes/change.ts')).remove)
     .examples('bootstrap nodes remove w1 w2', 'bootstrap nodes remove cp4 cp5 --reset');
@@ -243,36 +223,25 @@ export function nodesCommand(root: CliCommand): void {
     .examples('bootstrap nodes replace cp2', 'bootstrap nodes replace cp2 --address 10.0.0.22');
   nodes
     .forCluster('drain', 'evict the pods of nodes, so that you can shut down their machines')
-    .argument('<name...>', NODE_NAMES)
-    .option(...FORCE)
+    .argument('<name...>', 'their names')
+    .drains()
     .option('--timeout <time>', 'how long each node may take (default: 5m)')
     .runs(async () => (await import('./commands/nodes/maintain.ts')).drain)
     .examples('bootstrap nodes drain w1 w2', 'bootstrap nodes drain cp1 --timeout 30m');
   nodes
     .forCluster('uncordon', 'let new pods run on nodes again')
-    .argument('<name...>', NODE_NAMES)
+    .argument('<name...>', 'their names')
     .runs(async () => (await import('./commands/nodes/maintain.ts')).uncordon)
     .examples('bootstrap nodes uncordon w1 w2');
-  const maintains = (command: CliCommand) =>
-    command
-      .argument('[name...]', NODE_NAMES)
-      .option('--all', 'all nodes of the cluster file, control-plane nodes first')
-      .option(...FORCE)
-      .option('--timeout <time>', 'how long each node may take to drain, and to become healthy again (default: 15m)')
-      .option('--gate <program>', 'program to run with the name of each node first; if it fails, stop')
-      .confirmed();
-  maintains(
-    nodes.forCluster(
-      'reboot',
-      'restart machines one at a time: drain, reboot, wait until the node is healthy, uncordon',
-    ),
-  )
+  nodes
+    .forCluster('reboot', 'restart machines one at a time: drain, reboot, wait until the node is healthy, uncordon')
+    .maintainsNodes()
     .option('--if-needed', 'only machines whose updates need a reboot')
     .runs(async () => (await import('./commands/nodes/maintain.ts')).reboot)
     .examples('bootstrap nodes reboot w1', 'bootstrap nodes reboot --all --if-needed --yes');
-  maintains(
-    nodes.forCluster('update', "install the distribution's updates: drain, update, reboot if needed, check, uncordon"),
-  )
+  nodes
+    .forCluster('update', "install the distribution's updates: drain, update, reboot if needed, check, uncordon")
+    .maintainsNodes()
     .option(
       '--max-unavailable <number>',
       'how many workers to update at the same time, such as 5 or 20% (default: 10%)',
