@@ -27,8 +27,8 @@ export type Data = Json | undefined | readonly Data[] | { readonly [key: string]
 
 /** Output of a command: results on stdout, everything else on stderr. Control characters in texts are escaped. */
 export interface Io extends Required<TextOptions> {
-  /** Prints the result: the data with `-o json` and `-o yaml`, otherwise the text, unless that is ''. */
-  result(data: Data, text: () => string): void;
+  /** Prints the result: the data with `-o json` and `-o yaml`, otherwise the text or its lines, unless it is empty. */
+  result(data: Data, text: () => string | readonly string[]): void;
   readonly isData: boolean;
   /** Prints lines of the result in text format. */
   out(text: string): void;
@@ -88,7 +88,7 @@ export function processIo(options: IoOptions, place: Place = process): Io {
       if (output === 'json') out(jsonText(data));
       else if (output === 'yaml') out(yamlText(data));
       else {
-        const lines = advice(text());
+        const lines = advice([text()].flat().join('\n'));
         if (lines) out(lines);
       }
     },

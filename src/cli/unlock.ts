@@ -28,13 +28,13 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
   await warnOfPlainSnapshots(io, space);
 }
 
-/** Decrypts the encrypted addons and values files. @returns those that cannot be decrypted; only commands that need them fail */
-export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<readonly string[]> {
+/** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
+export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
   const files = sealedAddonFiles(space.dir);
-  if (!files.length) return [];
+  if (!files.length) return;
   // this selects the user's identities
   await unlockCopies(io, space, []);
-  return openAddonFiles(files);
+  await openAddonFiles(files);
 }
 
 /** Keeps the age identity out of git if it is in the cluster directory. */

@@ -1,4 +1,5 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
+import type { Run } from '../../operation/run.ts';
 import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
@@ -37,13 +38,14 @@ export async function apply(options: ApplyOptions & SshOptions, planFile?: strin
   await awaitNewMachines(opened, options);
   const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [notRolledBack]), ...tasksFor(options)(cluster)];
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
-  const request = applyRequest(opened, { ...options, tasks });
-  const applied = await withRollout(opened, 'bootstrap apply', options.frozen === true, (run) =>
-    applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
-      applyWithEmulation(run, request, options, error),
-    ),
+  return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
+}
+
+/** Applies the cluster file, and keeps the downgrade to the previous minor version possible. */
+export function applyKeepingEmulation(run: Run, request: ApplyClusterRequest, options: ApplyOptions): Promise<Applied> {
+  return applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
+    applyWithEmulation(run, request, options, error),
   );
-  return reportApplied(opened, options, applied);
 }
 
 async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file: string): Promise<number> {
@@ -63,17 +65,9 @@ export async function applyOpened(
   options: ApplyOptions,
   workflow: typeof applyCluster,
 ): Promise<number> {
-  const request = applyRequest(opened, options);
-  const applied = await withRollout(opened, 'bootstrap apply', options.frozen === true, (run) =>
-    workflow(run, request),
-  );
-  return reportApplied(opened, options, applied);
-}
-
-function applyRequest(opened: OpenedCluster, options: ApplyOptions): ApplyClusterRequest {
   const { io, loaded } = opened;
   const { frozen, dropEndpoint, force, renewal } = options;
-  return {
+  const request: ApplyClusterRequest = {
     ...rolloutRequest(opened, options),
     ...{ frozen, dropEndpoint, force, renewal },
     tasks: tasksFor(options),
@@ -84,10 +78,7 @@ function applyRequest(opened: OpenedCluster, options: ApplyOptions): ApplyCluste
       if (!frozen) noteRendered(io, rendered);
     },
   };
-}
-
-function reportApplied(opened: OpenedCluster, options: ApplyOptions, applied: Applied): number {
-  const { io } = opened;
+  const applied = await withRollout(opened, 'bootstrap apply', frozen === true, (run) => workflow(run, request));
   // if there are changes, their plan lists these files
   if (!planChanges(applied.plan)) warnOfStrays(io, applied.plan);
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));

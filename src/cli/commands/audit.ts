@@ -35,16 +35,11 @@ export async function audit(options: AuditOptions): Promise<number> {
   const findings = all.filter(({ check }) => !skipped.has(check.id));
   io.progress('');
   const lines = findings.flatMap((finding) => linesOf(opened, finding));
-  const builtin = space.profileFolders.at(-1);
-  const text = {
-    junit: () => junitText(lines),
-    sarif: () => sarifText(lines, space.show(space.clusterFile), builtin?.shown ?? ''),
-  };
-  io.result({ benchmark: CIS_BENCHMARK, checks: lines.map(lineData) }, () =>
-    options.output === 'junit' || options.output === 'sarif'
-      ? text[options.output]()
-      : auditText(lines, chosen.size, cluster.profiles, io),
-  );
+  io.result({ benchmark: CIS_BENCHMARK, checks: lines.map(lineData) }, () => {
+    if (options.output === 'junit') return junitText(lines);
+    if (options.output === 'sarif') return sarifText(lines, space);
+    return auditText(lines, chosen.size, cluster.profiles, io);
+  });
   return findings.some(({ verdict }) => verdict === 'fail') ? EXIT_STATUS.difference : 0;
 }
 

@@ -26,11 +26,9 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
     createBundle(run, { space, loaded, out, architectures, distributions }),
   );
   const { size } = statSync(out);
-  io.result({ file: out, bytes: size, images: [...images] }, () =>
-    [
-      `${out}: ${count(images.length, 'image')}, ${bytesInWords(size)}`,
-      ...(options.quiet ? [] : [`next, on the other side: bootstrap apply --bundle ${out}`]),
-    ].join('\n'),
-  );
+  io.result({ file: out, bytes: size, images: [...images] }, () => [
+    `${out}: ${count(images.length, 'image')}, ${bytesInWords(size)}`,
+    ...(options.quiet ? [] : [`next, on the other side: bootstrap apply --bundle ${out}`]),
+  ]);
   return 0;
 }

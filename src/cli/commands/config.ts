@@ -21,21 +21,22 @@ export async function validate(options: CommonOptions): Promise<number> {
       if (io.isData && error instanceof BootstrapError && error.faults.length) return error;
       throw error;
     });
-  const faults = found instanceof BootstrapError ? found.faults : found.warnings;
-  const open = found instanceof BootstrapError ? [] : notChecked(found.cluster, found.context);
+  if (found instanceof BootstrapError) {
+    io.result({ valid: false, faults: found.faults.map(faultData), notChecked: [] }, () => '');
+    return EXIT_STATUS[found.code];
+  }
+  const open = notChecked(found.cluster, found.context);
   if (!io.isData) {
-    reportFaults(faults, io);
+    reportFaults(found.warnings, io);
     for (const each of open) io.note(`${io.color.dim('not checked:')} ${describeFault(each)}`);
   }
   const data = {
-    valid: !(found instanceof BootstrapError),
-    faults: faults.map(faultData),
+    valid: true,
+    faults: found.warnings.map(faultData),
     notChecked: open.map(({ message, at }) => ({ message, ...(at && placeData(at)) })),
   };
-  io.result(data, () =>
-    found instanceof BootstrapError ? '' : `${space.show(space.clusterFile)} is valid: ${describe(found.cluster)}`,
-  );
-  return found instanceof BootstrapError ? EXIT_STATUS[found.code] : 0;
+  io.result(data, () => `${space.show(space.clusterFile)} is valid: ${describe(found.cluster)}`);
+  return 0;
 }
 
 function describe({ controlPlaneNodes: nodes, version, profiles }: Cluster): string {

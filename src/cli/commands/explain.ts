@@ -34,7 +34,7 @@ export async function explain(options: CommonOptions, ...what: readonly string[]
   const [first = ''] = what;
   const { data, lines } =
     what.length === 1 ? await explainField(space, options, first) : await explainRendered(space, options, what);
-  processIo(options).result(data, () => lines.join('\n'));
+  processIo(options).result(data, () => lines);
   return 0;
 }
 
@@ -48,10 +48,11 @@ const from = ({ path, origin }: Located): JsonMap => ({ path, source: words(orig
 
 const shown = (value: Json): string => (typeof value === 'string' ? value : JSON.stringify(value));
 
+const schemaOf = (path: readonly Segment[]) => schemaAt(CLUSTER_SCHEMA as SchemaNode, path);
+
 async function explainField(space: Workspace, options: CommonOptions, path: string): Promise<Explanation> {
   const segments = parsePath(path);
-  const schema = CLUSTER_SCHEMA as SchemaNode;
-  checkKnown(schema, segments, path);
+  checkKnown(segments, path);
   const { cluster } = load(space, options);
   const [top, ...below] = segments;
   if (top !== 'spec')
@@ -74,22 +75,21 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
 
 async function explainValue(space: Workspace, cluster: Cluster, path: string, below: readonly Segment[]) {
   const tree = at(masked(cluster.spec), below);
-  const { description = '' } = schemaAt(CLUSTER_SCHEMA as SchemaNode, ['spec', ...below]) ?? {};
+  const { description = '' } = schemaOf(['spec', ...below]) ?? {};
+  const described = description ? [`  ${description}`] : [];
   if (!tree) {
     const isKubeletField = below[0] === 'kubelet' && below[1] === 'config' && below.length > 2;
     const said = isKubeletField
       ? await kubeletDefault(space, cluster, path, below.slice(2))
       : 'is not set, and has no default';
-    const lines = [`${path} ${said}`, ...(description ? [`  ${description}`] : [])];
-    return { data: { path, set: false, description }, lines };
+    return { data: { path, set: false, description }, lines: [`${path} ${said}`, ...described] };
   }
   const leaves = leavesOf(tree);
   const value = toJson(tree);
   const data = { path, set: true, value, description, from: leaves.map(from) };
   if (tree.kind !== 'scalar' && leaves.length > 1)
     return { data, lines: leaves.map((leaf) => `${leaf.path} = ${shown(toJson(leaf))}\n  ${words(leaf.origin)}`) };
-  const source = `  ${words((leaves[0] ?? tree).origin)}`;
-  return { data, lines: [`${path} = ${shown(value)}`, source, ...(description ? [`  ${description}`] : [])] };
+  return { data, lines: [`${path} = ${shown(value)}`, `  ${words((leaves[0] ?? tree).origin)}`, ...described] };
 }
 
 /** The value of a KubeletConfiguration field that the cluster file does not set. */
@@ -110,12 +110,11 @@ function leavesOf(tree: Tree): readonly Tree[] {
 }
 
 /** Rejects fields that no cluster file can have. */
-function checkKnown(schema: SchemaNode, segments: readonly Segment[], path: string): void {
+function checkKnown(segments: readonly Segment[], path: string): void {
   for (const [i, segment] of segments.entries()) {
-    const parent = schemaAt(schema, segments.slice(0, i));
+    const parent = schemaOf(segments.slice(0, i));
     // fields such as `config` may contain anything
-    if (!parent?.properties) continue;
-    if (schemaAt(schema, segments.slice(0, i + 1))) continue;
+    if (!parent?.properties || schemaOf(segments.slice(0, i + 1))) continue;
     const known = Object.keys(parent.properties);
     throw new BootstrapError('usage', `${path}: unknown field ${JSON.stringify(segment)}`, {
       hint: didYouMean(String(segment), known) ?? `fields here: ${known.join(', ')}`,

@@ -14,11 +14,9 @@ export async function exportKubeadm(options: RolloutOptions): Promise<number> {
 
   const request = { ...rolloutRequest(opened, options), onKey: keyProgress(io) };
   const applied = await withRollout(opened, 'bootstrap export kubeadm', false, (run) => exportToKubeadm(run, request));
-  io.result({ ...appliedData(applied), lost }, () =>
-    [
-      `${cluster.name} is ready for kubeadm ${cluster.version.text}`,
-      '`bootstrap apply` reverts this, until `kubeadm upgrade` or `kubeadm certs renew` has changed the cluster',
-    ].join('\n'),
-  );
+  io.result({ ...appliedData(applied), lost }, () => [
+    `${cluster.name} is ready for kubeadm ${cluster.version.text}`,
+    '`bootstrap apply` reverts this, until `kubeadm upgrade` or `kubeadm certs renew` has changed the cluster',
+  ]);
   return 0;
 }

@@ -13,36 +13,23 @@ export async function history(options: ReaderOptions): Promise<number> {
   const { kubeconfig } = options;
   const opened = await openCluster(options, 'keep');
   const { io, cluster } = opened;
-  const { entries, silent, unreachable } = await withRun(io, { command: 'bootstrap history' }, async (run) => {
-    if (kubeconfig !== undefined)
-      return {
-        entries: await readHistoryThroughApi(run, { ...opened, kubeconfig }),
-        silent: undefined,
-        unreachable: [],
-      };
-    return readHistory(run, opened);
-  });
+  const { entries, silent, unreachable } = await withRun(io, { command: 'bootstrap history' }, async (run) =>
+    kubeconfig === undefined
+      ? readHistory(run, opened)
+      : { entries: await readHistoryThroughApi(run, { ...opened, kubeconfig }), silent: undefined, unreachable: [] },
+  );
   io.progress('');
   if (silent !== undefined)
     io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${silent}`);
   if (unreachable.length) io.warn(`unreachable, so their revisions are not shown: ${listed(unreachable, 9)}`);
-  const keys = [
-    'begun',
-    'ended',
-    'by',
-    'command',
-    'commit',
-    'modified',
-    'revisions',
-    'restarted',
-    'objects',
-    'error',
-  ] as const;
-  io.result({ cluster: cluster.name, changes: entries.map((entry) => pick(entry, ...keys)) }, () =>
+  io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () =>
     entries.length ? historyText(entries) : 'no changes are recorded',
   );
   return 0;
 }
+
+const entryData = (entry: HistoryEntry) =>
+  pick(entry, 'begun', 'ended', 'by', 'command', 'commit', 'modified', 'revisions', 'restarted', 'objects', 'error');
 
 export function historyText(entries: readonly HistoryEntry[]): string {
   const rows = entries.map((entry) => {

@@ -34,20 +34,18 @@ export async function listImages(options: CommonOptions): Promise<number> {
   const users = grouped(usedImages(cluster, context, await allAddons(loaded)).map((each) => [each.image, each]));
   const images = [...users.keys()].sort();
   const bundle = cluster.bundle && existsSync(cluster.bundle.file) ? openOfflineBundle(cluster.bundle.file) : undefined;
-  const digestOf = (image: string) => {
-    const digest = image.split('@')[1] ?? bundle?.images.get(fullImageName(image));
-    return digest === undefined ? {} : { digest };
-  };
   const guessed = images.filter((image) => users.get(image)?.every(({ isGuessed }) => isGuessed));
-  io.result(
-    images.map((image) => ({
+  const data = images.map((image) => {
+    const digest = image.split('@')[1] ?? bundle?.images.get(fullImageName(image));
+    const usedBy = [...new Set(users.get(image)?.map((use) => use.usedBy))];
+    return {
       image,
-      ...digestOf(image),
-      usedBy: [...new Set(users.get(image)?.map(({ usedBy }) => usedBy))],
+      ...(digest !== undefined && { digest }),
+      usedBy,
       ...(guessed.includes(image) && { guessed: true }),
-    })),
-    () => images.join('\n'),
-  );
+    };
+  });
+  io.result(data, () => images);
   if (guessed.length && !io.isData)
     io.note(
       ['guessed from arguments, environment variables, custom resources and ConfigMaps:', ...guessed].join('\n  '),

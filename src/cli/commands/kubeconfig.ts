@@ -4,8 +4,7 @@ import { homedir } from 'node:os';
 import { join, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
-import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { renderInMemory } from '../../operation/cluster-directory.ts';
+import { type RenderedCluster, type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
 import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { certificatesIn, readCertificate, shareAuthority } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
@@ -117,7 +116,7 @@ async function forPerson(
 function rejectShared(
   { certificate }: Authority,
   { etcd }: Cluster,
-  { identities, fileSets }: Pick<RenderedDirectory, 'identities' | 'fileSets'>,
+  { identities, fileSets }: RenderedDirectory,
 ): void {
   // an external etcd usually also trusts the CA of its server certificate for clients
   const path = etcd.kind === 'external' ? normalPath(etcd.caFile) : undefined;

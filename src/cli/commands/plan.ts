@@ -76,18 +76,8 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions): P
     if (out !== undefined) throw new BootstrapError('refused', `${what}, so this plan cannot be saved`, { hint });
     io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
   };
-  const nodes = selectNodes(cluster, options.node);
-  const request = {
-    space,
-    loaded,
-    ...nodes,
-    dropEndpoint,
-    force,
-    frozen,
-    renewal,
-    showRendered,
-    tasks: tasksFor(options),
-  };
+  const settings = { dropEndpoint, force, frozen, renewal, tasks: tasksFor(options) };
+  const request = { space, loaded, ...selectNodes(cluster, options.node), ...settings, showRendered };
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request));
   if (out !== undefined) {
     if (!found.isComplete) throw cannotKeep();

@@ -21,19 +21,12 @@ export async function preflight(options: CommonOptions & SshOptions & { readonly
   if (options.fix) rejectIfCannotAsk(io, consent);
   reportFaults(loaded.warnings, io);
   await awaitNewMachines(opened, options);
-  const found = await withRun(io, { command: 'bootstrap preflight' }, (run) =>
-    lookAhead(run, {
-      space,
-      loaded,
-      chosen,
-      confirm: options.fix
-        ? async (fixable) => {
-            io.note(findingLines(fixable, io).join('\n'));
-            await confirm(io, 'Fix these problems?', consent);
-          }
-        : undefined,
-    }),
-  );
+  const confirmFixes = async (fixable: readonly PreflightFinding[]) => {
+    io.note(findingLines(fixable, io).join('\n'));
+    await confirm(io, 'Fix these problems?', consent);
+  };
+  const request = { space, loaded, chosen, confirm: options.fix ? confirmFixes : undefined };
+  const found = await withRun(io, { command: 'bootstrap preflight' }, (run) => lookAhead(run, request));
   io.progress('');
   const errors = found.filter(({ severity }) => severity === 'error').length;
   io.result({ findings: found.map((each) => ({ ...each })) }, () => {
@@ -45,7 +38,7 @@ export async function preflight(options: CommonOptions & SshOptions & { readonly
       '',
       `${machines}: ${errors ? count(errors, 'error') : 'no errors'}, ${count(found.length - errors, 'warning')}`,
       ...(canFix ? wrap('`bootstrap preflight --fix` fixes the problems marked with *', io) : []),
-    ].join('\n');
+    ];
   });
   return errors ? EXIT_STATUS.difference : 0;
 }

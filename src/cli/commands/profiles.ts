@@ -12,34 +12,26 @@ import { workspace } from '../workspace.ts';
 export function listProfiles(options: CommonOptions): number {
   const io = processIo(options);
   const { profileFolders } = workspace(options);
-  const listed = profileNames(profileFolders).map((name) => ({ name, ...described(name, profileFolders) }));
-  const data: readonly Json[] = listed.map(({ name, description, file, faults }) => ({
-    name,
-    description,
-    file,
+  const listed = profileNames(profileFolders).map((name) => described(name, profileFolders));
+  const data = listed.map(({ faults, ...profile }) => ({
+    ...profile,
     ...(faults.length > 0 && { faults: faults.map(faultData) }),
   }));
-  reportFaults(
-    listed.flatMap(({ faults }) => faults.map((fault) => ({ ...fault, severity: 'warning' as const }))),
-    io,
-  );
-  io.result(data, () =>
-    table(
-      ['NAME', 'DESCRIPTION', 'FILE'],
-      listed.map(({ name, description, file }) => [name, description, file]),
-    ),
-  );
+  const warnings = listed.flatMap(({ faults }) => faults.map((fault) => ({ ...fault, severity: 'warning' as const })));
+  reportFaults(warnings, io);
+  const rows = listed.map(({ name, description, file }) => [name, description, file]);
+  io.result(data, () => table(['NAME', 'DESCRIPTION', 'FILE'], rows));
   return 0;
 }
 
 function described(name: string, folders: readonly ProfileFolder[]) {
   try {
     const { description, file } = readProfile(name, folders);
-    return { description, file, faults: [] };
+    return { name, description, file, faults: [] };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const faults = error.faults.length ? error.faults : [errorAt(undefined, error.message)];
-    return { description: '(invalid)', file: '', faults };
+    return { name, description: '(invalid)', file: '', faults };
   }
 }
 

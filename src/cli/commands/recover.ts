@@ -44,51 +44,48 @@ export async function recover(options: RecoverOptions): Promise<number> {
   const { cluster } = opened;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
-  return applyOpened(opened, options, async (run, request) => {
-    return recoverNow(run, {
+  return applyOpened(opened, options, async (run, request) =>
+    recoverNow(run, {
       ...request,
       from: url ? await downloadSnapshot(run, opened, url) : from && resolve(from),
-      tell: (damage, snapshot) => io.note(damageText(damage, snapshot && space.show(snapshot))),
+      tell: (damage, snapshot) => io.note(damageLines(damage, snapshot && space.show(snapshot)).join('\n')),
       confirmLoss: async (loss) => {
         io.note(restoreSummary(loss, nodes));
         await confirm(io, 'Continue?', consent);
       },
-    });
-  });
+    }),
+  );
 }
 
-const othersText = (members: readonly string[]) =>
-  `etcd also has the members ${listed(members)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`;
-
-const backupsText = (nodes: readonly string[]) =>
-  `There are snapshots on ${listed(nodes)}. If they are newer, copy one to this machine and use it with --from.`;
-
-function damageText(damage: EtcdDataState, snapshot: string | undefined): string {
+function damageLines(damage: EtcdDataState, snapshot: string | undefined): readonly string[] {
   switch (damage.kind) {
     case 'quorum': {
       const { holders, lost, elsewhere } = damage;
       const gone = lost.length ? `${listed(lost)} ${lost.length === 1 ? 'has' : 'have'} no data, ` : '';
+      const others = `etcd also has the members ${listed(elsewhere)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`;
       return [
         `etcd has lost its quorum: ${gone}${listed(holders)} still ${holders.length === 1 ? 'has' : 'have'} data.`,
-        ...(elsewhere.length ? [othersText(elsewhere)] : []),
+        ...(elsewhere.length ? [others] : []),
         'A new etcd cluster starts with the most up-to-date data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
-      ].join('\n');
+      ];
     }
-    case 'all':
+    case 'all': {
+      const backups = `There are snapshots on ${listed(damage.backups)}. If they are newer, copy one to this machine and use it with --from.`;
       return [
         'No control-plane node has etcd data. First check that their disks are mounted.',
-        ...(damage.backups.length ? [backupsText(damage.backups)] : []),
+        ...(damage.backups.length ? [backups] : []),
         ...(snapshot === undefined ? [] : [`A new etcd cluster is created, and ${snapshot} is restored to it.`]),
-      ].join('\n');
+      ];
+    }
     case 'unfinished': {
       const { time, state } = damage.restore;
       return [
         `An earlier run was interrupted while it restored etcd on ${listed([...damage.begun.keys()])} (${time}).`,
         ...(state === 'awaited' ? ['The cluster is empty until the restore is complete.'] : []),
         ...(snapshot === undefined ? [] : [`This run continues with ${snapshot}.`]),
-      ].join('\n');
+      ];
     }
     default:
-      return 'etcd has enough data for its quorum: `bootstrap apply` repairs the rest.';
+      return ['etcd has enough data for its quorum: `bootstrap apply` repairs the rest.'];
   }
 }

@@ -36,7 +36,7 @@ export async function render(options: CommonOptions & { readonly renewBefore?: s
       dryRun || quiet || !rendered.nodes.changes.length
         ? []
         : [`next: \`bootstrap plan${io.clusterFlags}\` shows the effect on the nodes`];
-    return [...(diff ? [diff] : []), ...lines.slice(quiet ? -1 : 0), ...next].join('\n');
+    return [...(diff ? [diff] : []), ...lines.slice(quiet ? -1 : 0), ...next];
   });
   return 0;
 }

@@ -23,14 +23,8 @@ interface ResetOptions extends CommonOptions {
 
 /** `reset`: removes everything that bootstrap installed on machines. */
 export async function reset(options: ResetOptions): Promise<number> {
-  const {
-    all: isAll = false,
-    address,
-    force = false,
-    skipUnreachable = false,
-    keepData = false,
-    dryRun = false,
-  } = options;
+  const { all: isAll = false, address, dryRun = false } = options;
+  const { force = false, skipUnreachable = false, keepData = false } = options;
   const selected = selectedNames(options);
   // a cluster with errors in its settings can be removed too
   const { io, space, loaded, cluster } = await openCluster(options, isAll ? 'keep' : 'install');
@@ -61,9 +55,10 @@ export async function reset(options: ResetOptions): Promise<number> {
   io.result(only ?? { nodes, unreached: [...unreachable.keys()], unmanaged: result.unmanaged }, () => {
     if (!found.size) return reached.length ? `nothing to remove on ${listed(reached)}` : 'nothing was changed';
     if (dryRun) return resetText(result, keepData, io);
-    const line = (name: string, each = found.get(name)) =>
-      each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
-    return reached.map((name) => line(name)).join('\n');
+    return reached.map((name) => {
+      const each = found.get(name);
+      return each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
+    });
   });
   const kept = allNodes(cluster).flatMap(({ name }) => (found.has(name) && !dryRun ? [name] : []));
   if (isAll && kept.length) io.note(wrap(AFTER_ALL, io).join('\n'));

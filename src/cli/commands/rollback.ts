@@ -7,7 +7,6 @@ import { reportFaults } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import {
   exitStatusWithSkipped,
-  machinesText,
   type RolloutOptions,
   rolloutRequest,
   rolloutTimes,
@@ -37,6 +36,7 @@ export async function rollback(options: RolloutOptions & { readonly to?: string 
   };
   const applied = await withRollout(opened, 'bootstrap rollback', dryRun, (run) => rollbackNodes(run, request));
   const { plan, revisions, unreached } = applied;
+  const machines = cluster.workers.length ? 'nodes' : 'control-plane nodes';
   if (dryRun) {
     io.result(planData(plan), () => planText(plan, io));
     return exitStatusWithSkipped(io, unreached, planChanges(plan) ? EXIT_STATUS.difference : 0);
@@ -44,11 +44,11 @@ export async function rollback(options: RolloutOptions & { readonly to?: string 
   io.result(appliedData(applied), () =>
     revisions.size
       ? [...revisions].map(([node, revision]) => `${node} rolled back to revision ${revision}`).join(', ')
-      : `nothing to do: the ${machinesText(cluster)} already have this revision`,
+      : `nothing to do: the ${machines} already have this revision`,
   );
   if (revisions.size)
     io.note(
-      `${space.show(space.clusterFile)} is unchanged: \`bootstrap plan\` shows the differences between it and the ${machinesText(cluster)}`,
+      `${space.show(space.clusterFile)} is unchanged: \`bootstrap plan\` shows the differences between it and the ${machines}`,
     );
   return exitStatusWithSkipped(io, unreached, 0);
 }

@@ -1,7 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { beginApiChange, withApi } from '../../operation/open-cluster.ts';
+import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -46,20 +45,15 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
 export function tokenList(options: CommonOptions): Promise<number> {
   return connected(options, async (api, _opened, io) => {
     const tokens = await listTokens(api);
-    io.result(
-      tokens.map(({ expires, ...token }) => ({ ...token, expires })),
-      () =>
-        table(
-          ['ID', 'EXPIRES', 'USAGES', 'GROUPS', 'DESCRIPTION'],
-          tokens.map(({ id, expires = 'never', usages, groups, description }) => [
-            id,
-            expires,
-            usages.join(',') || '-',
-            groups.join(',') || '-',
-            description || '-',
-          ]),
-        ),
-    );
+    const data = tokens.map(({ expires, ...token }) => ({ ...token, expires }));
+    const rows = tokens.map(({ id, expires = 'never', usages, groups, description }) => [
+      id,
+      expires,
+      usages.join(',') || '-',
+      groups.join(',') || '-',
+      description || '-',
+    ]);
+    io.result(data, () => table(['ID', 'EXPIRES', 'USAGES', 'GROUPS', 'DESCRIPTION'], rows));
     return 0;
   });
 }

@@ -2,17 +2,14 @@ import { releaseOf } from '../../kubernetes/version.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
-import { applyCluster } from '../../workflows/apply/apply.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import { readHistory } from '../../workflows/read-history.ts';
 import {
   applyFinish,
   applyUndo,
-  applyWithEmulation,
   FINISH,
   finishUpgrade,
-  guardEmulation,
   renewalOnUpgrade,
   resumeUpgrade,
   UNDO,
@@ -27,6 +24,7 @@ import { table } from '../output/format.ts';
 import { type ChangeOptions, changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
+import { applyKeepingEmulation } from './apply.ts';
 
 interface UpgradeOptions extends ChangeOptions {
   readonly to?: string;
@@ -74,22 +72,14 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
     // kubelets may be three minors older: update them once at the end, unless they would be further behind
     const keepsPackages =
       !isLast && stop !== cluster.version.text && minorOf(way.at(-1)) - minorOf(cluster.version.text) <= 3;
+    const tasks = keepsPackages ? WITHOUT_PACKAGES : undefined;
     const status = await changeFile(
-      {
-        ...change,
-        ...(stop === first && { renewal }),
-        isStep: !isLast,
-        tasks: keepsPackages ? WITHOUT_PACKAGES : undefined,
-      },
+      { ...change, ...(stop === first && { renewal }), isStep: !isLast, tasks },
       'upgrade',
       (input) => upgradeTo(input, stop, isLast),
       // the version may already be in the cluster file
       (run, request, checked) =>
-        isLast && !checked.isEdit
-          ? applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
-              applyWithEmulation(run, request, options, error),
-            )
-          : applyChange(run, request, checked),
+        isLast && !checked.isEdit ? applyKeepingEmulation(run, request, options) : applyChange(run, request, checked),
     );
     // unreachable workers are reported, but do not stop the upgrade
     if (status !== 0 && status !== EXIT_STATUS.unreachable) return status;
@@ -113,17 +103,15 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
   const passed = found.checks.every(({ problems }) => !problems.length);
   const notShown = [...found.notShown, ...(later ? [`the steps after ${to}`] : [])];
-  io.result({ kubernetesVersion: to, passed, ...found, notShown }, () =>
-    [
-      `Kubernetes ${to} on a new snapshot, on ${found.node}:`,
-      ...found.checks.flatMap(({ text, problems }) => [
-        `${problems.length ? io.color.red('✗') : io.color.green('✓')} ${text}`,
-        ...problems.map((problem) => `    ${problem}`),
-      ]),
-      'Not tested:',
-      ...notShown.map((text) => `  ${text}`),
-    ].join('\n'),
-  );
+  io.result({ kubernetesVersion: to, passed, ...found, notShown }, () => [
+    `Kubernetes ${to} on a new snapshot, on ${found.node}:`,
+    ...found.checks.flatMap(({ text, problems }) => [
+      `${problems.length ? io.color.red('✗') : io.color.green('✓')} ${text}`,
+      ...problems.map((problem) => `    ${problem}`),
+    ]),
+    'Not tested:',
+    ...notShown.map((text) => `  ${text}`),
+  ]);
   return passed ? 0 : 2;
 }
 
@@ -147,31 +135,26 @@ async function whatThereIs(options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
   const { version, upgradedFrom } = cluster;
   const { patch, nextMinor } = versionsAhead(cluster);
-  const { clusterFlags } = io;
   const releases = [patch, nextMinor].flatMap((release) => release ?? []);
   const ahead = await Promise.all(
     releases.map(async (release) => ({ release, obstacles: await obstaclesTo(space, options, release) })),
   );
+  const row = (action: string, flags: string) => [action, `bootstrap upgrade ${flags}${io.clusterFlags}`];
   const rows = [
     ...(upgradedFrom
-      ? [
-          [`complete the upgrade to ${version.text}`, `bootstrap upgrade --finish${clusterFlags}`],
-          [`return to ${upgradedFrom.text}`, `bootstrap upgrade --undo${clusterFlags}`],
-        ]
+      ? [row(`complete the upgrade to ${version.text}`, '--finish'), row(`return to ${upgradedFrom.text}`, '--undo')]
       : []),
-    ...ahead.map(({ release }) => [`upgrade to ${release}`, `bootstrap upgrade --to ${release}${clusterFlags}`]),
+    ...releases.map((release) => row(`upgrade to ${release}`, `--to ${release}`)),
   ];
-  io.result({ kubernetesVersion: version.text, from: upgradedFrom?.text, ahead }, () =>
-    [
-      `Kubernetes ${version.text}${upgradedFrom ? ` (upgraded from ${upgradedFrom.text})` : ''}`,
-      ...(rows.length
-        ? [table(['ACTION', 'COMMAND'], rows)]
-        : ['this version of bootstrap supports no newer Kubernetes version']),
-      ...ahead.flatMap(({ release, obstacles }) =>
-        obstacles.length ? [`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`)] : [],
-      ),
-    ].join('\n'),
-  );
+  io.result({ kubernetesVersion: version.text, from: upgradedFrom?.text, ahead }, () => [
+    `Kubernetes ${version.text}${upgradedFrom ? ` (upgraded from ${upgradedFrom.text})` : ''}`,
+    ...(rows.length
+      ? [table(['ACTION', 'COMMAND'], rows)]
+      : ['this version of bootstrap supports no newer Kubernetes version']),
+    ...ahead.flatMap(({ release, obstacles }) =>
+      obstacles.length ? [`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`)] : [],
+    ),
+  ]);
   return 0;
 }
 

@@ -76,29 +76,28 @@ export async function userData(given: UserDataOptions): Promise<number> {
       if (own) made.push(await userDataOf(cluster, node, own, { ...settings, generations }, scripts));
     }
     const written = isPiped ? [] : await writeUserData(made, out, options, opened);
-    const files = rendered.fileSets.filter(({ node }) => chosen.has(node)).flatMap((fileSet) => fileSet.files);
-    return {
-      made,
-      written,
-      warnings: [...rendered.warnings],
-      holds: {
-        controlPlane: cluster.controlPlaneNodes.some(({ name }) => chosen.has(name)),
-        secrets: files.some(({ sensitive }) => sensitive),
-        authority: files.some(({ path }) => path === `${PKI}/ca.key`),
-        token,
-        added: new Set(made.flatMap(({ added }) => added)),
-      },
-    };
+    return { rendered, token, made, written };
   };
-  const { made, written, warnings, holds } = await withLock(space.dir, 'bootstrap user-data', io, work);
-  warnings.push(
+  const { rendered, token, made, written } = await withLock(space.dir, 'bootstrap user-data', io, work);
+  const files = rendered.fileSets.filter(({ node }) => chosen.has(node)).flatMap((fileSet) => fileSet.files);
+  const holds: Contents = {
+    controlPlane: cluster.controlPlaneNodes.some(({ name }) => chosen.has(name)),
+    secrets: files.some(({ sensitive }) => sensitive),
+    authority: files.some(({ path }) => path === `${PKI}/ca.key`),
+    token,
+    added: new Set(made.flatMap(({ added }) => added)),
+  };
+  const warnings = [
+    ...loaded.warnings,
+    ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...tooLargeFor(made, settings),
     ...olderFiles(written, out, space),
-  );
-  reportFaults([...loaded.warnings, ...warnings, ...(settings.own?.warnings ?? [])], io);
+    ...(settings.own?.warnings ?? []),
+  ];
+  reportFaults(warnings, io);
   if (isPiped) io.document(made[0]?.document.content ?? Buffer.alloc(0));
-  else io.result(userDataData(written, settings, holds.token), () => userDataText(written, settings));
+  else io.result(userDataData(written, settings, token), () => userDataText(written, settings));
   for (const line of adviceText(written, settings, holds, io.columns)) io.note(line);
   if (holds.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
@@ -327,56 +326,52 @@ interface Contents {
 
 function adviceText(written: readonly Written[], settings: UserDataSettings, holds: Contents, columns: number) {
   const provider = PROVIDERS[settings.provider];
-  const say = (first: string, text: string) => wrap(text, columns, first, 2);
   const lines: string[] = [];
+  const say = (text: string) => lines.push(...wrap(text, columns, '', 2));
+  const sayIndented = (text: string) => lines.push(...wrap(text, columns, '  '));
   if (holds.token) {
     const { id, expires } = holds.token;
     const until = expires === undefined ? 'until you delete it' : `until ${expires}`;
-    const text = `The user-data contains the bootstrap token ${id}, with which machines can join the cluster ${until}. To extend it, run this command again: the user-data stays the same.`;
-    lines.push(...say('', text));
+    say(
+      `The user-data contains the bootstrap token ${id}, with which machines can join the cluster ${until}. To extend it, run this command again: the user-data stays the same.`,
+    );
   } else if (settings.secrets.kind === 'inline' && holds.secrets) {
     const kept = settings.format === 'cloud-config' ? ` ${KEPT_ON_THE_MACHINE}` : '';
     lines.push(`The user-data contains private keys${holds.authority ? ', including the key of the cluster CA' : ''}.`);
-    if (settings.format !== 'tar')
-      lines.push(
-        ...say('  ', `${provider.readBy}${kept}`),
-        ...say('  ', `${provider.narrow ?? ''} --secrets fetch or --secrets none leaves the keys out.`.trim()),
-      );
+    if (settings.format !== 'tar') {
+      sayIndented(`${provider.readBy}${kept}`);
+      sayIndented(`${provider.narrow ?? ''} --secrets fetch or --secrets none leaves the keys out.`.trim());
+    }
   }
   if (holds.added.has('packages')) lines.push('The machines install containerd and the kubelet at first boot.');
   if (holds.added.has('backup')) lines.push('Control-plane nodes take the scheduled snapshots of spec.etcd.backup.');
   if (holds.added.has('metadata'))
-    lines.push(
-      ...say(
-        '',
-        'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.',
-      ),
+    say(
+      'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.',
     );
   if (settings.secrets.kind === 'none')
-    lines.push(
-      ...say('', 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.'),
-    );
+    say('The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.');
   const [first] = written;
   if (!first) return lines;
-  const uploads = written.flatMap(({ made, upload }) => {
-    const { origin, pathname } = new URL(made.upload?.url ?? 'https://none');
-    return upload === undefined ? [] : [`upload ${upload} to ${origin}${pathname}`];
-  });
-  const objects =
-    'bootstrap apply --objects, when all machines are running: creates RBAC objects, CoreDNS and kube-proxy';
-  const next = [
-    ...uploads,
-    ...(settings.secrets.kind === 'fetch' ? ['delete the uploaded files when all machines are running'] : []),
+  lines.push('', 'Next');
+  for (const { made, upload } of written) {
+    if (!made.upload) continue;
+    const { origin, pathname } = new URL(made.upload.url);
+    sayIndented(`upload ${upload} to ${origin}${pathname}`);
+  }
+  if (settings.secrets.kind === 'fetch') sayIndented('delete the uploaded files when all machines are running');
+  sayIndented(
     handOver({ file: first.iso ?? first.file, form: first.made.document.form, format: settings.format }, provider),
-    settings.secrets.kind === 'none'
-      ? 'bootstrap apply, when all machines are running'
-      : holds.controlPlane
-        ? objects
-        : holds.token
-          ? 'kubectl get nodes, when the machines are running'
-          : 'bootstrap status, when all machines are running',
-  ];
-  return [...lines, '', 'Next', ...next.flatMap((text) => say('  ', text))];
+  );
+  sayIndented(lastStep(settings, holds));
+  return lines;
+}
+
+function lastStep({ secrets }: UserDataSettings, { controlPlane, token }: Contents): string {
+  if (secrets.kind === 'none') return 'bootstrap apply, when all machines are running';
+  if (controlPlane)
+    return 'bootstrap apply --objects, when all machines are running: creates RBAC objects, CoreDNS and kube-proxy';
+  return token ? 'kubectl get nodes, when the machines are running' : 'bootstrap status, when all machines are running';
 }
 
 /** A tar file is not passed to the provider, but unpacked in an image or by an installer. */

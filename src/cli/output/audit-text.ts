@@ -1,4 +1,5 @@
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Verdict } from '../../render/audit.ts';
 import type { Located } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
@@ -27,6 +28,9 @@ const VERDICTS: readonly (readonly [Verdict, string])[] = [
   ['none', 'not applicable'],
 ];
 
+const isFailure = ({ verdict }: AuditLine) => verdict === 'fail';
+const isProblem = ({ verdict }: AuditLine) => verdict === 'fail' || verdict === 'warn';
+
 /** All checks that do not pass; with `verbose` all checks. @param nodes how many nodes were checked */
 export function auditText(
   lines: readonly AuditLine[],
@@ -35,22 +39,15 @@ export function auditText(
   io: TextOptions,
 ): string {
   const { columns, color, verbose } = io;
-  const shown = lines.filter(({ verdict }) => verbose || verdict === 'fail' || verdict === 'warn');
+  const shown = verbose ? lines : lines.filter(isProblem);
   // failures last, where they stay visible in the terminal
-  const order = [
-    ...shown.filter(({ verdict }) => verdict !== 'fail'),
-    ...shown.filter(({ verdict }) => verdict === 'fail'),
-  ];
-  const blocks = order.map((line) => {
+  const blocks = [...shown.filter((line) => !isFailure(line)), ...shown.filter(isFailure)].map((line) => {
     const { check, verdict, found, wanted, reason, remedy } = line;
     // node names are only shown if the result differs between nodes
     const isSame = lines.filter((other) => other.check === check).length === 1;
     const where = isSame ? '' : `${listed(line.nodes)}: `;
-    const [first = '', ...more] = wrap(
-      `${where}${subjectOf(line)}`,
-      columns,
-      `${verdict.padEnd(6)}  ${check.id.padEnd(6)}  `,
-    );
+    const head = `${verdict.padEnd(6)}  ${check.id.padEnd(6)}  `;
+    const [first = '', ...more] = wrap(`${where}${subjectOf(line)}`, columns, head);
     const rows = [
       ['found', found],
       ['desired', wanted?.found ?? ''],
@@ -70,7 +67,7 @@ export function auditText(
     ...blocks,
     ...(blocks.length ? [''] : []),
     ...wrap(`${CIS_BENCHMARK}, ${count(nodes, 'node')}: ${summary(lines)}`, columns),
-    ...(more.length && lines.some(({ verdict }) => verdict === 'fail')
+    ...(more.length && lines.some(isFailure)
       ? wrap(`\`bootstrap audit --profile ${more.join(',')}\` shows the result with the profile hardened`, io)
       : []),
   ].join('\n');
@@ -129,26 +126,20 @@ const ENTITIES: Readonly<Record<string, string>> = { '&': '&amp;', '<': '&lt;', 
 
 const escapeXml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[char] ?? char);
 
-/**
- * SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it.
- * @param clusterFile location of results that no file of the user causes
- * @param builtin folder of the built-in profiles
- */
-export function sarifText(lines: readonly AuditLine[], clusterFile: string, builtin: string): string {
-  const results = lines.flatMap(({ check, verdict, found, nodes, at, remedy }) => {
-    if (verdict !== 'fail' && verdict !== 'warn') return [];
+/** SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it, or else at the cluster file. */
+export function sarifText(lines: readonly AuditLine[], { clusterFile, show, profileFolders }: Workspace): string {
+  const builtin = profileFolders.at(-1)?.shown ?? '';
+  const results = lines.filter(isProblem).map(({ check, verdict, found, nodes, at, remedy }) => {
     const written = at && 'place' in at.origin ? at.origin.place : undefined;
     const isOwn = written && !written.file.startsWith(`${builtin}/`);
-    const place = isOwn ? written : { file: clusterFile, line: 1, column: 1 };
+    const place = isOwn ? written : { file: show(clusterFile), line: 1, column: 1 };
     const region = { startLine: place.line, startColumn: place.column };
-    return [
-      {
-        ruleId: check.id,
-        level: verdict === 'fail' ? 'error' : 'warning',
-        message: { text: `${check.subject}: on ${listed(nodes)}, ${found}. To pass: ${remedy}` },
-        locations: [{ physicalLocation: { artifactLocation: { uri: encodeURI(place.file) }, region } }],
-      },
-    ];
+    return {
+      ruleId: check.id,
+      level: verdict === 'fail' ? 'error' : 'warning',
+      message: { text: `${check.subject}: on ${listed(nodes)}, ${found}. To pass: ${remedy}` },
+      locations: [{ physicalLocation: { artifactLocation: { uri: encodeURI(place.file) }, region } }],
+    };
   });
   const driver = {
     name: 'bootstrap audit',

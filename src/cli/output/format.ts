@@ -1,4 +1,4 @@
-import { isAbsolute, join, relative, resolve } from 'node:path';
+import { isAbsolute, relative, resolve } from 'node:path';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import {
   BootstrapError,
@@ -32,12 +32,9 @@ export function table(
     .join('\n');
 }
 
-export function list(rows: readonly (readonly string[])[]): string {
-  const [first = []] = rows;
-  return table(
-    first.map(() => ''),
-    rows,
-  ).replace(/^\s*\n/, '');
+/** A table without a header. */
+export function list([first = [], ...rest]: readonly (readonly string[])[]): string {
+  return table(first, rest);
 }
 
 /** `3 control-plane nodes, 2 workers` */
@@ -90,15 +87,10 @@ export function shownPath(path: string): string {
 
 /** The options that select the cluster of a command line, for commands in messages: ` --dir prod`, or nothing. */
 export function clusterFlagsOf({ dir = '.', file }: Pick<CommonOptions, 'dir' | 'file'>): string {
-  const [root, clusterFile] = [resolve(dir), file === undefined ? undefined : resolve(file)];
-  return [
-    ...(root === process.cwd() ? [] : ['--dir', shellQuoted(shownPath(root))]),
-    ...(clusterFile === undefined || clusterFile === join(root, 'cluster.yaml')
-      ? []
-      : ['--file', shellQuoted(shownPath(clusterFile))]),
-  ]
-    .map((word) => ` ${word}`)
-    .join('');
+  const flag = (name: string, path: string, usual: string) =>
+    path === usual ? '' : ` ${name} ${shellQuoted(shownPath(path))}`;
+  const ownFile = resolve(dir, 'cluster.yaml');
+  return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile);
 }
 
 /** Parses a time option: `10m`, `720h` or `30d`. @returns milliseconds. @throws BootstrapError `usage` */
@@ -184,10 +176,8 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
 
 export function reportFaults(faults: readonly Diagnostic[], io: Io): void {
   for (const fault of uniqueFaults(faults)) {
-    const line = describeFault(fault);
-    io.err(
-      fault.severity === 'warning' ? `${io.color.yellow('warning:')} ${line}` : `${io.color.red('error:')} ${line}`,
-    );
+    const label = fault.severity === 'warning' ? io.color.yellow('warning:') : io.color.red('error:');
+    io.err(`${label} ${describeFault(fault)}`);
   }
 }
 

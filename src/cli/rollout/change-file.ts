@@ -61,13 +61,11 @@ export async function changeFile(
   }
   if (isEdit) await withLock(space.dir, `bootstrap ${name}`, io, checked.write);
   reportFaults(loaded.warnings, io);
-  io.result(data, () =>
-    [
-      said,
-      ...(isEdit && checked.copies ? [checked.copies.leftBehind] : []),
-      ...(options.quiet ? [] : [`next: ${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`]),
-    ].join('\n'),
-  );
+  io.result(data, () => [
+    said,
+    ...(isEdit && checked.copies ? [checked.copies.leftBehind] : []),
+    ...(options.quiet ? [] : [`next: ${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`]),
+  ]);
   return 0;
 }
 

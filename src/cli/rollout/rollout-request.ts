@@ -2,8 +2,7 @@ import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import type { NodeSelection } from '../../operation/nodes.ts';
-import { selectNodes } from '../../operation/nodes.ts';
+import { type NodeSelection, selectNodes } from '../../operation/nodes.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
@@ -57,11 +56,8 @@ export function withRollout<T>(
   work: (run: Run) => Promise<T>,
 ): Promise<T> {
   const saying = 'stopping; press Ctrl-C again to exit immediately';
-  const locked = readOnly ? undefined : space;
-  return withRun(io, { command, locked, saying }, work);
+  return withRun(io, { command, locked: readOnly ? undefined : space, saying }, work);
 }
-
-export const machinesText = ({ workers }: Cluster): string => (workers.length ? 'nodes' : 'control-plane nodes');
 
 /** Options of commands that change running control-plane nodes. */
 export interface RolloutOptions extends CommonOptions {

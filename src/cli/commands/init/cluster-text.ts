@@ -162,34 +162,25 @@ function conflict(shown: string, difference: string): BootstrapError {
 
 /** The first difference between the options and the existing file. */
 function describesOther(tree: Tree, options: InitOptions): string | undefined {
-  const differs = (
-    option: string,
-    given: string | undefined,
-    path: readonly string[],
-    found = asText(at(tree, path)),
-  ): string | undefined =>
-    given !== undefined && given !== found ? `${option} ${given} does not match it (${found ?? 'not set'})` : undefined;
-  const described = (option: string, role: NewNode['role'], found: string) => {
+  const differs = (option: string, given: string | undefined, path: readonly string[], usual?: string) => {
+    const found = asText(at(tree, path)) ?? usual;
+    return given !== undefined && given !== found
+      ? `${option} ${given} does not match it (${found ?? 'not set'})`
+      : undefined;
+  };
+  const described = (option: string, role: NewNode['role'], nodes: readonly Tree[]) => {
+    const found = nodeList(nodes);
     const given = (options.machines ?? []).filter((node) => node.role === role);
     return given.length && found !== given.map((n) => `${n.name}=${n.addresses.join(',')}`).join(' ')
       ? `${options.nodes === undefined ? option : '--nodes'} does not match its nodes (${found || 'none'})`
       : undefined;
   };
   return (
-    differs('--name', options.name, ['metadata', 'name'], asText(at(tree, ['metadata', 'name'])) ?? 'kubernetes') ??
+    differs('--name', options.name, ['metadata', 'name'], 'kubernetes') ??
     differs('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??
-    differs(
-      '--load-balancer',
-      options.loadBalancer,
-      ['spec', 'loadBalancer', 'type'],
-      asText(at(tree, ['spec', 'loadBalancer', 'type'])) ?? 'external',
-    ) ??
-    described('--node', undefined, nodeList(controlPlaneTrees(at(tree, ['spec']) ?? tree))) ??
-    described(
-      options.host ? '--host' : '--worker',
-      'worker',
-      nodeList(asList(at(tree, ['spec', 'nodes'])).filter(isWorker)),
-    )
+    differs('--load-balancer', options.loadBalancer, ['spec', 'loadBalancer', 'type'], 'external') ??
+    described('--node', undefined, controlPlaneTrees(at(tree, ['spec']) ?? tree)) ??
+    described(options.host ? '--host' : '--worker', 'worker', asList(at(tree, ['spec', 'nodes'])).filter(isWorker))
   );
 }
 
@@ -296,24 +287,18 @@ interface Sources {
 type ConvertedText = Omit<ClusterText, 'settings'> & { readonly sources: Sources };
 
 /** The result of `--from-kubeadm` or `--from-cluster`; undefined without these options. */
-async function fromOthers(
-  space: Workspace,
-  given: InitOptions,
-  io: Io,
-): Promise<(ClusterText & ConvertedText) | undefined> {
+async function fromOthers(space: Workspace, given: InitOptions, io: Io) {
   const { fromKubeadm: file, fromCluster: kubeconfig, machines = [] } = given;
   if (file === undefined && kubeconfig === undefined) return undefined;
   const settings = settingsOf(given, machines, space.clusterFile);
   // the order of the nodes is not known yet
   const ofNode = settings.find(({ path }) => path.startsWith('spec.nodes['));
-  if (ofNode)
-    throw new BootstrapError(
-      'usage',
-      `${ofNode.source}: nodes of an existing cluster cannot have different users here`,
-      {
-        hint: 'use --ssh-user, and --set spec.nodes[0].ssh.user=NAME for a single node',
-      },
-    );
+  if (ofNode) {
+    const what = `${ofNode.source}: nodes of an existing cluster cannot have different users here`;
+    throw new BootstrapError('usage', what, {
+      hint: 'use --ssh-user, and --set spec.nodes[0].ssh.user=NAME for a single node',
+    });
+  }
   const options = { ...given, set: setsOf(settings, given) };
   const convert = async () =>
     file === undefined
@@ -330,10 +315,7 @@ const kubeadmOptions = ({ set: sets = [], machines = [], endpoint, name, profile
   ...(profile && { profiles: profile }),
 });
 
-const converted = (
-  name: string,
-  { text, tree, faults, notCarried, warnings }: KubeadmConversion,
-): ConvertedText & { readonly notCarried: readonly NotCarried[] } => ({
+const converted = (name: string, { text, tree, faults, notCarried, warnings }: KubeadmConversion): ConvertedText => ({
   content: text,
   notes: notCarried.map(notCarriedText),
   warnings,
@@ -364,21 +346,19 @@ async function fromCluster(space: Workspace, options: InitOptions, io: Io): Prom
   }
   const { source, conversion, running, notCarried, workers, ...ofNodes } = found;
   const made = converted(source, conversion);
+  const rebuilt =
+    'the API does not have the cluster file, so it was made from kubeadm-config: add what `bootstrap plan` shows';
   const stay = 'existing workers are not changed, and are not in the cluster file:';
   return {
     ...made,
     notes: [
-      ...('lostKeys' in ofNodes
-        ? [
-            'the API does not have the cluster file, so it was made from kubeadm-config: add what `bootstrap plan` shows',
-          ]
-        : []),
+      ...('lostKeys' in ofNodes ? [rebuilt] : []),
       ...running.map(({ path, tree }) => `converted: ${describeOrigin(tree.origin)}: ${path}`),
       ...made.notes,
       ...notCarried.map(notCarriedText),
       ...(workers.length ? [`${stay} ${workers.join(', ')}`] : []),
     ],
-    notCarried: [...made.notCarried, ...notCarried],
+    notCarried: [...conversion.notCarried, ...notCarried],
     running,
     ...ofNodes,
   };

@@ -149,7 +149,7 @@ const POD_NETWORK = [
 ];
 
 /** The result of `init`: the created files and the next steps. */
-export function initReport(
+function initReport(
   space: Workspace,
   cluster: Cluster,
   rendered: RenderedDirectory,
@@ -163,13 +163,8 @@ export function initReport(
   const where = shown === '.' ? 'this directory' : shown;
   const hasControlPlane = cluster.controlPlaneNodes.length > 0;
   const what = `${machinesIn(cluster.controlPlaneNodes.length, cluster.workers.length)}, Kubernetes ${cluster.version.text}${cluster.profiles.length ? `, ${cluster.profiles.join(' + ')}` : ''}`;
-  const nothing =
-    !created &&
-    !rendered.pki.length &&
-    !rendered.imported.length &&
-    !rendered.nodes.changes.length &&
-    !rendered.kubeconfigs.length;
-  if (nothing) return `${where} is complete and up to date (${what})`;
+  const changes = [...rendered.pki, ...rendered.imported, ...rendered.nodes.changes, ...rendered.kubeconfigs];
+  if (!created && !changes.length) return `${where} is complete and up to date (${what})`;
   // with external CAs, the certificates exist before all other files
   const isFirst = rendered.nodes.unchanged === 0 && rendered.nodes.changes.every(({ kind }) => kind === 'create');
   const fresh = created || isFirst || rendered.pki.some((change) => change.path === 'pki/ca.crt');

@@ -43,12 +43,8 @@ export function add(
 
 export function replace(options: ReplaceOptions & { readonly providerId?: string }, name = ''): Promise<number> {
   const addresses = options.address?.split(',').filter(Boolean);
-  return changeFile(
-    options,
-    'nodes replace',
-    (input) => replaceNode(input, name, addresses, options.providerId),
-    showing(options),
-  );
+  const decide = (input: ChangeInput) => replaceNode(input, name, addresses, options.providerId);
+  return changeFile(options, 'nodes replace', decide, showing(options));
 }
 
 /** `nodes remove NAME…`: removes nodes from the cluster file, then from the cluster. */
@@ -58,11 +54,10 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   let targets: readonly ClusterNode[] = [];
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
-    const { cluster } = loaded;
     const tasks = replaceTasks(request.tasks, [removedNodes, removalTask({ removed: targets, willReset })]);
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
-    const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), options.yes);
+    const consent = consentFor(space, { ...loaded.cluster, workers: targets }, new Set(names), options.yes);
 
     for (const [done, target] of targets.entries()) {
       const { name } = target;

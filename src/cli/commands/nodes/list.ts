@@ -11,23 +11,17 @@ export async function list(options: CommonOptions): Promise<number> {
   const { nodes, silent } = await withRun(io, { command: 'bootstrap nodes list' }, (run) => listNodes(run, opened));
   if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);
   const file = space.show(space.clusterFile);
-  const isKnown = silent === undefined;
-  io.result(
-    nodes.map(({ name, node, api, etcd }) => ({
-      name,
-      role: node?.role,
-      addresses: node?.addresses ?? (api ? [api.address] : []),
-      version: api?.version,
-      state: api?.state,
-      etcd,
-      declared: node !== undefined,
-    })),
-    () =>
-      table(
-        ['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'],
-        nodes.map((each) => row(each, file, isKnown)),
-      ),
-  );
+  const data = nodes.map(({ name, node, api, etcd }) => ({
+    name,
+    role: node?.role,
+    addresses: node?.addresses ?? (api ? [api.address] : []),
+    version: api?.version,
+    state: api?.state,
+    etcd,
+    declared: node !== undefined,
+  }));
+  const rows = nodes.map((each) => row(each, file, silent === undefined));
+  io.result(data, () => table(['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'], rows));
   return 0;
 }
 

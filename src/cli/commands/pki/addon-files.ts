@@ -51,11 +51,10 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
     await writeFileAtomic(path, content, 0o600);
   }
   const files = paths.map(space.show);
-  io.result(
-    { files },
-    () =>
-      `decrypted: ${files.join(', ')}\nnext: edit, then \`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}\``,
-  );
+  io.result({ files }, () => [
+    `decrypted: ${files.join(', ')}`,
+    `next: edit, then \`bootstrap pki encrypt ${files.join(' ')}${io.clusterFlags}\``,
+  ]);
   return 0;
 }
 

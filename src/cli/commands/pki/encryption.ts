@@ -30,47 +30,32 @@ const USER_DATA = 'user-data';
 export async function encrypt(options: EncryptOptions, ...named: readonly string[]): Promise<number> {
   if (named.length) return encryptFiles(options, named);
   const { io, space, sealing, snapshots, change } = await opened(options);
-  const { done: sealed, after } = await change(
+  const result = await change(
     'encrypt',
     (root) => encryptKeys(root, sealing),
     ({ recipients }) => snapshots(recipients, 'others'),
   );
-  const isNew = sealed.files.length + after.written.length > 0;
-  io.result(sealedData(sealed, after, space), () =>
-    [
-      ...forWhom(isNew ? `encrypted ${what(sealed.files, after)}` : 'all keys are encrypted', sealed, io),
-      ...(existsSync(join(space.dir, USER_DATA))
-        ? wrap(`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`, io.columns)
-        : []),
-      ...(options.quiet || !isNew
-        ? []
-        : wrap('Keys in copies, backups and the git history are not encrypted.', io.columns)),
-    ].join('\n'),
-  );
-  return statusOf(after, io);
+  const { done, after } = result;
+  const isNew = done.files.length + after.written.length > 0;
+  const hasUserData = existsSync(join(space.dir, USER_DATA));
+  return report(io, space, result, isNew ? `encrypted ${what(done.files, after)}` : 'all keys are encrypted', [
+    ...(hasUserData ? [`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`] : []),
+    ...(isNew && !options.quiet ? ['Keys in copies, backups and the git history are not encrypted.'] : []),
+  ]);
 }
 
 /** `pki rekey`: encrypts all keys for other recipients, or with a new passphrase. */
 export async function rekey(options: EncryptOptions): Promise<number> {
   const { io, space, sealing, snapshots, change } = await opened(options);
   if (!isEncrypted(join(space.dir, 'pki'))) throw notEncrypted(space);
-  const { done: sealed, after } = await change(
+  const result = await change(
     'rekey',
     (root) => rekeyKeys(root, sealing),
     ({ recipients }) => snapshots(recipients, 'all'),
   );
-  io.result(sealedData(sealed, after, space), () =>
-    [
-      ...forWhom(`encrypted ${what(sealed.files, after)} again`, sealed, io),
-      ...(options.quiet
-        ? []
-        : wrap(
-            `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`,
-            io.columns,
-          )),
-    ].join('\n'),
-  );
-  return statusOf(after, io);
+  const advice = `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`;
+  const heading = `encrypted ${what(result.done.files, result.after)} again`;
+  return report(io, space, result, heading, options.quiet ? [] : [advice]);
 }
 
 export async function decrypt(options: CommonOptions, ...named: readonly string[]): Promise<number> {
@@ -88,32 +73,22 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   const first = async () => {
     copies = await snapshots(undefined, 'others');
     const { failed: faults } = copies;
-    if (!faults.length) {
-      await writeGitignore(space.dir, false);
-      return;
-    }
-    throw new BootstrapError('failed', `${count(faults.length, 'snapshot')} cannot be decrypted`, {
-      faults,
-      hint: 'all keys are still encrypted. Move these files out of snapshots/, and run the command again',
-    });
+    if (faults.length)
+      throw new BootstrapError('failed', `${count(faults.length, 'snapshot')} cannot be decrypted`, {
+        faults,
+        hint: 'all keys are still encrypted. Move these files out of snapshots/, and run the command again',
+      });
+    await writeGitignore(space.dir, false);
   };
   const { done: files } = await change(
     'decrypt',
     (root) => decryptKeys(root, sealing, first),
     async () => copies,
   );
-  io.result(
-    { files: [...files, ...copies.written].map(space.show) },
-    () =>
-      `${files.length + copies.written.length ? `${what(files, copies)} decrypted` : 'all keys are unencrypted'}: do not add them to git`,
-  );
+  const all = [...files, ...copies.written].map(space.show);
+  const done = all.length ? `${what(files, copies)} decrypted` : 'all keys are unencrypted';
+  io.result({ files: all }, () => `${done}: do not add them to git`);
   return 0;
-}
-
-/** Reports snapshots that failed; the keys are encrypted anyway. */
-function statusOf({ failed }: SealedSnapshots, io: Io): number {
-  reportFaults(failed, io);
-  return failed.length ? 1 : 0;
 }
 
 function notEncrypted({ dir, show }: Workspace): BootstrapError {
@@ -183,17 +158,23 @@ async function opened(options: EncryptOptions) {
 const what = (keys: readonly string[], { written }: SealedSnapshots): string =>
   count(keys.length, 'key') + (written.length ? ` and ${count(written.length, 'etcd snapshot')}` : '');
 
-/** Lists the recipients, and marks new and removed ones. */
-function forWhom(done: string, { recipients, before }: Sealed, io: Io): readonly string[] {
+/** Lists the recipients, and marks new and removed ones. @returns 1 if a file failed; the keys are encrypted anyway */
+function report(
+  io: Io,
+  { show }: Workspace,
+  { done, after }: { readonly done: Sealed; readonly after: SealedSnapshots },
+  heading: string,
+  advice: readonly string[],
+): number {
+  const { files, recipients, before } = done;
   const gone = before.filter((recipient) => !recipients.includes(recipient));
   const isNew = (recipient: string) => before.length > 0 && !before.includes(recipient);
-  return [
-    `${done} for`,
+  io.result({ files: [...files, ...after.written].map(show), recipients: [...recipients] }, () => [
+    `${heading} for`,
     ...recipients.map((recipient) => `  ${io.color.bold(recipient)}${isNew(recipient) ? '  (new)' : ''}`),
     ...(gone.length ? ['no longer for', ...gone.map((recipient) => `  ${recipient}`)] : []),
-  ];
-}
-
-function sealedData({ files, recipients }: Sealed, { written }: SealedSnapshots, { show }: Workspace) {
-  return { files: [...files, ...written].map(show), recipients: [...recipients] };
+    ...advice.flatMap((text) => wrap(text, io.columns)),
+  ]);
+  reportFaults(after.failed, io);
+  return after.failed.length ? 1 : 0;
 }

@@ -70,19 +70,13 @@ async function writeAll(descriptor: number, content: Buffer): Promise<void> {
 }
 
 /** A line of the access log, without tokens. */
-export const accessLine = (format: 'text' | 'json', served: Served): string =>
-  `${(format === 'json' ? jsonLine : textLine)(served)}\n`;
-
-function textLine({ at, from, method, url, answer: { status, node, revision, body }, milliseconds }: Served): string {
-  const time = new Date(at).toISOString();
-  const what = revision === undefined ? '-' : revision.slice(0, 12);
-  return `${time} ${from} ${node ?? '-'} ${plain(method)} ${plain(url)} ${status} ${body.length} ${what} ${milliseconds.toFixed(1)}ms`;
-}
-
-function jsonLine({ at, from, method, url, answer: { status, node, revision, body }, milliseconds }: Served): string {
+export function accessLine(format: 'text' | 'json', { at, from, method, url, answer, milliseconds }: Served): string {
+  const { status, node, revision, body } = answer;
   const [time, path, bytes] = [new Date(at).toISOString(), plain(url), body.length];
+  if (format === 'text')
+    return `${time} ${from} ${node ?? '-'} ${plain(method)} ${path} ${status} ${bytes} ${revision?.slice(0, 12) ?? '-'} ${milliseconds.toFixed(1)}ms\n`;
   const duration = Math.round(milliseconds * 10) / 10;
-  return JSON.stringify({ time, from, node, method, path, status, bytes, revision, milliseconds: duration });
+  return `${JSON.stringify({ time, from, node, method, path, status, bytes, revision, milliseconds: duration })}\n`;
 }
 
 /** Makes a string from a client a single, short word, and removes queries, which may contain a token. */

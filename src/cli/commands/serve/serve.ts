@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import { createServer } from 'node:http';
-import { join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/addresses.ts';
 import { openCopies } from '../../../pki/age/keys.ts';
 import { SEALED } from '../../../pki/store.ts';
@@ -9,6 +9,7 @@ import { INDEX, KEY, publishedIndex } from '../../../publish/serve/published.ts'
 import { answer, listen, type PodServer, type ServeState, startServer } from '../../../publish/serve/server.ts';
 import { type DirectoryWatcher, loadTls, watchServeDirectory } from '../../../publish/serve/snapshot.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import type { CommonOptions } from '../../command-parts.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { atMostEvery, type Io, outlivingStreams, processIo } from '../../io.ts';
 import { unlocking } from '../../unlock.ts';
@@ -132,37 +133,29 @@ function printUnit(options: ServeOptions, io: Io): number {
   const dir = servedDir(options);
   const at = listenAt(options, publishedIndex(dir)?.endpoint);
   metricsAt(options);
+  const clusterDir = options.from === undefined ? dirname(dir) : undefined;
   const words = [
     'serve',
-    ...(options.from === undefined ? ['--dir', resolve(options.dir ?? '.')] : ['--from', resolve(options.from)]),
+    ...(clusterDir === undefined ? ['--from', dir] : ['--dir', clusterDir]),
     ...(options.listen === undefined ? [] : ['--listen', options.listen]),
     ...['--metrics', options.metrics],
     ...(options.log === 'text' ? [] : ['--log', options.log]),
     ...(options.quiet ? ['--quiet'] : []),
   ];
-  const unit = serveUnit({
-    argv: [...ownProgram(), ...words],
-    dir,
-    clusterDir: options.from === undefined ? resolve(options.dir ?? '.') : undefined,
-    owner: statSync(dir),
-    isPrivileged: at.port > 0 && at.port < 1024,
-  });
+  const isPrivileged = at.port > 0 && at.port < 1024;
+  const unit = serveUnit({ argv: [...ownProgram(), ...words], dir, clusterDir, owner: statSync(dir), isPrivileged });
   io.out(unit.trimEnd());
   io.note('save this as /etc/systemd/system/bootstrap-serve.service, then run `systemctl daemon-reload` and');
   io.note('`systemctl enable --now bootstrap-serve`');
   return 0;
 }
 
-interface ServeOptions {
-  /** The cluster directory; default: the current directory. */
-  readonly dir?: string;
+interface ServeOptions extends Pick<CommonOptions, 'dir' | 'quiet' | 'color'> {
   readonly from?: string;
   readonly listen?: string;
   readonly metrics: string;
   readonly unit?: boolean;
   readonly log: 'text' | 'json';
-  readonly quiet?: boolean;
-  readonly color?: boolean;
 }
 
 /** The absolute path of the directory to serve. @throws BootstrapError `usage` if nothing was published there */
@@ -183,16 +176,13 @@ function servedDir({ dir, from }: ServeOptions): string {
  * @throws BootstrapError `usage` if the address is invalid
  */
 function listenAt({ listen }: ServeOptions, endpoint: string | undefined): HostPort {
-  if (listen === undefined) {
-    if (endpoint === undefined) {
-      throw new BootstrapError('usage', `the port is unknown, because ${INDEX} cannot be read`, {
-        hint: 'set it, for example with --listen 8443',
-      });
-    }
-    const known = parseEndpoint(endpoint, 0);
-    return { host: '', port: 'host' in known ? known.port : 0 };
-  }
-  return placeOf('--listen', listen);
+  if (listen !== undefined) return placeOf('--listen', listen);
+  if (endpoint === undefined)
+    throw new BootstrapError('usage', `the port is unknown, because ${INDEX} cannot be read`, {
+      hint: 'set it, for example with --listen 8443',
+    });
+  const known = parseEndpoint(endpoint, 0);
+  return { host: '', port: 'host' in known ? known.port : 0 };
 }
 
 /** The address for metrics; undefined if disabled. @throws BootstrapError `usage` */
