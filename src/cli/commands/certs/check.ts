@@ -84,8 +84,14 @@ function checkData({ cluster, now, live, expiresWithin }: Overview, findings: re
   };
 }
 
+interface Fix {
+  /** Undefined if no command is needed. */
+  readonly command?: string;
+  readonly advice?: string;
+}
+
 /** A certificate that has expired, expires soon, is not valid yet, or cannot be read. */
-interface CertificateFinding {
+interface CertificateFinding extends Fix {
   readonly node: string | undefined;
   readonly name: string;
   /** Undefined for a certificate that is only on a control-plane node. */
@@ -94,9 +100,6 @@ interface CertificateFinding {
   readonly facts: CertificateFacts | undefined;
   /** Where it was found, unless in the cluster directory: `on the node`, `shown on port 6443`. */
   readonly where?: string;
-  /** The command that fixes it; undefined if none is needed. */
-  readonly command?: string;
-  readonly advice?: string;
 }
 
 /** All expired and expiring certificates, the first to expire on top. */
@@ -113,10 +116,7 @@ function findingsInDirectory(row: CertificateRow, found: Overview): readonly Cer
   return [{ node, name, row, state, facts, ...fixFor(row, found) }];
 }
 
-function fixFor(
-  row: CertificateRow,
-  { rows, clusterFlags: more, expiresWithin }: Overview,
-): Partial<CertificateFinding> {
+function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }: Overview): Fix {
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }

@@ -71,13 +71,11 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
 function authorityNames({ authorities }: Inventory, names: readonly string[]): readonly AuthorityName[] {
   const all = authorities.map(({ name }) => name);
   if (names.includes('all')) return all;
-  for (const name of names) {
-    if (all.some((each) => each === name)) continue;
-    throw new BootstrapError('usage', `unknown CA ${JSON.stringify(name)}`, {
-      hint: didYouMean(name, all) ?? `CAs: ${all.join(', ')}, or all`,
-    });
-  }
-  return all.filter((name) => names.includes(name));
+  const unknown = names.find((name) => !all.some((each) => each === name));
+  if (unknown === undefined) return all.filter((name) => names.includes(name));
+  throw new BootstrapError('usage', `unknown CA ${JSON.stringify(unknown)}`, {
+    hint: didYouMean(unknown, all) ?? `CAs: ${all.join(', ')}, or all`,
+  });
 }
 
 const keyFiles = (exported: readonly ExportedAuthority[], { dir, show }: Workspace): string =>

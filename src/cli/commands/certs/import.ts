@@ -4,7 +4,6 @@ import { inventoryOf } from '../../../operation/cluster-directory.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
 import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
-import { day } from '../../../pki/life.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
@@ -13,7 +12,7 @@ import type { Data, Io, TextOptions } from '../../io.ts';
 import { reportFaults, wrap } from '../../output/format.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { openForRenewal, withLock } from '../../workspace.ts';
-import { certificates, leafLines } from './overview.ts';
+import { certificates, daySpan, leafLines } from './overview.ts';
 
 /** `certs import`: imports certificates that external CAs have signed, and exported CA keys. */
 export async function certsImport(options: CommonOptions, ...paths: readonly string[]): Promise<number> {
@@ -104,8 +103,7 @@ function importedLines(accepted: Accepted, verb: string, { columns }: TextOption
   const leaves = accepted.leaves.filter(({ isThere }) => !isThere);
   const back = accepted.authorities.filter(({ isThere }) => !isThere);
   if (!leaves.length && !back.length) return ['nothing to import: all files have been imported already'];
-  const ends = [...new Set(leaves.map(({ certificate }) => day(certificate.notAfter)))].sort();
-  const until = ends.length > 1 ? `${ends[0]} to ${ends.at(-1)}` : ends[0];
+  const until = daySpan(leaves.map(({ certificate }) => certificate.notAfter));
   const entries = leaves.map(({ entry }) => entry);
   return [
     ...(leaves.length ? [`${verb} ${certificates(leaves.length)}, valid until ${until}`] : []),

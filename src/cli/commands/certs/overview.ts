@@ -7,7 +7,7 @@ import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { factsIn } from '../../../pki/facts.ts';
 import { type Inventory, type LeafEntry, leafName, leafNode, selectLeaves } from '../../../pki/inventory.ts';
-import { renewalWindow } from '../../../pki/life.ts';
+import { day, renewalWindow } from '../../../pki/life.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
 import { openPkiStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { CERTIFICATE } from '../../../publish/serve/published.ts';
@@ -30,7 +30,7 @@ export interface OverviewOptions extends ReaderOptions {
 }
 
 /** All certificates of a cluster; with `--live` also those on its nodes. */
-export interface Overview extends Pick<CertificateInventory, 'rows' | 'keys'>, Pick<Io, 'clusterFlags'> {
+export interface Overview extends CertificateInventory, Pick<Io, 'clusterFlags'> {
   readonly cluster: Cluster;
   readonly now: Date;
   readonly expiresWithin: string;
@@ -58,18 +58,11 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   rejectEmptyPki(listed, space, isReader);
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
-    .map((row) => (isReader ? row : withCopy(row, cluster, space)));
+    .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));
   const signs = store.read('ca.key') !== undefined;
   const found = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
   const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
-  const common = {
-    clusterFlags: io.clusterFlags,
-    cluster,
-    rows: found.rows,
-    keys: found.keys,
-    now,
-    expiresWithin: soon,
-  };
+  const common = { ...found, cluster, now, expiresWithin: soon, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { ...common, live: undefined };
   if (!isReader) await unlock(io, space);
 
@@ -92,13 +85,9 @@ export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
   return !nodes.length || nodes.some(({ why }) => why === undefined);
 }
 
-function rejectEmptyPki(
-  { certificates, serviceAccount }: ListedPki,
-  { show, dir }: Workspace,
-  isReader: boolean,
-): void {
+function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Workspace, isReader: boolean): void {
   if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;
-  const pki = show(join(dir, 'pki'));
+  const pki = space.show(join(space.dir, 'pki'));
   if (isReader)
     throw new BootstrapError('usage', `${pki} contains no certificates to list`, {
       hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
@@ -109,11 +98,7 @@ function rejectEmptyPki(
 }
 
 /** Reports a copy of a certificate that is out of date: in a kubeconfig, or in the directory of the static pod server. */
-function withCopy(
-  row: ListedCertificate,
-  { controlPlaneNodes: nodes }: Cluster,
-  { dir }: Workspace,
-): ListedCertificate {
+function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster, dir: string): ListedCertificate {
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
   const isServer = row.name === 'serve';
   const file = isServer ? `serve/${CERTIFICATE}` : `${row.name}.conf`;
@@ -159,6 +144,12 @@ export function leafLines(entries: readonly LeafEntry[], columns: number): reado
   const byNode = grouped(entries.map((entry) => [leafNode(entry) ?? 'here', leafName(entry)]));
   const lines = textsByName([...byNode].map(([node, names]) => [names.join(', '), node]));
   return lines.flatMap((line) => wrap(line, columns, '  ', 4));
+}
+
+/** The first and the last of these days: `2027-01-03 to 2027-02-10`, or only one. */
+export function daySpan(moments: readonly number[]): string {
+  const all = [...new Set(moments.map(day))].sort();
+  return all.length > 1 ? `${all[0]} to ${all.at(-1)}` : all.join();
 }
 
 /** `cp1 apiserver`; only the name if it belongs to no node. */

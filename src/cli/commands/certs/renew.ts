@@ -20,7 +20,7 @@ import {
   withRollout,
 } from '../../rollout/rollout-request.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
-import { certificates, chosenLeaves, expiresWithin, leafLines } from './overview.ts';
+import { certificates, chosenLeaves, daySpan, expiresWithin, leafLines } from './overview.ts';
 
 export interface RenewOptions extends RolloutOptions {
   readonly expiresWithin?: string;
@@ -43,7 +43,7 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
   };
   const { dryRun = false } = options;
   const request = { space, loaded, renewal, onKey: keyProgress(io) };
-  const renewing = { inventory, renewal, dryRun };
+  const resultOf = (rendered: RenderedDirectory) => renewalResult(rendered, inventory, renewal, dryRun);
   const report = ({ warnings }: RenderedDirectory) => {
     io.progress('');
     reportFaults([...loaded.warnings, ...warnings], io);
@@ -52,7 +52,8 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
     const work = () => renewCertificates({ ...request, dryRun });
     const renewed = await (dryRun ? work() : withLock(space.dir, 'bootstrap certs renew', io, work));
     report(renewed);
-    io.result(renewedData(renewed, renewing), () => renewedText(renewed, renewing, io));
+    const result = resultOf(renewed);
+    io.result(renewedData(result), () => renewedText(result, io));
     return 0;
   }
   const rollout = {
@@ -61,14 +62,14 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
     ...request,
     showRenewed: (renewed: RenderedDirectory) => {
       report(renewed);
-      io.note(renewedText(renewed, { ...renewing, isApplied: true }, io));
+      io.note(renewedText(resultOf(renewed), io, { isApplied: true }));
     },
   };
   const applied = await withRollout(opened, 'bootstrap apply', false, (run) => renewOnNodes(run, rollout));
   const { pending } = applied;
   const commands = '`bootstrap plan` shows them, `bootstrap apply` applies them';
   if (pending.length) io.note(wrap(`other changes for ${listed(pending, 4)} are pending: ${commands}`, io).join('\n'));
-  const data = { ...renewedData(applied.renewed, renewing), applied: appliedData(applied), pending };
+  const data = { ...renewedData(resultOf(applied.renewed)), applied: appliedData(applied), pending };
   const isCurrent = pending.length > 0 && !applied.revisions.size;
   io.result(data, () =>
     isCurrent ? 'nothing to do: the nodes already have these certificates' : appliedText(applied, opened),
@@ -76,23 +77,39 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
   return exitStatusWithSkipped(io, applied.unreached, 0);
 }
 
-interface Renewing {
-  readonly inventory: Inventory;
+interface RenewalResult {
+  readonly rendered: RenderedDirectory;
   readonly renewal: Renewal;
   readonly dryRun: boolean;
-  /** The files are installed next, so the text does not describe that. */
-  readonly isApplied?: boolean;
+  /** All certificates of the cluster, except for the CAs. */
+  readonly leaves: readonly LeafEntry[];
+  /** The certificates that were renewed because the user selected them. */
+  readonly renewed: readonly { readonly change: PkiChange; readonly entry: LeafEntry }[];
+  /** All other changes in `pki/`. */
+  readonly others: readonly PkiChange[];
 }
 
-type Renewed = ReturnType<typeof renewedIn>[number];
+function renewalResult(
+  rendered: RenderedDirectory,
+  { leaves }: Inventory,
+  renewal: Renewal,
+  dryRun: boolean,
+): RenewalResult {
+  const byPath = new Map(leaves.map((entry) => [`pki/${entry.path}.crt`, entry]));
+  const renewed = rendered.pki.flatMap((change) => {
+    const entry = change.kind === 'renewed' ? byPath.get(change.path) : undefined;
+    return entry ? [{ change, entry }] : [];
+  });
+  const others = rendered.pki.filter((change) => !renewed.some((each) => each.change === change));
+  return { rendered, renewal, dryRun, leaves, renewed, others };
+}
 
-function renewedText(rendered: RenderedDirectory, renewing: Renewing, io: TextOptions): string {
+/** @param isApplied the files are installed next, so the text does not describe that */
+function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false } = {}): string {
   const { columns, quiet, clusterFlags } = io;
-  const { dryRun } = renewing;
-  const renewed = renewedIn(rendered, renewing);
-  const head = headline(rendered, renewed, renewing);
+  const { rendered, renewed, others: pki, dryRun } = result;
+  const head = headline(result);
   if (quiet) return head;
-  const pki = othersIn(rendered, renewed);
   const others = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
   const changes = rendered.nodes.changes.length + rendered.kubeconfigs.length;
   const entries = renewed.map(({ entry }) => entry);
@@ -103,10 +120,10 @@ function renewedText(rendered: RenderedDirectory, renewing: Renewing, io: TextOp
     ...renewed.flatMap(({ change: { path, reasons } }) =>
       reasons.length ? wrap(`${path}: ${reasons.join('; ')}`, columns, '  ', 4) : [],
     ),
-    ...elsewhere(rendered, renewing, io),
+    ...externalLines(result, io),
     ...(pki.length ? others : changes ? others.slice(-1) : []),
   ];
-  if (renewing.isApplied || (!changes && !isServed)) return lines.join('\n');
+  if (isApplied || (!changes && !isServed)) return lines.join('\n');
   const next = [
     '',
     'Next',
@@ -120,57 +137,38 @@ function renewedText(rendered: RenderedDirectory, renewing: Renewing, io: TextOp
   ].join('\n');
 }
 
-function headline(rendered: RenderedDirectory, renewed: readonly Renewed[], { inventory, renewal, dryRun }: Renewing) {
+function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult): string {
   const { within, paths } = renewal;
+  const end = (entry: LeafEntry) => endOf(rendered.identities, entry);
   if (!renewed.length) {
     if (within === undefined || rendered.elsewhere.length) return 'nothing was renewed';
-    const first = Math.min(...ends(rendered.identities, inventory, paths));
+    const first = Math.min(...leaves.filter(({ path }) => paths.has(path)).map(end));
     const are = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
     return `nothing to renew: ${are} within ${days(within)}; the first expiry is on ${day(first)}`;
   }
-  const until = [
-    ...new Set(ends(rendered.identities, inventory, new Set(renewed.map(({ entry }) => entry.path))).map(day)),
-  ].sort();
+  const until = daySpan(renewed.map(({ entry }) => end(entry)));
   const kept = renewed.filter(({ change }) => change.keptKey).length;
   const keys =
     kept === renewed.length ? 'and kept their keys' : kept ? `and kept ${kept} of their keys` : 'with new keys';
-  const span = until.length > 1 ? `${until[0]} to ${until.at(-1)}` : until[0];
-  return `${dryRun ? 'would renew' : 'renewed'} ${certificates(renewed.length)} ${keys}, valid until ${span}`;
+  return `${dryRun ? 'would renew' : 'renewed'} ${certificates(renewed.length)} ${keys}, valid until ${until}`;
 }
 
-function elsewhere({ elsewhere: paths }: RenderedDirectory, { inventory }: Renewing, io: TextOptions) {
+function externalLines({ rendered, leaves }: RenewalResult, io: TextOptions) {
+  const paths = rendered.elsewhere;
   if (!paths.length) return [];
-  const entries = inventory.leaves.filter((entry) => paths.includes(`pki/${entry.path}.crt`));
+  const entries = leaves.filter((entry) => paths.includes(`pki/${entry.path}.crt`));
   const what = `${certificates(paths.length)} not renewed, because the CA is external`;
   return [...wrap(`${what}; \`bootstrap certs csr\` writes signing requests:`, io), ...leafLines(entries, io.columns)];
 }
 
-/** The certificates that were renewed because the user selected them. */
-function renewedIn({ pki }: RenderedDirectory, { inventory }: Renewing) {
-  const byPath = new Map(inventory.leaves.map((entry) => [`pki/${entry.path}.crt`, entry]));
-  return pki.flatMap((change) => {
-    const entry = change.kind === 'renewed' ? byPath.get(change.path) : undefined;
-    return entry ? [{ change, entry }] : [];
-  });
-}
-
-function othersIn({ pki }: RenderedDirectory, renewed: readonly Renewed[]): readonly PkiChange[] {
-  return pki.filter((change) => !renewed.some((each) => each.change === change));
-}
-
-/** When these certificates expire, in milliseconds since 1970. */
-function ends(identities: Pki, { leaves }: Inventory, paths: ReadonlySet<string>): readonly number[] {
-  return leaves.filter(({ path }) => paths.has(path)).map((entry) => endOf(identities, entry));
-}
-
+/** When a certificate expires, in milliseconds since 1970. */
 function endOf({ admin, superAdmin, nodes, serve }: Pki, { use }: LeafEntry): number {
   const ofNode = use.kind === 'node' ? nodes.get(use.node)?.get(use.leaf) : undefined;
   const pair = { admin, 'super-admin': superAdmin, serve: serve?.pair, node: ofNode }[use.kind];
   return pair ? readCertificate(pair.certificate).notAfter : Number.NaN;
 }
 
-function renewedData(rendered: RenderedDirectory, renewing: Renewing): { readonly [key: string]: Data } {
-  const renewed = renewedIn(rendered, renewing);
+function renewedData({ rendered, renewed, others }: RenewalResult): { readonly [key: string]: Data } {
   return {
     renewed: renewed.map(({ change, entry }) => ({
       name: leafName(entry),
@@ -180,7 +178,7 @@ function renewedData(rendered: RenderedDirectory, renewing: Renewing): { readonl
       notAfter: new Date(endOf(rendered.identities, entry)).toISOString(),
       reasons: change.reasons,
     })),
-    alsoIssued: othersIn(rendered, renewed).map(({ kind, path, reasons }) => ({ kind, path, reasons })),
+    alsoIssued: others.map(({ kind, path, reasons }) => ({ kind, path, reasons })),
     elsewhere: rendered.elsewhere,
     files: rendered.nodes.changes.map(({ kind, path }) => ({ kind, path: `nodes/${path}` })),
     kubeconfigs: rendered.kubeconfigs,

@@ -42,9 +42,8 @@ import { workspace } from '../../workspace.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, (cluster, journal) => {
-    const ofCas = journal && kindOf(journal.subjects) === 'cas' ? journal.subjects : undefined;
     if (which !== undefined) return chosenAuthorities(which, cluster.etcd.kind === 'local');
-    if (ofCas) return ofCas;
+    if (journal && kindOf(journal.subjects) === 'cas') return journal.subjects;
     throw new BootstrapError('usage', 'no CA given', {
       hint: 'name one: `bootstrap certs rotate-ca kubernetes`, etcd, front-proxy, or all',
     });
@@ -74,8 +73,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   await unlock(io, space, loaded.cluster);
   const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   if (options.fromNodes) {
-    const command = 'bootstrap certs rotate-ca --from-nodes';
-    const run = { command, locked: space };
+    const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
     return show(await withRun(io, run, (started) => restoreRotation(started, { space, loaded, store })));
   }
 
@@ -104,9 +102,8 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   });
 }
 
-function outcomeText(outcome: Outcome, io: TextOptions): string {
-  const { journal } = outcome;
-  if (outcome.pause !== undefined) return [outcome.pause, '', rotationText(journal, io)].join('\n');
+function outcomeText({ journal, pause }: Outcome, io: TextOptions): string {
+  if (pause !== undefined) return [pause, '', rotationText(journal, io)].join('\n');
   const what = subjectsText(journal.subjects);
   if (journal.encryption) return encryptionText(journal);
   if (isRollback(journal)) return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
@@ -260,7 +257,7 @@ function minuteText(moment: string): string {
   return moment.slice(0, 16).replace('T', ' ');
 }
 
-export function rotationData(journal: Journal | undefined): JsonMap {
+function rotationData(journal: Journal | undefined): JsonMap {
   if (!journal) return { rotation: null };
   const { subjects, direction, records } = journal;
   return {

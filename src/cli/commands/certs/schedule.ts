@@ -24,7 +24,7 @@ export interface CertsScheduleOptions extends CommonOptions {
 }
 
 /** A scheduled command: a service with a timer, or a line of a crontab. */
-export interface Job {
+interface Job {
   /** `renew`, `metrics`: part of the unit names. */
   readonly name: string;
   readonly description: string;
@@ -60,7 +60,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     ...(space.trusted ? ['--trust-cluster-file'] : []),
   ];
   const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
-  const jobs: readonly Job[] = [
+  const jobs: Job[] = [
     {
       name: 'renew',
       description: `Renew certificates of the Kubernetes control plane "${cluster.name}"`,
@@ -68,17 +68,14 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
       often: within > TWO_DAYS ? 'daily' : 'hourly',
       onCalendar,
     },
-    ...(prometheus === undefined
-      ? []
-      : [
-          {
-            name: 'metrics',
-            description: `Write expiry dates of certificates of the Kubernetes control plane "${cluster.name}"`,
-            argv: run('certs', 'list', '--prometheus', resolve(prometheus), ...where),
-            often: 'hourly',
-          } as const,
-        ]),
   ];
+  if (prometheus !== undefined)
+    jobs.push({
+      name: 'metrics',
+      description: `Write expiry dates of certificates of the Kubernetes control plane "${cluster.name}"`,
+      argv: run('certs', 'list', '--prometheus', resolve(prometheus), ...where),
+      often: 'hourly',
+    });
   const user = userInfo().username;
   const note = (text: string) => io.note(wrap(text, io.columns).join('\n'));
   if (cron) {
@@ -168,6 +165,4 @@ WantedBy=timers.target
 `;
 }
 
-function specifiers(text: string): string {
-  return text.replaceAll('%', '%%');
-}
+const specifiers = (text: string): string => text.replaceAll('%', '%%');

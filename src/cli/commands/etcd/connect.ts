@@ -2,8 +2,7 @@ import type { Run } from '../../../operation/run.ts';
 import { type OpenedEtcd, withEtcd } from '../../../workflows/etcd/defragment.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { withRun } from '../../run.ts';
-import type { OpenedCluster } from '../../workspace.ts';
-import { openCluster } from '../../workspace.ts';
+import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
 /** Connects to the etcd of the cluster. @param isChange rejected if the cluster directory is out of date */
 export async function onEtcd<T>(
