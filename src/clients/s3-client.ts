@@ -64,11 +64,8 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     const xml = await text(response);
     const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
     const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
-    throw new BootstrapError(
-      'failed',
-      `${method} ${url.origin}${url.pathname}: ${why}`,
-      status === 403 ? { hint } : {},
-    );
+    const message = `${method} ${url.origin}${url.pathname}: ${why}`;
+    throw new BootstrapError('failed', message, status === 403 ? { hint } : {});
   };
   return logged(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
     signal.throwIfAborted();

@@ -21,6 +21,7 @@ import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { ownEncryption } from '../rollout/changes/etcd.ts';
 import type { ClusterChange } from '../rollout/changes/rejection.ts';
 import { runningWith } from '../rollout/changes/running.ts';
+import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */
@@ -81,9 +82,8 @@ export function stillStored(
     }
   };
   return async (resource, provider) => {
-    const answer = looked.get(resource) ?? look(resource);
-    looked.set(resource, answer);
-    return (await answer)?.some((stored) => isStoredBy(stored, provider)) ?? !retired.has(provider);
+    const providers = await getOrCreate(looked, resource, () => look(resource));
+    return providers?.some((stored) => isStoredBy(stored, provider)) ?? !retired.has(provider);
   };
 }
 

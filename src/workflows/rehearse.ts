@@ -56,9 +56,7 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
 type IsSkipped = (resource: string) => boolean;
 
 /** The copy cannot reach any pod, so its webhooks and aggregated APIs are deleted. @returns `texts`: what cannot be tested therefore */
-async function disconnectPods(
-  api: ApiClient,
-): Promise<{ readonly skipped: IsSkipped; readonly texts: readonly string[] }> {
+async function disconnectPods(api: ApiClient) {
   const find = async (path: string, ...field: readonly string[]) =>
     (await api.list(`/apis/${path}`))
       .filter((each) => below(each, ...field))
@@ -81,7 +79,7 @@ async function disconnectPods(
     'resources with conversion webhooks': converted,
   };
   return {
-    skipped: (resource) => converted.includes(resource) || aggregated.map(groupOf).includes(groupOf(resource)),
+    skipped: (resource: string) => converted.includes(resource) || aggregated.map(groupOf).includes(groupOf(resource)),
     texts: Object.entries(lists).flatMap(([what, names]) => (names.length ? `${what}: ${listed(names, 5)}` : [])),
   };
 }
@@ -100,17 +98,11 @@ async function listAll(
   const results = await mapConcurrent(names, async (name) => {
     const path = after.get(name);
     try {
-      const { length } = await (path ? api : live).list(path ?? before.get(name) ?? '', {
-        metadataOnly: true,
-        seconds: 60,
-        signal,
-      });
-      const isLost = !path && length > 0;
-      return {
-        name,
-        length,
-        problems: isLost ? [`${name}: the new version does not serve ${count(length, 'stored object')}`] : [],
-      };
+      const options = { metadataOnly: true, seconds: 60, signal };
+      if (path) return { name, length: (await api.list(path, options)).length, problems: [] };
+      const { length } = await live.list(before.get(name) ?? '', options);
+      const lost = `${name}: the new version does not serve ${count(length, 'stored object')}`;
+      return { name, length, problems: length ? [lost] : [] };
     } catch (error) {
       signal.throwIfAborted();
       return { name, length: 0, problems: [`${name}: ${errorText(error)}`] };

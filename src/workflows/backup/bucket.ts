@@ -4,8 +4,7 @@ import { type Bucket, deleteS3Object, listObjects, readS3Object } from '../../cl
 import { bucketUrl, type S3Settings, s3Of } from '../../config/cluster.ts';
 import { FORMATS } from '../../config/formats.ts';
 import { readTextFile } from '../../config/read-file.ts';
-import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
-import { renderInMemory } from '../../operation/cluster-directory.ts';
+import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { streamFileAtomic } from '../../util/atomic-file.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -37,7 +36,7 @@ const NAME = /^(snapshots|directories)\/[\w.-]+-([0-9a-f]{8})-[\dT-]{17}Z\.(?:db
 /**
  * Lists the backups below a prefix, newest first.
  * @param url `s3://BUCKET/PREFIX`, or the URL of a snapshot. Default: the place in the cluster file
- * @param own undefined in an empty directory
+ * @param directory undefined in an empty directory
  * @returns `chosen`: the snapshot that the URL names; `backups`: only of its cluster, or else of the own one
  */
 export async function listBackups(run: Run, directory: ClusterDirectory | undefined, url?: string) {
@@ -82,14 +81,8 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
   if (invalid) throw new BootstrapError('usage', `AWS_ENDPOINT_URL ${invalid}`);
   const endpoint = settings?.endpoint ?? given ?? `https://s3.${region}.amazonaws.com`;
   const ca = settings?.ca ?? (caFile && readTextFile(caFile, `AWS_CA_BUNDLE: ${caFile}`));
-  return {
-    url: bucketUrl({ endpoint, bucket: name }),
-    region,
-    ca,
-    login,
-    sessionToken: id && env('SESSION_TOKEN'),
-    signal,
-  };
+  const url = bucketUrl({ endpoint, bucket: name });
+  return { url, region, ca, login, sessionToken: id && env('SESSION_TOKEN'), signal };
 }
 
 /** Downloads a snapshot to the cluster directory, where it stays encrypted. @param url without a file: the newest one. @returns its path */

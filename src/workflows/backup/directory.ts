@@ -42,16 +42,12 @@ export async function downloadDirectory(run: Run, { dir, clusterFile, show }: Wo
     throw new BootstrapError('refused', `${url} has no copy of a cluster directory`, {
       hint: 'check the prefix, or run this command in a copy of the cluster directory',
     });
-  const snapshots = backups.filter(({ kind }) => kind === 'snapshots').toReversed();
-  const byCluster = new Map(snapshots.map((each) => [each.clusterId, each.url]));
-  if (new Set(backups.map(({ clusterId }) => clusterId)).size > 1)
-    throw new BootstrapError(
-      'refused',
-      [`${url} has backups of several clusters. Their newest snapshots:`, ...byCluster.values()].join('\n  '),
-      {
-        hint: 'use one of them with --from',
-      },
-    );
+  if (backups.some(({ clusterId }) => clusterId !== newest.clusterId)) {
+    const snapshots = backups.filter(({ kind }) => kind === 'snapshots').toReversed();
+    const byCluster = new Map(snapshots.map((each) => [each.clusterId, each.url]));
+    const lines = [`${url} has backups of several clusters. Their newest snapshots:`, ...byCluster.values()];
+    throw new BootstrapError('refused', lines.join('\n  '), { hint: 'use one of them with --from' });
+  }
   const [archive, identity] = [join(dir, 'directory.tar.gz.age'), join(dir, 'pki', OWN_IDENTITY)];
   const identityKey = `${prefix}/${identityName(newest.clusterId)}`;
   if (keys.includes(identityKey) && !existsSync(identity)) {

@@ -1,4 +1,5 @@
 import { statSync } from 'node:fs';
+import type { ManagedNode } from '../../health/managed-node.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -30,20 +31,14 @@ export async function listSnapshots(run: Run, own: ClusterDirectory) {
     const time = readNote(file)?.time ?? takenAt(file);
     return { time, bytes: statSync(file).size, place: 'directory', source: space.show(file) };
   });
+  const onNode = async ({ name, agent }: ManagedNode, directory: string): Promise<readonly ListedSnapshot[]> => {
+    const files = await agent.backups(directory).catch(failed);
+    return files.map(({ path, bytes }) => ({ time: takenAt(path), bytes, place: 'node', source: `${name}:${path}` }));
+  };
   const onNodes = (directory: string) =>
     withCluster(run, own, async ({ connections: { controlPlane, unreachable } }) => {
       failures.push(...unreachable.values());
-      const each = controlPlane.map(async ({ name, agent }) =>
-        (await agent.backups(directory).catch(failed)).map(
-          ({ path, bytes }): ListedSnapshot => ({
-            time: takenAt(path),
-            bytes,
-            place: 'node',
-            source: `${name}:${path}`,
-          }),
-        ),
-      );
-      return (await Promise.all(each)).flat();
+      return (await Promise.all(controlPlane.map((node) => onNode(node, directory)))).flat();
     });
   const inBucket = async () =>
     (await listBackups(run, own)).backups.flatMap(({ kind, time, bytes, url }): readonly ListedSnapshot[] =>

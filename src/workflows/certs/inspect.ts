@@ -27,8 +27,10 @@ interface LiveLook extends Pick<CertificateInventory, 'plans' | 'placement'> {
   readonly nodes: readonly string[];
 }
 
+type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests'>;
+
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
-export async function inspectCertificates(run: Run, look: LiveLook): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
+export async function inspectCertificates(run: Run, look: LiveLook): Promise<SeenOnNodes> {
   const { space, cluster, context, identities, nodes: names } = look;
   const { fileSets } = renderCluster(cluster, identities, context);
   const digests = new Map(
@@ -37,8 +39,7 @@ export async function inspectCertificates(run: Run, look: LiveLook): Promise<Pic
       new Map(files.filter(({ path }) => path.endsWith('.conf')).map(({ path, content }) => [path, sha256(content)])),
     ]),
   );
-  const rendered = { fileSets, identities };
-  const input = { space, cluster, rendered, machines: new Set(names) };
+  const input = { space, cluster, rendered: { fileSets, identities }, machines: new Set(names) };
   const nodes = await withConnections(run, input, ({ controlPlane, workers, nodeClients, unreachable }) =>
     readNodes(names, { reached: [...controlPlane, ...workers], unreachable, signal: run.signal }, (node) =>
       readCertificatesOn(node, nodeClients.get(node.name), look),
@@ -48,11 +49,7 @@ export async function inspectCertificates(run: Run, look: LiveLook): Promise<Pic
 }
 
 /** Checks certificates through the API only: those that kube-apiservers serve at the address in a kubeconfig. */
-export function inspectThroughApi(
-  run: Run,
-  input: ReaderInput,
-  names: readonly string[],
-): Promise<Pick<LiveInput, 'nodes' | 'digests'>> {
+export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly string[]): Promise<SeenOnNodes> {
   return withReader(run, input, async ({ place, view, fileSets }) => {
     const controlPlane = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     const shown = await servedThroughApi(place, controlPlane, run.signal);

@@ -1,11 +1,11 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import {
+  type ClusterDirectory,
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
 import { type Connections, withDesiredFiles } from '../../operation/connections.ts';
-import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import { beginChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -24,9 +24,7 @@ import { serverCertificate } from '../apply/published-pods.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
 import type { TaskList } from '../apply/task.ts';
 
-interface RenewalRequest extends Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+interface RenewalRequest extends ClusterDirectory, Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
   readonly renewal: Renewal;
 }
 

@@ -4,8 +4,7 @@ import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { clientOf, refreshAll } from '../../operation/connections.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
+import { type ConnectedCluster, NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -10,8 +10,7 @@ import type { Reach } from '../../machines/transport.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { clientOf, refreshAll } from '../../operation/connections.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { withCluster } from '../../operation/open-cluster.ts';
+import { type ConnectedCluster, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { readableEncryption } from '../../pki/encryption.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -33,6 +32,8 @@ const START_SECONDS = 900;
 /** A kube-apiserver that cannot read some objects serves the others, but never becomes ready. */
 const READY_SECONDS = 30;
 
+/** Flags of kube-apiserver that could give other clients access. */
+const ACCESS_FLAGS = /^(?:authorization-.*|requestheader-.*|token-auth-file)$/;
 export const SNAPSHOT_READER = 'snapshot-reader';
 
 /** A snapshot on this machine, a path on the node, or a new snapshot of the node's etcd member. */
@@ -148,14 +149,8 @@ async function filesFor(
     isReader &&
     !encryptsItself(rendered) &&
     encryptionConfig(await readableEncryption(loaded.cluster.encryption, openPkiStore(space.dir)));
-  const rule = {
-    user: SNAPSHOT_READER,
-    readonly: true,
-    apiGroup: '*',
-    namespace: '*',
-    resource: '*',
-    nonResourcePath: '*',
-  };
+  const everything = { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*' };
+  const rule = { user: SNAPSHOT_READER, readonly: true, ...everything };
   // with RBAC, the tokens of that time would have their rights again
   const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
   const byFlag = Object.entries({
@@ -173,10 +168,7 @@ async function filesFor(
     'watch-cache': 'false',
     ...(isReader && { 'authorization-mode': 'ABAC' }),
   };
-  const replaced = [
-    API_SERVER_REPLACED,
-    ...(isReader ? [/^(?:authorization-.*|requestheader-.*|token-auth-file)$/] : []),
-  ];
+  const replaced = isReader ? [API_SERVER_REPLACED, ACCESS_FLAGS] : [API_SERVER_REPLACED];
   const files = [
     ...byFlag,
     ...startFiles('etcd', etcd, fileSet, { 'data-dir': 'data', 'unsafe-no-fsync': 'true' }, [ETCD_REPLACED]),

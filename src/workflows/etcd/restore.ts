@@ -7,12 +7,11 @@ import type { NodeClient } from '../../health/node-client.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
-import type { RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
+import type { NodeAgent, RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { withChange } from '../../operation/open-cluster.ts';
+import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import { compareGenerations, type Generation, readGenerations } from '../../pki/generation.ts';
@@ -77,14 +76,11 @@ async function replaceData(run: Run, connections: Connections): Promise<Readonly
   const agents = connections.controlPlane.map(({ agent }) => agent);
   await run.step('stopping the control plane', () => stopAll(run, connections.controlPlane));
   const kept = new Map<string, string>();
-  await run.step('installing the restored data', () =>
-    Promise.all(
-      agents.map(async (agent) => {
-        const place = await agent.placeRestored();
-        if (place !== undefined) kept.set(agent.node, place);
-      }),
-    ),
-  );
+  const install = async (agent: NodeAgent) => {
+    const place = await agent.placeRestored();
+    if (place !== undefined) kept.set(agent.node, place);
+  };
+  await run.step('installing the restored data', () => Promise.all(agents.map(install)));
   // the initial members need each other
   await start(run, connections, ['etcd']);
   await start(run, connections, ['kube-apiserver']);
@@ -145,12 +141,9 @@ async function prepare(
   const members = await Promise.all(
     controlPlane.map(async (node) => ({ agent: node.agent, own: await memberOn(node) })),
   );
+  const restored = members.map(({ own }) => own);
   // `recover` has already selected the nodes
-  if (!nodes)
-    rejectOthers(
-      (await observer.cluster()).etcd.members,
-      members.map(({ own }) => own),
-    );
+  if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
   const { sha256, size } = snapshot;
   const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
   const note = noteOf(space.dir, file, sha256);
@@ -178,7 +171,7 @@ async function prepare(
   const now = Date.now();
   const shared = {
     time: timeInName(now),
-    initialCluster: members.flatMap(({ own }) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
+    initialCluster: restored.flatMap((own) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
     clusterToken: `restored-${now}`,
     // watchers request all changes after the last revision they received, so revisions must never repeat (etcd#16028). The clock
     // grows faster than the number of writes, so a second restore of the same file ends at a higher revision than the first
@@ -247,11 +240,8 @@ export function rejectOtherCluster(
   acceptsUnknown: boolean,
 ): void {
   const theirs = generationsIn(identity);
-  const known: readonly Generation[] = theirs.length
-    ? theirs
-    : note?.generation
-      ? [{ id: note.generation, since: note.time, by: '', what: '' }]
-      : [];
+  const noted = note?.generation ? [{ id: note.generation, since: note.time, by: '', what: '' }] : [];
+  const known = theirs.length ? theirs : noted;
   if (!known.length) {
     if (acceptsUnknown) return;
     const message = 'neither the snapshot nor its metadata contains the cluster that it is from';
@@ -288,14 +278,10 @@ async function runningOn({ name, agent }: ManagedNode): Promise<readonly string[
   const { source, pods, problem } = await agent.runtimePods();
   if (source === 'none')
     return [`${name}: its container runtime does not list the pods${problem ? `: ${problem}` : ''}`];
-  return POD_COMPONENTS.filter((component) =>
-    pods.some(
-      (pod) =>
-        pod.namespace === 'kube-system' &&
-        pod.name === nameOnNode(component, name) &&
-        pod.containers.some(({ state }) => state === 'running'),
-    ),
-  ).map((component) => `${name}: ${component} is still running`);
+  const running = pods.filter(({ containers }) => containers.some(({ state }) => state === 'running'));
+  const isRunning = (component: PodComponent) =>
+    running.some((pod) => pod.namespace === 'kube-system' && pod.name === nameOnNode(component, name));
+  return POD_COMPONENTS.filter(isRunning).map((component) => `${name}: ${component} is still running`);
 }
 
 /** Puts the manifests back on all nodes in parallel, and waits until their pods are healthy. */

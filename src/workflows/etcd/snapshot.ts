@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { basename, dirname, join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd-report.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
@@ -138,20 +138,16 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
   const hash = createHash('sha256');
   let bytes = 0;
   const recipients = readRecipients(join(input.space.dir, 'pki'));
-  await streamFileAtomic(file, 0o600, (write) =>
-    encrypting(write, recipients, (take) =>
-      readSnapshot(
-        etcd,
-        async (piece) => {
-          hash.update(piece);
-          bytes += piece.length;
-          run.waiting(`etcd of ${node}: ${bytesInWords(bytes)} of ${bytesInWords(Math.max(status.dbSize, bytes))}`);
-          await take(piece);
-        },
-        { seconds: PIECE_SECONDS, signal },
-      ),
-    ),
-  );
+  const download = (take: (piece: Buffer) => Promise<void>) => {
+    const onPiece = async (piece: Buffer) => {
+      hash.update(piece);
+      bytes += piece.length;
+      run.waiting(`etcd of ${node}: ${bytesInWords(bytes)} of ${bytesInWords(Math.max(status.dbSize, bytes))}`);
+      await take(piece);
+    };
+    return readSnapshot(etcd, onPiece, { seconds: PIECE_SECONDS, signal });
+  };
+  await streamFileAtomic(file, 0o600, (write) => encrypting(write, recipients, download));
   const sha256 = hash.digest('hex');
   const tried = await tryOut(run, connections, node, { read: () => readOpened(file), size: bytes, sha256 });
   const { identities, trust } = rendered;
@@ -247,5 +243,5 @@ export const takenAt = (name: string): string =>
 async function removeOld(folder: string): Promise<void> {
   const all = readdirSync(folder).filter(takenAt);
   const old = all.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT);
-  await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, basename(name)))]));
+  await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));
 }

@@ -10,6 +10,7 @@ import { readyApi, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import { withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { mountsOf } from '../../render/check/mounts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
@@ -19,7 +20,7 @@ import { authorityOf, keyPairOf, personKubeconfig, serverIn } from '../../render
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { below, isMap, type Json, type JsonMap, listAt, mapOf, textAt, withEntries } from '../../util/json.ts';
+import { below, isMap, type Json, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import { deliverObjects, objectsOf } from '../apply/api-objects.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
@@ -118,7 +119,7 @@ export function kubeadmFiles(
     });
     const keys = (['etcd', 'front-proxy'] as const).flatMap((name) => {
       const key = pki.authorities.get(name)?.key;
-      return key ? [secret(`${PKI}/${name === 'etcd' ? 'etcd/ca' : 'front-proxy-ca'}.key`, key.reveal())] : [];
+      return key ? [secret(`${PKI}/${AUTHORITY_PATHS[name]}.key`, key.reveal())] : [];
     });
     const added = [flags, ...kubeconfigs, ...keys];
     const kept = files.filter(({ path }) => !added.some((file) => file.path === path));
@@ -160,7 +161,7 @@ function completeSettings(settings: JsonMap, pod: PlannedPod): JsonMap {
   const [args, volumes] = [names('extraArgs'), names('extraVolumes')];
   const flags = pod.flags
     .filter(({ name }) => KEPT_FLAGS.has(name) && !args.has(name))
-    .map(({ name, value = 'true' }) => mapOf([['name', name] as const, ['value', value] as const]));
+    .map(({ name, value = 'true' }) => ({ name, value }));
   const mounts = mountsOf(pod)
     .filter(({ name, hostPath }) => hostPath !== undefined && !volumes.has(name) && !isMountedByKubeadm(hostPath))
     .map(({ name, hostPath = '', mountPath, readOnly }): Json => ({ hostPath, mountPath, name, readOnly }));

@@ -62,9 +62,7 @@ export function readControlPlane(
           return agent ? [readNode(agent, draft, parseManifest(kubelet), managed !== undefined)] : [];
         }),
       );
-      const found = new Map(
-        cluster.controlPlaneNodes.map(({ name }, i) => [name, nodes[i]?.files ?? new Map()] as const),
-      );
+      const found = new Map([...machines].map((name, i) => [name, nodes[i]?.files ?? new Map()]));
       if (!managed) rejectMixedClusters(found);
       return {
         /** Settings of the nodes that differ from the cluster's configuration. */
@@ -87,7 +85,7 @@ const OWN_FLAGS: ReadonlySet<string> = new Set(
   ),
 );
 
-const AUTHORITY_FILES = Object.values(AUTHORITY_PATHS).flatMap((path) => [`${path}.crt`, `${path}.key`]);
+const pairFiles = (path: string) => [`${path}.crt`, `${path}.key`];
 const LEAF_FILES = [
   'apiserver',
   'apiserver-kubelet-client',
@@ -96,8 +94,8 @@ const LEAF_FILES = [
   'etcd/server',
   'etcd/peer',
   'etcd/healthcheck-client',
-].flatMap((path) => [`${path}.crt`, `${path}.key`]);
-const SHARED_FILES = [...AUTHORITY_FILES, 'sa.key', 'sa.pub'];
+].flatMap(pairFiles);
+const SHARED_FILES = [...Object.values(AUTHORITY_PATHS).flatMap(pairFiles), 'sa.key', 'sa.pub'];
 
 async function readNode(
   agent: NodeAgent,
@@ -118,9 +116,8 @@ async function readNode(
   ]);
   const files = new Map([...contents].map(([path, content]) => [path, content.toString('utf8')]));
   const treeOf = (path: string): Tree | undefined => {
-    const [file, text] = [`${node.name}:${path}`, files.get(path)];
-    if (text === undefined) return undefined;
-    return readKubernetesYaml({ file, text }).documents[0];
+    const text = files.get(path);
+    return text === undefined ? undefined : readKubernetesYaml({ file: `${node.name}:${path}`, text }).documents[0];
   };
   const manifests = pods.flatMap((pod) => {
     const found = treeOf(manifestPath(pod.component));
@@ -152,8 +149,7 @@ function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>)
   const lists = [...readProviders(files.get(ENCRYPTION_PROVIDERS) ?? '')];
   const [kind] = lists.flatMap(([, [first = '']]) => (keyNameOf(first) === undefined ? [] : [first.split(':')[0]]));
   if (kind === undefined) return [];
-  const place = { file: `${name}:${ENCRYPTION_PROVIDERS}`, line: 1, column: 1 };
-  const at: Located = { path: 'providers', origin: { kind: 'file', place } };
+  const at = atLine(`${name}:${ENCRYPTION_PROVIDERS}`, 1, 'providers');
   const resources = lists.flatMap(([resource, [first]]) => (first === IDENTITY ? [] : [resource]));
   return [
     { path: ['encryption', 'provider'], value: kind, at },
@@ -164,14 +160,19 @@ function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>)
 /** Parses `KUBELET_KUBEADM_ARGS="--node-labels=a=b --v=4"` like systemd. */
 function kubeletFlags(text: string, file: string): readonly FoundSetting[] {
   return text.split('\n').flatMap((line, i) => {
-    const value = /^KUBELET_(?:KUBEADM|EXTRA)_ARGS=(["']?)(.*)\1\s*$/.exec(line)?.[2] ?? '';
-    const at: Located = { path: '', origin: { kind: 'file', place: { file, line: i + 1, column: 1 } } };
-    return flagsIn(value.split(/\s+/)).flatMap((flag) =>
-      OWN_FLAGS.has(flag.name)
-        ? []
-        : [{ path: ['kubelet', 'extraArgs', flag.name], value: flag.value ?? 'true', at: { ...at, path: flag.name } }],
-    );
+    const args = /^KUBELET_(?:KUBEADM|EXTRA)_ARGS=(["']?)(.*)\1\s*$/.exec(line)?.[2] ?? '';
+    return flagsIn(args.split(/\s+/))
+      .filter(({ name }) => !OWN_FLAGS.has(name))
+      .map(({ name, value = 'true' }) => ({
+        path: ['kubelet', 'extraArgs', name],
+        value,
+        at: atLine(file, i + 1, name),
+      }));
   });
+}
+
+function atLine(file: string, line: number, path: string): Located {
+  return { path, origin: { kind: 'file', place: { file, line, column: 1 } } };
 }
 
 function hostnameOf(node: ClusterNode, hostname: string): readonly FoundSetting[] {
@@ -271,18 +272,11 @@ export function manifestDifferences(
   if (!isMap(pod)) return { settings: [], left: [{ at: found, why: 'is not a Pod' }] };
   const container = containerOf(pod, component);
   const index = listAt(pod, 'spec', 'containers').indexOf(container ?? null);
-  const here = (...rest: readonly Segment[]): Located => {
-    const { path, origin } = locate(found, ['spec', 'containers', index, ...rest]);
-    return { path, origin };
-  };
+  const here = (...rest: readonly Segment[]) => locate(found, ['spec', 'containers', index, ...rest]);
   const wanted = containerOf(data, component);
   // in the spec and in a node's entry
   const block = component === 'etcd' ? ['etcd', 'local'] : [BLOCK_OF[component]];
-  const setting = (path: readonly string[], value: Json, at: Located): FoundSetting => ({
-    path: [...block, ...path],
-    value,
-    at,
-  });
+  const setting = (path: readonly string[], value: Json, at: Located) => ({ path: [...block, ...path], value, at });
   const { resources } = container ?? {};
   const others = [
     ...differingKeys(container, wanted, COMPARED).map((key) => here(key)),
@@ -308,10 +302,7 @@ export function manifestDifferences(
         : [setting(['resources'], resources, here('resources'))]),
       ...(component === 'etcd' ? etcdImage(container, wanted, here('image')) : []),
     ],
-    left: others.map(({ path, origin }) => ({
-      at: { path, origin },
-      why: 'was set by hand; to keep it, add it to spec.patches',
-    })),
+    left: others.map((at) => ({ at, why: 'was set by hand; to keep it, add it to spec.patches' })),
   };
 }
 
@@ -408,8 +399,7 @@ export function kubeletConfigDifferences(own: Tree, cluster: Json): readonly Fou
       return [...new Set([...Object.keys(is), ...Object.keys(was ?? {})])].flatMap((key) =>
         visit([...path, key], below(is, key), below(was, key)),
       );
-    const { path: shown, origin } = locate(own, path);
-    return [{ path: ['kubelet', 'config', ...path], value: is ?? null, at: { path: shown, origin } }];
+    return [{ path: ['kubelet', 'config', ...path], value: is ?? null, at: locate(own, path) }];
   };
   return visit([], toJson(own), cluster).filter(({ path: [, , field = ''] }) => !SET_ON_NODE.has(field));
 }
@@ -428,10 +418,10 @@ export function placeSettings(nodes: readonly (readonly FoundSetting[])[]): read
       others.every((other) => other.some((each) => key(each) === key(setting) && sameJson(each.value, setting.value))),
   );
   const isShared = new Set(shared.map(key));
-  const placed = (prefix: string, { path, value, at }: FoundSetting): PlacedValue => {
-    const full = path.reduce<string>(childPath, prefix);
-    return { path: full, tree: fromJson(value, at.path, at.origin) };
-  };
+  const placed = (prefix: string, { path, value, at }: FoundSetting): PlacedValue => ({
+    path: path.reduce<string>(childPath, prefix),
+    tree: fromJson(value, at.path, at.origin),
+  });
   return [
     ...shared.map((setting) => placed('spec', setting)),
     ...nodes.flatMap((settings, i) =>

@@ -11,14 +11,13 @@ import {
 } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
-import type { Cluster } from '../../config/cluster.ts';
-import { s3Of } from '../../config/cluster.ts';
+import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { allAddons } from '../../operation/load-addons.ts';
-import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { usedImages } from '../../render/images.ts';
@@ -29,9 +28,7 @@ import { sha256 } from '../../util/sha256.ts';
 import { listed } from '../../util/text.ts';
 import { skipIfGuessed, skopeoCopy } from './mirror-images.ts';
 
-export interface BundleRequest {
-  readonly space: Workspace;
-  readonly loaded: CheckedCluster;
+export interface BundleRequest extends ClusterDirectory {
   readonly out: string;
   /** Of images and packages: `amd64`. */
   readonly architectures: readonly string[];
@@ -64,18 +61,15 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   );
   const roots = found.flat();
   const images = roots.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
-  for (const addon of addons)
-    for (const image of new Set(
-      addon.objects.flatMap(({ data }) =>
-        containersIn(data)
-          .filter(isAlwaysPulled)
-          .map((each) => textAt(each, 'image')),
-      ),
-    ))
+  for (const addon of addons) {
+    const name = 'release' in addon ? releaseName(addon) : `addons/${addon.name}`;
+    const pulling = addon.objects.flatMap(({ data }) => containersIn(data)).filter(isAlwaysPulled);
+    for (const image of new Set(pulling.map((each) => textAt(each, 'image'))))
       run.warn(
-        `${'release' in addon ? releaseName(addon) : `addons/${addon.name}`}: ${image} is pulled at each start, so it needs a registry`,
+        `${name}: ${image} is pulled at each start, so it needs a registry`,
         'set imagePullPolicy: IfNotPresent',
       );
+  }
   writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
   writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
@@ -155,11 +149,9 @@ async function addPackages(
     });
   if (status === 0) await tar(run, ['-xf', file, '-C', dir]);
   rmSync(file, { force: true });
+  const why = stderr.toString().trim();
   if (status !== 0)
-    throw new BootstrapError(
-      'failed',
-      `${from.distribution}: the packages cannot be downloaded: ${stderr.toString().trim()}`,
-    );
+    throw new BootstrapError('failed', `${from.distribution}: the packages cannot be downloaded: ${why}`);
 }
 
 const UPSTREAM = { url: 'https://pkgs.k8s.io/core:/stable:', key: '' };
@@ -168,13 +160,9 @@ const UPSTREAM = { url: 'https://pkgs.k8s.io/core:/stable:', key: '' };
 async function pack(run: Run, dir: string, out: string, packageDir: string, blobs: readonly string[]): Promise<void> {
   const program = join(dir, PROGRAM);
   rmSync(program, { recursive: true, force: true });
+  const filter = (path: string) => !path.endsWith('.cache');
   if (isSea()) copyFileSync(process.execPath, program);
-  else
-    for (const name of PACKAGE)
-      cpSync(join(packageDir, name), join(program, name), {
-        recursive: true,
-        filter: (path) => !path.endsWith('.cache'),
-      });
+  else for (const name of PACKAGE) cpSync(join(packageDir, name), join(program, name), { recursive: true, filter });
   const others = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter(
     (path) => !/^(?:images|blobs|SHA256SUMS|files$|new$)/.test(path) && statSync(join(dir, path)).isFile(),
   );

@@ -1,6 +1,13 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import type { ConnectedCluster, OpenRequest } from '../../operation/open-cluster.ts';
-import { beginChange, NO_LOCKS, readGenerations, withChange } from '../../operation/open-cluster.ts';
+import type { Connections } from '../../operation/connections.ts';
+import {
+  beginChange,
+  type ConnectedCluster,
+  NO_LOCKS,
+  type OpenRequest,
+  readGenerations,
+  withChange,
+} from '../../operation/open-cluster.ts';
 import { allPlans, nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { trustObjects } from '../apply/api-objects.ts';
@@ -17,13 +24,12 @@ import { uploadedDirectory } from '../backup/tasks.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 
+type Opening = Pick<OpenRequest, 'rendering' | 'onRendered'> & { readonly workers?: readonly string[] };
+
 /** Opens the cluster for a rotation. All control-plane nodes must be reachable; workers need not be. */
 export function withControlPlane<T>(
   run: RotationRun,
-  {
-    workers: others = [],
-    ...rendering
-  }: Pick<OpenRequest, 'rendering' | 'onRendered'> & { readonly workers?: readonly string[] },
+  { workers: others = [], ...rendering }: Opening,
   work: (opened: ConnectedCluster) => Promise<T>,
 ): Promise<T> {
   const { space, loaded } = run;
@@ -62,9 +68,10 @@ const PHASE: TaskList = [
  * @returns nodes that became unreachable, with the reason
  */
 export async function applyPhase(
-  { run, rendered, connections }: RotationContext,
+  context: RotationContext,
   nodes: readonly Pick<ClusterNode, 'name'>[],
 ): Promise<ReadonlyMap<string, BootstrapError>> {
+  const { run, rendered, connections } = context;
   const chosen = new Set(nodes.map(({ name }) => name));
   const { space, loaded, settings, show } = run;
   // the user has confirmed all phases at the beginning
@@ -73,26 +80,21 @@ export async function applyPhase(
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
   const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
     const phase = await withPhaseFiles(connections, chosen, settings.subjects);
-    const desired = await withoutEarlyChecks(
-      loaded,
-      { rendered, connections: phase, endpoints: undefined },
-      run.signal,
-    );
-    return runTasks(run, request, change, desired, PHASE);
+    return runTasks(run, request, change, await desiredState(context, phase), PHASE);
   });
   return unreached;
 }
 
+const desiredState = ({ run, rendered }: RotationContext, connections: Connections) =>
+  withoutEarlyChecks(run.loaded, { rendered, connections, endpoints: undefined }, run.signal);
+
 /** What `apply` would change on these nodes with the files of the current phase. @param onlyFiles what a phase would change instead */
-async function planPhase(
-  { run, rendered, connections: all, journal }: RotationContext,
-  nodes: readonly ClusterNode[],
-  onlyFiles = false,
-) {
-  const { space, loaded, signal } = run;
+async function planPhase(context: RotationContext, nodes: readonly ClusterNode[], onlyFiles = false) {
+  const { run, rendered, connections: all, journal } = context;
+  const { space, loaded } = run;
   const chosen = new Set(nodes.map(({ name }) => name));
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
-  const desired = await withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal);
+  const desired = await desiredState(context, connections);
   const generations = await readGenerations(connections.controlPlane, rendered);
   const tasks = [onlyFiles ? controlPlaneFiles : controlPlaneNodes, workers];
   return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);

@@ -129,11 +129,8 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
     if (own.has(node)) return [];
     const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
     const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';
-    return kubeletFinding(
-      node,
-      message,
-      `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`,
-    );
+    const hint = `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`;
+    return kubeletFinding(node, message, hint);
   });
 }
 
@@ -142,8 +139,7 @@ const YEAR_MS = 8760 * 3_600_000;
 
 function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
   const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
-  const durations = given.map((text) => parseDuration(text ?? '') ?? YEAR_MS);
-  return Math.min(...durations);
+  return Math.min(...given.map((text) => parseDuration(text ?? '') ?? YEAR_MS));
 }
 
 /** Since when every namespace has both CAs, in milliseconds since 1970. */

@@ -11,6 +11,7 @@ import { currentRecord } from '../../pki/rotation/journal.ts';
 import { sidesOf } from '../../pki/rotation/overlay.ts';
 import { CAS } from '../../pki/rotation/phases.ts';
 import { issueClient } from '../../pki/x509.ts';
+import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { errorText } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
@@ -91,10 +92,7 @@ interface ConnectivityCheck {
 }
 
 /** Why a connection failed, without the name of the server. */
-function problemIn(error: unknown): string {
-  if (error instanceof ProbeError) return error.seen;
-  return errorText(error);
-}
+const problemIn = (error: unknown): string => (error instanceof ProbeError ? error.seen : errorText(error));
 
 /** Checks every kube-apiserver as a client of etcd and of the kubelet on its node. */
 function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly ConnectivityCheck[] {
@@ -138,12 +136,10 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
       const found = await firstAnswer(apiServers, (api) => api.get(path, { seconds: ANSWER_SECONDS, signal }));
       const renewed = found?.spec?.renewTime;
       if (!renewed) throw new ConnectivityError('has no Lease there');
-      const first = seen.get(path);
-      if (first === undefined) seen.set(path, renewed);
+      const first = getOrCreate(seen, path, () => renewed);
       const moment = Date.parse(renewed);
       const isRecent = moment >= since && Math.abs(Date.now() - moment) <= fresh;
-      if ((first === undefined || first === renewed) && !isRecent)
-        throw new ConnectivityError(`has not renewed its Lease since ${renewed}`);
+      if (first === renewed && !isRecent) throw new ConnectivityError(`has not renewed its Lease since ${renewed}`);
     },
   });
   const component = (field: 'controllerManager' | 'scheduler', name: 'controller-manager' | 'scheduler') => {

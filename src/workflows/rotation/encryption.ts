@@ -26,6 +26,7 @@ import { beginJournal, enterPhase, type Journal, lastDeployed } from '../../pki/
 import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';
+import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
@@ -264,8 +265,7 @@ export function trackKmsQueries(plugin: string): Missing {
   const keys = new Map<string, string | undefined>();
   return (node, metrics) => {
     const last = latestSample(metrics, KMS_QUERY_TIMES, `provider_name="${plugin}"`);
-    const since = first.get(node) ?? last?.time ?? 0;
-    first.set(node, since);
+    const since = getOrCreate(first, node, () => last?.time ?? 0);
     if (!last || last.time === since)
       return `its API server queries the key of the KMS plugin ${plugin} once a minute, and has not done so yet`;
     const own = /key_id_hash="([^"]*)"/.exec(last.labels)?.[1];

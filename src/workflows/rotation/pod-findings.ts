@@ -1,6 +1,7 @@
 import type { Workload } from '../../health/workload-rollout.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/objects.ts';
+import { getOrCreate } from '../../util/cache.ts';
 import { count, listed } from '../../util/text.ts';
 import { type ApiReader, list, type RotationFinding } from './findings.ts';
 import { workloadLabel } from './restart-workloads.ts';
@@ -56,9 +57,7 @@ export function byOwner(
   const groups = new Map<string, { readonly owner: Owner; readonly pods: Pod[] }>();
   for (const pod of pods) {
     const owner = ownerOf(pod, replicaSets);
-    const group = groups.get(workloadLabel(owner)) ?? { owner, pods: [] };
-    groups.set(workloadLabel(owner), group);
-    group.pods.push(pod);
+    getOrCreate(groups, workloadLabel(owner), () => ({ owner, pods: [] })).pods.push(pod);
   }
   return [...groups].map(([object, { owner, pods: own }]) => {
     const workload = workloadOf(owner);

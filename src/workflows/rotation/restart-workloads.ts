@@ -45,18 +45,16 @@ async function restart(api: ObjectApi, workload: Workload, since: number, retry:
 async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], options: WaitOptions) {
   const waiting = new Set(workloads);
   const stuck: string[] = [];
-  const look = async () => {
-    const pending = await mapConcurrent([...waiting], async (workload) => {
-      const name = workloadLabel(workload);
-      const found = await readObject(api, pathOf(workload), name, retryFor(30, options.signal));
-      const state = rolloutOf(workload.kind, found);
-      if (state.kind === 'pending') return [`${name} ${state.pending.join('; ')}`];
-      waiting.delete(workload);
-      if (state.kind === 'failed') stuck.push(`${name} ${state.pending.join('; ')}`);
-      return [];
-    });
-    return checkResult(pending.flat());
+  const pendingOf = async (workload: Workload) => {
+    const name = workloadLabel(workload);
+    const found = await readObject(api, pathOf(workload), name, retryFor(30, options.signal));
+    const state = rolloutOf(workload.kind, found);
+    if (state.kind === 'pending') return [`${name} ${state.pending.join('; ')}`];
+    waiting.delete(workload);
+    if (state.kind === 'failed') stuck.push(`${name} ${state.pending.join('; ')}`);
+    return [];
   };
+  const look = async () => checkResult((await mapConcurrent([...waiting], pendingOf)).flat());
   const pending = await waitFor(look, { watch: watchObjects(api, workloads.map(pathOf)), ...options });
   return [...stuck, ...pending];
 }

@@ -1,5 +1,4 @@
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { renderIfPossible } from '../../operation/cluster-directory.ts';
+import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { rollBackEncryption, takeUp } from '../../pki/encryption.ts';
 import {
@@ -50,16 +49,13 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
     // check all machines before the first one is changed
     const workers = (isNotDeployed(journal) ? workersOf : workersBehind)(loaded.cluster, journal);
     // rendering uses the phase in the journal on disk
-    const outcome = await withControlPlane(
-      run,
-      { workers, rendering: {}, onRendered },
-      async ({ rendered, connections }) => {
-        const context = { run, journal, rendered, connections };
-        await checkCluster(context);
-        if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
-        return enterNextPhase({ ...context, journal: await completePhase(context) });
-      },
-    );
+    const opening = { workers, rendering: {}, onRendered };
+    const outcome = await withControlPlane(run, opening, async ({ rendered, connections }) => {
+      const context = { run, journal, rendered, connections };
+      await checkCluster(context);
+      if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
+      return enterNextPhase({ ...context, journal: await completePhase(context) });
+    });
     if (outcome.pause !== undefined) return outcome;
     journal = outcome.journal;
   }

@@ -24,13 +24,15 @@ export const ANSWER_SECONDS = 10;
 /** A check that failed for a reason other than the connection. */
 export class ConnectivityError extends Error {}
 
+/** A client that a server must accept, and the user it must be authenticated as. */
+type Client = { readonly name: string; readonly pair: KeyPair; readonly user: string };
+
 /** A port of the control plane that authenticates clients by their certificates. */
 interface Server {
   readonly name: string;
   /** The CA that it trusts for this. */
   readonly authority: AuthorityName;
-  /** A client that the server must accept, and the user it must be authenticated as. */
-  readonly client: { readonly name: string; readonly pair: KeyPair; readonly user: string };
+  readonly client: Client;
   /**
    * Opens a new connection with a client certificate; also verifies the certificate of the server.
    * @returns the authenticated user; '' for status 401
@@ -46,12 +48,8 @@ export const TEST_USER = 'bootstrap:probe';
 export function serversOf({ nodeClients, pki, signal }: ConnectivityInput): readonly Server[] {
   const members = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().etcd?.scheme === 'https');
   const servers: Server[] = [];
-  const add = (
-    name: string,
-    authority: AuthorityName,
-    client: Server['client'] | undefined,
-    connect: Server['connect'],
-  ) => client && servers.push({ name, authority, client, connect });
+  const add = (name: string, authority: AuthorityName, client: Client | undefined, connect: Server['connect']) =>
+    client && servers.push({ name, authority, client, connect });
   const clientOn = ({ node }: ControlPlaneNodeClient, leaf: NodeLeaf, name: string) => {
     const pair = pki.nodes.get(node)?.get(leaf);
     return pair && { name: `${name} of ${node}`, pair, user: TEST_USER };

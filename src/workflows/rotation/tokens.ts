@@ -119,10 +119,8 @@ export async function mintToken(api: ObjectApi, options: CallOptions = {}): Prom
   const answer = await api.request('POST', path, { ...options, body, fresh: true });
   const token = bodyOf<TokenRequest>(answer)?.status?.token;
   if (isSuccess(answer) && token) return new SecretToken(token);
-  throw new BootstrapError(
-    'failed',
-    `${api.what} does not issue a token for kube-system/default (${reasonOf(answer)})`,
-  );
+  const message = `${api.what} does not issue a token for kube-system/default (${reasonOf(answer)})`;
+  throw new BootstrapError('failed', message);
 }
 
 /**
