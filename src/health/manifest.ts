@@ -14,6 +14,12 @@ export function nameOnNode(pod: string, node: string): string {
   return `${pod}-${node.toLowerCase()}`;
 }
 
+/** The reverse of `nameOnNode`; undefined if the name does not end with that of the node. */
+export function withoutNodeSuffix(name: string, node: string): string | undefined {
+  const suffix = nameOnNode('', node);
+  return name.endsWith(suffix) ? name.slice(0, -suffix.length) : undefined;
+}
+
 export interface ManifestPod {
   /** Its name, such as `etcd` or `default/static-web`; undefined if the manifest declares no pod. */
   readonly pod: string | undefined;

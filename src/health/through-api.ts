@@ -13,7 +13,7 @@ import { INPUTS_DIGEST } from '../render/stamp.ts';
 import { isList, isMap, type Json, type JsonMap, mapOf, sameJson, textAt, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Health, notOk } from './component-health.ts';
-import { nameOnNode, podNameIn } from './manifest.ts';
+import { nameOnNode, podNameIn, withoutNodeSuffix } from './manifest.ts';
 import { withoutPodNetwork } from './network/probe.ts';
 import { NOTHING_SEEN, type NodeState } from './node-state.ts';
 import { mirrorPodOf } from './pods/mirror-pod.ts';
@@ -115,9 +115,7 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
 /** Converts a mirror pod back to the form of its manifest. */
 function toManifest(pod: Pod): JsonMap {
   const { metadata, spec = null } = pod;
-  const suffix = `-${nodeNameOf(pod)}`;
-  const name = nameOf(pod);
-  const own = name.endsWith(suffix) ? name.slice(0, -suffix.length) : name;
+  const own = withoutNodeSuffix(nameOf(pod), nodeNameOf(pod)) ?? nameOf(pod);
   const kept = metadata ? withEntries(metadata, { name: own, managedFields: undefined }) : {};
   return { apiVersion: 'v1', kind: 'Pod', metadata: kept, spec };
 }

@@ -166,12 +166,9 @@ async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPod
   if (runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod)))
     return new Map<string, string>();
   const ended = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
-  return Promise.all([
-    agent.logs('kubelet', KUBELET_LINES).then((text) => ['kubelet', text] as const),
-    ...ended.map(async (pod) => [pod, await agent.logs(pod, POD_LINES)] as const),
-  ])
-    .then((logs) => new Map(logs))
-    .catch(() => new Map<string, string>());
+  const read = async (name: string, lines: number) => [name, await agent.logs(name, lines)] as const;
+  const logs = Promise.all([read('kubelet', KUBELET_LINES), ...ended.map((pod) => read(pod, POD_LINES))]);
+  return new Map(await logs.catch(() => []));
 }
 
 /** The state of a pod in the container runtime. @param wanted its desired digest and containers, if known */
@@ -181,8 +178,6 @@ export function runOf(
   wanted: Omit<ManifestPod, 'pod'> = { digest: undefined, containers: [] },
   via?: DeclaredPod['via'],
 ): PodVerdict {
-  return judgePod(
-    { ...wanted, name: nameOnNode(podName, node) },
-    { runtime, via, ...(contact.kind === 'reached' && { now: contact.facts.clock }) },
-  );
+  const clock = contact.kind === 'reached' && { now: contact.facts.clock };
+  return judgePod({ ...wanted, name: nameOnNode(podName, node) }, { runtime, via, ...clock });
 }

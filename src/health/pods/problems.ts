@@ -33,12 +33,9 @@ export async function podStartErrors(
     lacking.flatMap(({ name, verdict, digest }) => {
       const current = verdict.isOld ? undefined : verdict.pod?.uid;
       const others = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
-      const isMeant = (line: string) => {
-        const uid = / podUID="([^"]*)"/.exec(line)?.[1];
-        return (
-          isOfStart(line) && (current === undefined ? !others.some((other) => other.uid === uid) : uid === current)
-        );
-      };
+      const isOwn = (uid: string | undefined) =>
+        current === undefined ? !others.some((other) => other.uid === uid) : uid === current;
+      const isMeant = (line: string) => isOfStart(line) && isOwn(/ podUID="([^"]*)"/.exec(line)?.[1]);
       const end = ends.find(({ uid }) => uid === current);
       const said =
         (end && terminationText(end)) ||
@@ -80,11 +77,7 @@ export function isOfStart(line: string): boolean {
  * @param podName including the node name: `etcd-cp1`
  * @param isMeant selects the relevant lines
  */
-export function lastKubeletError(
-  log: string,
-  podName: string,
-  isMeant: (line: string) => boolean = () => true,
-): string {
+export function lastKubeletError(log: string, podName: string, isMeant = (_line: string) => true): string {
   const { namespace, name } = parsePodName(podName);
   const mark = ` pod="${namespace}/${name}"`;
   const lines = log.split('\n');
@@ -160,10 +153,8 @@ const unquote = (text: string): string => String(parseJson(text) ?? text);
 /** etcd writes one JSON object per line. */
 function etcdEntry(line: string): Line | undefined {
   const entry = line.startsWith('{') ? parseJson(line) : undefined;
-  const [message, error, level] = ['msg', 'error', 'level'].map((key) => textAt(entry, key));
+  const [message, error] = [textAt(entry, 'msg'), textAt(entry, 'error')];
   if (!message) return undefined;
-  return {
-    text: [message, error].filter(Boolean).join(': '),
-    bad: ['error', 'fatal', 'panic', 'dpanic'].includes(level ?? ''),
-  };
+  const bad = ['error', 'fatal', 'panic', 'dpanic'].includes(textAt(entry, 'level'));
+  return { text: error ? `${message}: ${error}` : message, bad };
 }

@@ -2,7 +2,7 @@ import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
 import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
 import { count, grouped, listed, oneLine } from '../../util/text.ts';
-import { digestIn, manifestPod, nameOnNode } from '../manifest.ts';
+import { digestIn, manifestPod, nameOnNode, withoutNodeSuffix } from '../manifest.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import type { ClusterProblem } from '../problem.ts';
 import type { MirrorPod } from './mirror-pod.ts';
@@ -24,11 +24,8 @@ export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodCompari
   const found = seen.nodes.flatMap((state) => {
     const declared = wanted.declared.filter(({ node }) => node === state.node);
     const pods = isReached(state)
-      ? [
-          ...declared.map((pod) => compareDeclaredPod(pod, state, seen)),
-          ...compareOtherPods(declared, wanted.manifests.get(state.node) ?? new Map(), state, seen),
-        ]
-      : compareUnreachable(declared, state, seen);
+      ? compareReached(declared, wanted.manifests.get(state.node) ?? new Map(), { ...seen, ...state })
+      : compareUnreachable(declared, state, seen.mirrors);
     return pods.map((pod) => ({ ...pod, node: state.node }));
   });
   const rows = found.flatMap(({ row }) => row ?? []);
@@ -51,6 +48,9 @@ interface Compared {
   readonly problems: readonly Problem[];
 }
 
+/** Everything that was observed about the pods of one node. */
+type PodsOnNode = ReachedNode & Omit<ObservedPods, 'nodes'>;
+
 type Problem = Omit<PodProblem, 'node' | 'pod'>;
 
 const problem = (code: PodProblemCode, what: string, hint: string): Problem => ({ code, what, hint });
@@ -68,24 +68,20 @@ function notesOnUnknown({ nodes, mirrors }: ObservedPods): readonly string[] {
   ];
 }
 
-function compareUnreachable(declared: readonly DeclaredPod[], seen: NodeState, all: ObservedPods): readonly Compared[] {
+function compareUnreachable(
+  declared: readonly DeclaredPod[],
+  seen: NodeState,
+  mirrors: MirrorsSeen,
+): readonly Compared[] {
   const { node, contact } = seen;
   const { why, hint = 'its pods continue to run; try again later' } =
     contact.kind === 'unreachable' ? contact : { why: 'only the API was queried', hint: undefined };
   const failure = problem('unreachable', `cannot connect: ${oneLine(why)}`, hint);
-  const pods = declared.map((pod): Compared => {
-    const run = runOf(pod.podName, seen);
-    const mirror = mirrorOf(pod.podName, run, node, all.mirrors);
-    const row = {
-      node,
-      pod: pod.podName,
-      declared: pod,
-      source: 'unknown',
-      path: pod.file?.path,
-      run,
-      mirror,
-    } as const;
-    return { row, pod: pod.podName, problems: [] };
+  const pods = declared.map((each): Compared => {
+    const { podName: pod, file } = each;
+    const run = runOf(pod, seen);
+    const mirror = mirrorOf(pod, run, node, mirrors);
+    return { row: { node, pod, declared: each, source: 'unknown', path: file?.path, run, mirror }, pod, problems: [] };
   });
   return [{ pod: undefined, problems: [failure] }, ...pods];
 }
@@ -102,9 +98,9 @@ interface Source {
   readonly digest?: string | undefined;
 }
 
-function compareDeclaredPod(declared: DeclaredPod, seen: ReachedNode, all: ObservedPods): Compared {
+function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const { podName, via } = declared;
-  const source = via === 'http' ? sourceByUrl(declared, seen, all.published) : sourceByFile(declared, seen);
+  const source = via === 'http' ? sourceByUrl(declared, seen) : sourceByFile(declared, seen);
   const instances = instancesOf(seen.runtime, nameOnNode(podName, seen.node));
   const isOwn = instances.some(({ configSource }) => configSource === undefined || configSource === via);
   const files = seen.manifests.filter(({ pod }) => pod === podName);
@@ -122,7 +118,7 @@ function compareDeclaredPod(declared: DeclaredPod, seen: ReachedNode, all: Obser
       : [];
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
   const problems = [...sourceProblem(declared, source, seen.node), ...twice];
-  return comparePod({ pod: podName, declared, source, path, run, problems }, seen, all);
+  return comparePod({ pod: podName, declared, source, path, run, problems }, seen);
 }
 
 function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
@@ -141,8 +137,8 @@ function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
   return { state: there === applied ? 'older' : 'edited', ...given };
 }
 
-function sourceByUrl(pod: DeclaredPod, seen: ReachedNode, published: ObservedPods['published']): Source {
-  const digest = published?.get(seen.node)?.get(pod.podName);
+function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
+  const digest = seen.published?.get(seen.node)?.get(pod.podName);
   const isServed = digest !== undefined && polls(seen);
   if (pod.isStopped) return isServed ? { state: 'left', isGiven: true, digest } : { state: 'stopped', isGiven: false };
   const file = manifestFile(pod);
@@ -172,12 +168,11 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
 const otherFile = (path: string, node: string): Problem =>
   problem('two-sources', `another file declares it too: ${path}`, `remove it on ${node}`);
 
-/** Pods and manifests on a node that the cluster file does not declare. */
-function compareOtherPods(
+/** The declared pods of a node, followed by pods and manifests there that the cluster file does not declare. */
+function compareReached(
   declared: readonly DeclaredPod[],
   wanted: ReadonlyMap<string, string>,
-  seen: ReachedNode,
-  all: ObservedPods,
+  seen: PodsOnNode,
 ): readonly Compared[] {
   const { node } = seen;
   const own = new Set(declared.map(({ podName }) => podName));
@@ -199,7 +194,7 @@ function compareOtherPods(
     const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
     const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
     const problems = [isOurs ? removed : problem('undeclared', what, hint)];
-    return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen, all);
+    return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
   });
   for (const { pod } of files) if (pod !== undefined) taken.add(pod);
   const isNew = (pod: string) => !taken.has(pod) && taken.add(pod);
@@ -209,26 +204,25 @@ function compareOtherPods(
     .map((path) => {
       const pod = podOfFile(path);
       const source: Source = { state: 'left', isGiven: false };
-      return comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen, all);
+      return comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen);
     });
-  const suffix = nameOnNode('', node);
   const withoutFile = (seen.runtime?.pods ?? [])
-    .filter((pod) => isStatic(pod) && pod.ready && pod.name.endsWith(suffix))
-    .map((pod) => ({ ...pod, podName: podNameOf(pod.namespace, pod.name.slice(0, -suffix.length)) }))
-    .filter(({ podName }) => isNew(podName))
-    .map(({ podName: pod, configSource, annotations }) => {
+    .filter((pod) => isStatic(pod) && pod.ready)
+    .flatMap(({ namespace, name, configSource, annotations }) => {
+      const pod = withoutNodeSuffix(podNameOf(namespace, name), node);
+      if (pod === undefined || !isNew(pod)) return [];
       const digest = digestIn(annotations);
       const run = runOf(pod, seen, { digest, containers: [] });
       if (configSource !== 'http')
-        return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen, all);
-      const isServed = all.published?.get(node)?.has(pod) === true && polls(seen);
+        return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen);
+      const isServed = seen.published?.get(node)?.has(pod) === true && polls(seen);
       const what = 'runs from a URL, but is not in the cluster file';
       const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
       const problems = [isServed ? removed : problem('undeclared', what, hint)];
       const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
-      return comparePod({ pod, source, run, problems }, seen, all);
+      return comparePod({ pod, source, run, problems }, seen);
     });
-  return [...strays, ...stopped, ...withoutFile];
+  return [...declared.map((pod) => compareDeclaredPod(pod, seen)), ...strays, ...stopped, ...withoutFile];
 }
 
 /** The UID of a static pod is a hash of its manifest; UIDs of the API contain dashes. */
@@ -236,14 +230,11 @@ function isStatic({ configSource, uid }: RuntimePod): boolean {
   return configSource === undefined ? /^[0-9a-f]{32}$/.test(uid) : configSource !== 'api';
 }
 
-function comparePod(
-  { pod, declared, source, path, run, problems }: Comparison,
-  seen: ReachedNode,
-  { mirrors }: ObservedPods,
-): Compared {
-  const mirror = mirrorOf(pod, run, seen.node, mirrors);
-  const running = runProblem(pod, declared?.via === 'http', source, run, seen, mirrors.kind);
-  const shown = declared && mirrorProblem(pod, mirror, run, seen, running !== undefined);
+function comparePod(comparison: Comparison, seen: PodsOnNode): Compared {
+  const { pod, declared, source, path, run, problems } = comparison;
+  const mirror = mirrorOf(pod, run, seen.node, seen.mirrors);
+  const running = runProblem(comparison, seen);
+  const shown = declared && mirrorProblem(comparison, mirror, seen, running !== undefined);
   return {
     row: { node: seen.node, pod, declared, source: source.state, path, run, mirror },
     pod,
@@ -259,37 +250,28 @@ interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
 }
 
 /** Why the running pod is not what the kubelet is given. */
-function runProblem(
-  podName: string,
-  isByUrl: boolean,
-  { isGiven, digest }: Source,
-  run: PodVerdict,
-  seen: ReachedNode,
-  mirrors: MirrorsSeen['kind'],
-): Problem | undefined {
-  const { node, logs } = seen;
+function runProblem({ pod: podName, declared, source, run }: Comparison, seen: PodsOnNode): Problem | undefined {
+  const { node, logs, mirrors } = seen;
   const { active } = seen.contact.facts.kubelet;
   const isStopped = active !== 'active' && active !== 'unknown';
   const reason = isStopped ? `: the kubelet is ${active}` : '';
   // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
   const hint = isStopped
     ? `\`systemctl status kubelet\` on ${node} shows why; start it there`
-    : mirrors === 'silent' && run.state !== 'absent'
+    : mirrors.kind === 'silent' && run.state !== 'absent'
       ? 'a kubelet removes pods only after it has connected to the API once; restore that first'
-      : isByUrl
+      : declared?.via === 'http'
         ? `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`
         : `the kubelet needs up to 20 s; after that ${journalHint(node)}`;
-  if (!isGiven)
-    return run.pod?.ready && run.state !== 'absent' ? problem('still-running', `still runs${reason}`, hint) : undefined;
+  if (!source.isGiven) return run.pod?.ready ? problem('still-running', `still runs${reason}`, hint) : undefined;
   const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
   const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
   if (run.state === 'absent')
     return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
   if (run.isOld) {
-    const [wanted = 'unknown', is = 'unknown'] = [digest, digestIn(run.pod?.annotations)].map((each) =>
-      each?.slice(0, 8),
-    );
-    return problem('older', `runs revision ${is}, but should run ${wanted}${reason}`, hint);
+    const short = (digest: string | undefined) => digest?.slice(0, 8) ?? 'unknown';
+    const what = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
+    return problem('older', `${what}${reason}`, hint);
   }
   if (run.state === 'exited') {
     const container = run.lacking.find(({ state }) => state === 'exited');
@@ -317,9 +299,8 @@ function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: Mirro
 
 /** @param isExplained the running pod has a problem, so it cannot be Ready */
 function mirrorProblem(
-  podName: string,
+  { pod: podName, run }: Comparison,
   mirror: MirrorState,
-  run: PodVerdict,
   { node, logs }: ReachedNode,
   isExplained: boolean,
 ): Problem | undefined {
@@ -394,9 +375,8 @@ type MirrorState =
   | { readonly kind: 'none' }
   | { readonly kind: 'unknown' }
   | { readonly kind: 'missing' }
-  /** The mirror pod has an older manifest than the running pod. */
-  | { readonly kind: 'stale'; readonly pod: MirrorPod }
-  | { readonly kind: 'seen'; readonly pod: MirrorPod };
+  /** `stale`: the mirror pod has an older manifest than the running pod. */
+  | { readonly kind: 'seen' | 'stale'; readonly pod: MirrorPod };
 
 type PodProblemCode =
   | 'unreachable'

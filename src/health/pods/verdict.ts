@@ -91,8 +91,10 @@ export interface ByApi {
   readonly crashes?: ReadonlyMap<string, number>;
 }
 
+type WantedPod = Omit<DesiredPod, 'component'>;
+
 /** The state of a pod of a node. All checks use this function, so they agree. */
-export function judgePod(wanted: Omit<DesiredPod, 'component'>, by: ByRuntime | ByApi): PodVerdict {
+export function judgePod(wanted: WantedPod, by: ByRuntime | ByApi): PodVerdict {
   if ('mirrors' in by) return judgeMirror(wanted, by);
   if (by.runtime && by.runtime.source !== 'none') return judgeRuntime(wanted, by, by.runtime);
   return by.runs ? judgeLogs(wanted.name, by.runs, by.before?.runs ?? []) : UNKNOWN;
@@ -113,7 +115,7 @@ const UNKNOWN: PodVerdict = {
 
 const crashVerdict = (crashes: number) => ({ crashes, hasFailed: crashes >= MAX_RESTARTS });
 
-function judgeMirror({ name, digest }: Omit<DesiredPod, 'component'>, { mirrors, now, crashes }: ByApi): PodVerdict {
+function judgeMirror({ name, digest }: WantedPod, { mirrors, now, crashes }: ByApi): PodVerdict {
   const mirror = mirrors?.get(name);
   const count = crashVerdict(crashes?.get(name) ?? 0);
   if (!mirror) return { ...UNKNOWN, ...count, state: mirrors ? 'absent' : 'unknown' };
@@ -129,11 +131,8 @@ export function mirrorState({ waitingReason, phase, ready, startedAt }: MirrorPo
   return isWithin(READINESS_MS, startedAt, now) === false ? 'waiting' : 'starting';
 }
 
-function judgeRuntime(
-  { name, digest, containers }: Omit<DesiredPod, 'component'>,
-  { now, via, before }: ByRuntime,
-  runtime: RuntimePods,
-): PodVerdict {
+function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, runtime: RuntimePods): PodVerdict {
+  const { now, via, before } = by;
   const instances = instancesOf(runtime, name).filter(
     ({ configSource }) => via === undefined || configSource === undefined || configSource === via,
   );
@@ -187,10 +186,7 @@ function lackingOf({ containers }: RuntimePod, names: readonly string[], earlier
   const failing = containers.filter(
     ({ name, state, restarts }) => !names.includes(name) && state === 'exited' && restarts > 0,
   );
-  return [
-    ...lacking,
-    ...failing.map((each) => ({ name: each.name, state: 'exited', restarts: restartsOf(each) }) as const),
-  ];
+  return lacking.concat(failing.map((each) => ({ name: each.name, state: 'exited', restarts: restartsOf(each) })));
 }
 
 /** A log file shows that a container of the new pod has started, but not whether it is still running. */

@@ -46,11 +46,8 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const names = read.pods.map((each) => podNameOf(each.namespace, rename ?? each.name));
   const parts = [pod.namespace, rename ?? pod.name];
   // invalid pod names are reported later, but must never become part of a path
-  const placed = placeManifest(
-    input.space,
-    manifest,
-    parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml',
-  );
+  const copyName = parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml';
+  const placed = placeManifest(input.space, manifest, copyName);
   if (!errors.length) rejectDifferentCopy(input, manifest, placed, pod, names);
   const { current, entries } = input;
   const via = options.via ?? 'file';

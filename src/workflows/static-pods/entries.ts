@@ -2,6 +2,7 @@ import { dirname, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { itemsInFile } from '../../config/edit-lists.ts';
 import { asBoolean, asStrings, asText, at } from '../../config/tree.ts';
+import { withoutNodeSuffix } from '../../health/manifest.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
@@ -68,7 +69,7 @@ export const placeOf = ({ at: { origin } }: Entry): string => describeOrigin(ori
 /**
  * Finds the entries for NAME: a pod, or the source of several pods. A single pod of a shared source cannot be selected, because
  * an entry applies to all of them.
- * @returns also the name for messages: `default/static-web`, or the source of several pods
+ * @returns also their pods, and the name for messages: `default/static-web`, or the source of several pods
  * @throws BootstrapError `usage` with what to do
  */
 export function findEntries(
@@ -76,9 +77,9 @@ export function findEntries(
   name: string,
   verb: 'remove' | 'stop' | 'start',
   nodes: readonly string[],
-): { readonly podName: string; readonly entries: readonly Entry[] } {
+): { readonly podName: string; readonly entries: readonly Entry[]; readonly pods: readonly string[] } {
   const bySource = entries.filter(({ source }) => source === name);
-  const podName = bySource.length ? name : parsePodName(entries, name);
+  const podName = bySource.length ? name : ownPod(entries, name);
   const all = bySource.length ? bySource : entries.filter(({ pods }) => pods.includes(podName));
   const found = nodes.length ? all.filter((entry) => entry.nodes.some((node) => nodes.includes(node))) : all;
   const missing = nodes.filter((node) => !found.some((entry) => entry.nodes.includes(node)));
@@ -89,10 +90,10 @@ export function findEntries(
   }
   const shared = bySource.length ? undefined : found.find(({ pods }) => pods.length > 1);
   if (shared) throw sharedEntryError(shared, podName, verb);
-  return { podName, entries: found };
+  return { podName, entries: found, pods: [...new Set(found.flatMap(({ pods }) => pods))] };
 }
 
-function parsePodName(entries: readonly Entry[], name: string): string {
+function ownPod(entries: readonly Entry[], name: string): string {
   const pods = entries.flatMap((entry) => entry.pods);
   const withoutNodeName = name.replace(/^kube-system\//, '');
   if (!pods.includes(withoutNodeName) && COMPONENTS.some((component) => component === withoutNodeName))
@@ -131,10 +132,7 @@ export function affectedNodes(cluster: Cluster, nodes: readonly string[]): reado
 export function findPod(name: string, pods: readonly string[], nodes: readonly string[]): string | undefined {
   const podName = name.replace(/^kube-system\//, '');
   const all = [...new Set(pods)];
-  const bases = nodes.flatMap((node) => {
-    const suffix = `-${node.toLowerCase()}`;
-    return podName.endsWith(suffix) ? [podName.slice(0, -suffix.length)] : [];
-  });
+  const bases = nodes.flatMap((node) => withoutNodeSuffix(podName, node) ?? []);
   for (const wanted of [podName, ...bases]) {
     if (all.includes(wanted)) return wanted;
     const found = all.filter((pod) => baseName(pod) === wanted);

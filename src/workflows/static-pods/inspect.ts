@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
-import { manifestPod } from '../../health/manifest.ts';
+import { manifestPod, withoutNodeSuffix } from '../../health/manifest.ts';
 import { declaredPods, type ObservedPods, type ObservePodsInput, observePods } from '../../health/pods/observe.ts';
 import type { DesiredPods } from '../../health/pods/state.ts';
 import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';
@@ -30,23 +30,20 @@ export interface PodsContext {
 }
 
 export function podsContext(
-  space: Workspace,
-  cluster: Cluster,
-  rendered: RenderedDirectory,
+  { space, cluster, rendered }: Omit<PodsContext, 'wanted' | 'nodes'>,
   chosen: ReadonlySet<string>,
 ): PodsContext {
   const declared = declaredPods(cluster, rendered.fileSets, rendered.served);
+  const manifests = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, podsByPath(fileSet)]));
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
-  return { space, cluster, rendered, wanted: { declared, manifests: manifestsOf(rendered.fileSets) }, nodes };
+  return { space, cluster, rendered, wanted: { declared, manifests }, nodes };
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
-export function observeStaticPods(
-  run: Run,
-  { space, cluster, rendered, wanted, nodes }: PodsContext,
-): Promise<ObservedPods> {
+export function observeStaticPods(run: Run, context: PodsContext): Promise<ObservedPods> {
+  const { space, cluster, rendered, wanted, nodes } = context;
   const published = readPublished(space.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
@@ -64,15 +61,8 @@ async function apiOf(connections: Connections, cluster: Cluster): Promise<Observ
   return readyApi(connections).catch((error: unknown) => ({ why: errorText(error) }));
 }
 
-/** Node → path → pod. */
-function manifestsOf(fileSets: readonly NodeFiles[]): DesiredPods['manifests'] {
-  return new Map(
-    fileSets.map(({ node, files }) => [
-      node,
-      new Map(files.flatMap(({ path, effect }) => (effect.kind === 'manifest' ? [[path, effect.pod] as const] : []))),
-    ]),
-  );
-}
+const podsByPath = ({ files }: NodeFiles): ReadonlyMap<string, string> =>
+  new Map(files.flatMap(({ path, effect }) => (effect.kind === 'manifest' ? [[path, effect.pod] as const] : [])));
 
 /** The pods that `bootstrap serve` publishes from the cluster directory; undefined if there are none. */
 export function readPublished(dir: string): ObservedPods['published'] {
@@ -131,7 +121,10 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
   const { space, cluster, rendered, wanted, nodes } = context;
   const { name, follow, show, isNodeChosen, ...read } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
-  const machines = new Set(isNodeChosen ? nodes : nodesOf(context, name));
+  const meant = isNodeChosen ? undefined : findPod(name, declared, nodes);
+  const assigned = nodes.filter((node) => wanted.declared.some((pod) => pod.podName === meant && pod.node === node));
+  // all selected nodes, unless it is known which of them should run the pod
+  const machines = new Set(assigned.length ? assigned : nodes);
   return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
     const { controlPlane, workers, unreachable } = connections;
     for (const [node, error] of unreachable) run.warn(`${node} cannot be reached: ${withoutNodeName(node, error)}`);
@@ -155,24 +148,13 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
   });
 }
 
-/** The nodes that should run the pod, if known; otherwise all selected ones. */
-function nodesOf({ wanted: { declared }, nodes }: PodsContext, name: string): readonly string[] {
-  const names = declared.map(({ podName }) => podName);
-  const pod = findPod(name, names, nodes);
-  const on = nodes.filter((each) => declared.some(({ podName, node }) => podName === pod && node === each));
-  return on.length ? on : nodes;
-}
-
 async function runningPods(reached: readonly ManagedNode[]): Promise<readonly string[]> {
   const found = await Promise.all(
     reached.map(async ({ name, agent }) => {
-      const suffix = `-${name.toLowerCase()}`;
       const { pods } = await agent.runtimePods();
-      return pods.flatMap((pod) =>
-        pod.configSource !== 'api' && pod.name.endsWith(suffix)
-          ? [podNameOf(pod.namespace, pod.name.slice(0, -suffix.length))]
-          : [],
-      );
+      return pods
+        .filter(({ configSource }) => configSource !== 'api')
+        .flatMap((pod) => withoutNodeSuffix(podNameOf(pod.namespace, pod.name), name) ?? []);
     }),
   );
   return found.flat();

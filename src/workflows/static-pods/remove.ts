@@ -13,24 +13,23 @@ export function removePod(
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const { podName, entries } = findEntries(all, name, 'remove', nodes);
+  const { podName, entries, pods } = findEntries(all, name, 'remove', nodes);
   const left = (entry: Entry) => (nodes.length ? entry.nodes.filter((node) => !nodes.includes(node)) : []);
   const gone = entries.filter((entry) => !left(entry).length);
   // in descending order, so that the other indexes stay valid
-  const text = [...entries]
-    .sort((a, b) => b.index - a.index)
-    .reduce((now, entry) => {
-      const file = { ...current, text: now };
-      const rest = left(entry);
-      return rest.length
-        ? withFields('staticPods', file, entry.index, narrowEntry(entry, rest))
-        : withoutEntry('staticPods', file, entry.index);
-    }, current.text);
+  const descending = entries.toSorted((a, b) => b.index - a.index);
+  const text = descending.reduce((now, entry) => {
+    const file = { ...current, text: now };
+    const rest = left(entry);
+    return rest.length
+      ? withFields('staticPods', file, entry.index, narrowEntry(entry, rest))
+      : withoutEntry('staticPods', file, entry.index);
+  }, current.text);
   const paths = gone.flatMap((entry) => copyOf(space, entry) ?? []);
   return {
     text,
     said: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
-    data: { pods: [...new Set(entries.flatMap(({ pods }) => pods))], nodes: nodes.length ? nodes : null },
+    data: { pods, nodes: nodes.length ? nodes : null },
     nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.nodes)),
     ...(paths.length && {
       copies: {
@@ -46,8 +45,12 @@ function narrowEntry({ written, writtenStopped }: Entry, rest: readonly string[]
   const nodes = written?.filter((node) => rest.includes(node)) ?? rest;
   if (typeof writtenStopped !== 'object') return { nodes };
   const stopped = writtenStopped.filter((node) => rest.includes(node));
-  return { nodes, stopped: stopped.length === nodes.length ? true : stopped.length ? stopped : undefined };
+  return { nodes, stopped: stoppedField(stopped, nodes) };
 }
+
+/** The value of `stopped` in an entry for these nodes. */
+const stoppedField = (stopped: readonly string[], nodes: readonly string[]) =>
+  stopped.length === nodes.length ? true : stopped.length ? stopped : undefined;
 
 /** The copy that `pods add` has created for an entry. The user's own files have other names. */
 function copyOf({ dir }: Workspace, { file, pods }: Entry): string | undefined {
@@ -57,7 +60,10 @@ function copyOf({ dir }: Workspace, { file, pods }: Entry): string | undefined {
   return file === join(dir, COPIES, `${namespace}_${name}.yaml`) ? file : undefined;
 }
 
-const OPPOSITE = { stop: 'start', start: 'stop' } as const;
+const VERBS = {
+  stop: { done: 'is stopped', again: 'is stopped already', opposite: 'start' },
+  start: { done: 'is started', again: 'is not stopped', opposite: 'stop' },
+};
 
 /**
  * Records in the cluster file where a pod is stopped. Its manifest is then moved out of the manifests directory, but kept on the
@@ -69,27 +75,22 @@ export function setStopped(
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const { podName, entries } = findEntries(all, name, verb, nodes);
+  const { podName, entries, pods } = findEntries(all, name, verb, nodes);
   const meant = (entry: Entry) => (nodes.length ? entry.nodes.filter((node) => nodes.includes(node)) : entry.nodes);
   const text = entries.reduce((now, entry) => {
     const stopped = stoppedAfter(entry, verb, meant(entry));
     if (stopped.length === entry.stopped.length) return now;
-    const value = stopped.length === entry.nodes.length ? true : stopped.length ? stopped : undefined;
+    const value = stoppedField(stopped, entry.nodes);
     return withFields('staticPods', { ...current, text: now }, entry.index, { stopped: value });
   }, current.text);
   const where = nodes.length ? ` on ${nodes.join(', ')}` : '';
-  const again = { stop: 'is stopped already', start: 'is not stopped' }[verb];
-  const done = { stop: 'is stopped', start: 'is started' }[verb];
+  const { done, again, opposite } = VERBS[verb];
   return {
     text,
     said: `${podName} ${text === current.text ? again : done}${where}`,
-    data: {
-      pods: [...new Set(entries.flatMap(({ pods }) => pods))],
-      stopped: verb === 'stop',
-      nodes: nodes.length ? nodes : null,
-    },
+    data: { pods, stopped: verb === 'stop', nodes: nodes.length ? nodes : null },
     nodes: affectedNodes(cluster, entries.flatMap(meant)),
-    undo: `bootstrap pods ${OPPOSITE[verb]} ${shellQuoted(podName)}${nodeOptions(nodes)}`,
+    undo: `bootstrap pods ${opposite} ${shellQuoted(podName)}${nodeOptions(nodes)}`,
   };
 }
 

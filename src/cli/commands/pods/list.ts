@@ -1,13 +1,12 @@
 import { maskedJson } from '../../../config/masked.ts';
 import { digestIn } from '../../../health/manifest.ts';
 import { isReached } from '../../../health/node-state.ts';
-import type { ObservedPods } from '../../../health/pods/observe.ts';
 import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
 import { renderInMemory } from '../../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
-import { count, timeInWords } from '../../../util/text.ts';
+import { count, grouped, timeInWords } from '../../../util/text.ts';
 import { podOfName } from '../../../workflows/static-pods/entries.ts';
 import { observeStaticPods, type PodsContext, podsContext } from '../../../workflows/static-pods/inspect.ts';
 import type { CommonOptions } from '../../command-parts.ts';
@@ -19,11 +18,9 @@ import { openCluster } from '../../workspace.ts';
 
 /** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
 export async function list(options: CommonOptions): Promise<number> {
-  const site = await openPods(options);
-  const { truth, isBlind } = await podsNow(site);
-  site.io.result(listData(truth), () => listText(truth, Date.now(), site.io));
-  if (isBlind) return EXIT_STATUS.unreachable;
-  return truth.problems.length ? EXIT_STATUS.difference : 0;
+  const { io, truth, exitStatus } = await podsNow(options);
+  io.result(listData(truth), () => listText(truth, Date.now(), io));
+  return exitStatus(truth.problems);
 }
 
 /** The list for `-o json` and `-o yaml`. Keys are stable; unknown values are null. */
@@ -102,37 +99,29 @@ export function listText(truth: PodComparison, now: number, io: TextOptions): st
 
 /** All rows if there are few; otherwise the ones with problems, and a summary of the others. */
 function chosenRows({ rows, problems }: PodComparison) {
-  const order = [...new Set(rows.map(({ pod }) => pod))];
-  const byPod = order.flatMap((pod) => rows.filter((row) => row.pod === pod));
+  const byPod = [...grouped(rows.map((row) => [row.pod, row])).values()].flat();
   if (rows.length <= MOST_ROWS) return { shown: byPod, rest: [] };
   const hasProblem = (row: PodRow) =>
     problems.some(({ node, pod }) => node === row.node && (pod === undefined || pod === row.pod));
   const unhealthy = byPod.filter(hasProblem);
-  const others = byPod.filter((row) => !hasProblem(row));
+  const healthy = grouped(byPod.filter((row) => !hasProblem(row)).map(({ pod, node }) => [pod, node]));
   const shown = unhealthy.slice(0, MOST_ROWS);
-  return {
-    shown,
-    rest: [
-      ...(unhealthy.length > shown.length ? [`and ${unhealthy.length - shown.length} more (-o json lists all)`] : []),
-      ...order.flatMap((pod) => {
-        const n = others.filter((row) => row.pod === pod).length;
-        return n ? [`${pod} on ${count(n, shown.length ? 'other node' : 'node')}: no problems`] : [];
-      }),
-    ],
-  };
+  const hidden = unhealthy.length - shown.length;
+  const noun = shown.length ? 'other node' : 'node';
+  const summary = [...healthy].map(([pod, nodes]) => `${pod} on ${count(nodes.length, noun)}: no problems`);
+  return { shown, rest: hidden ? [`and ${hidden} more (-o json lists all)`, ...summary] : summary };
 }
 
 function podTable(rows: readonly PodRow[], now: number): readonly string[] {
   if (!rows.length) return [];
-  const cells = rows.map((row) => [
-    row.pod,
-    row.node,
-    row.source === 'unknown' ? '?' : row.source,
-    runsText(row, now),
-    String(restartsOf(row) ?? '-'),
-    mirrorText(row),
-    labelsText(row),
-  ]);
+  const cells = rows.map((row) => {
+    const { pod, node, run, mirror } = row;
+    const source = row.source === 'unknown' ? '?' : row.source;
+    const inApi = 'pod' in mirror ? mirror.pod : undefined;
+    const restarts = String((run.pod ? run : inApi)?.restarts ?? '-');
+    const labels = Object.entries(inApi?.labels ?? {}).map(([key, value]) => `${key}=${value}`);
+    return [pod, node, source, runsText(row, now), restarts, mirrorText(row), labels.join(',')];
+  });
   return [table(['POD', 'NODE', 'SOURCE', 'RUNS', 'RESTARTS', 'MIRROR', 'LABELS'], cells)];
 }
 
@@ -143,11 +132,6 @@ function runsText({ run, mirror }: PodRow, now: number): string {
   return run.state === 'absent' ? 'no' : run.state === 'unknown' ? '?' : run.state;
 }
 
-function restartsOf({ run, mirror }: PodRow): number | undefined {
-  if (run.pod) return run.restarts;
-  return 'pod' in mirror ? mirror.pod.restarts : undefined;
-}
-
 function mirrorText({ mirror }: PodRow): string {
   if (mirror.kind === 'seen') {
     const { ready, waitingReason, phase } = mirror.pod;
@@ -156,18 +140,11 @@ function mirrorText({ mirror }: PodRow): string {
   return { none: '-', unknown: '?', missing: 'missing', stale: 'stale' }[mirror.kind];
 }
 
-function labelsText({ mirror }: PodRow): string {
-  const labels = 'pod' in mirror ? Object.entries(mirror.pod.labels) : [];
-  return labels.map(([key, value]) => `${key}=${value}`).join(',');
-}
-
 /** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
 export async function showPod(options: CommonOptions, name: string): Promise<number> {
-  const site = await openPods(options);
-  const { io, wanted } = site;
-  const { truth, isBlind } = await podsNow(site);
+  const { io, wanted, nodes, truth, exitStatus } = await podsNow(options);
   const known = [...truth.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
-  const pod = podOfName(name, known, site.nodes);
+  const pod = podOfName(name, known, nodes);
   const rows = truth.rows.filter((row) => row.pod === pod);
   const problems = truth.problems.filter((problem) => problem.pod === pod || problem.pod === undefined);
   // on each node of the cluster file, even if it was not selected
@@ -193,13 +170,9 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
     ok: problems.length === 0,
     nodes: rows.map((row) => ({ ...rowData(row), problems: problemsOf(row, problems) })),
   };
-  io.result(data, () =>
-    [yamlText({ ...shown, nodes: rows.map(rowData) }), ...(problems.length ? problemLines(problems, io) : [])].join(
-      '\n',
-    ),
-  );
-  if (isBlind) return EXIT_STATUS.unreachable;
-  return problems.length ? EXIT_STATUS.difference : 0;
+  const text = () => yamlText({ ...shown, nodes: rows.map(rowData) });
+  io.result(data, () => [text(), ...(problems.length ? problemLines(problems, io) : [])].join('\n'));
+  return exitStatus(problems);
 }
 
 /** @throws BootstrapError with errors in the cluster file, or `usage` if the node does not exist */
@@ -207,13 +180,16 @@ export async function openPods(options: CommonOptions): Promise<PodsContext & { 
   const { io, space, loaded, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
   const chosen = chosenNodes(cluster, options.node);
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
-  return { io, ...podsContext(space, cluster, rendered, chosen) };
+  return { io, ...podsContext({ space, cluster, rendered }, chosen) };
 }
 
-/** The current state of the user's pods on the chosen nodes; `isBlind`: none of them is reachable. */
-async function podsNow(site: PodsContext & { readonly io: Io }) {
-  const { io, nodes, wanted } = site;
-  const seen: ObservedPods = await withRun(io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, site));
-  io.progress('');
-  return { truth: comparePods(wanted, seen), isBlind: nodes.length > 0 && !seen.nodes.some(isReached) };
+/** The current state of the user's pods on the chosen nodes. */
+async function podsNow(options: CommonOptions) {
+  const site = await openPods(options);
+  const seen = await withRun(site.io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, site));
+  site.io.progress('');
+  const isBlind = site.nodes.length > 0 && !seen.nodes.some(isReached);
+  const exitStatus = (problems: readonly PodProblem[]) =>
+    isBlind ? EXIT_STATUS.unreachable : problems.length ? EXIT_STATUS.difference : 0;
+  return { ...site, truth: comparePods(site.wanted, seen), exitStatus };
 }
