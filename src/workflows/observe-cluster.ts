@@ -6,7 +6,7 @@ import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts'
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
 import { observePodNetwork, type PodNetwork } from '../health/network/problems.ts';
 import { isReached, type NodeState, readNodes } from '../health/node-state.ts';
-import { type ClusterObservation, type EtcdObservation, observeEtcd, observeNode } from '../health/status/observe.ts';
+import { type ClusterObservation, observeEtcd, observeNode } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
@@ -28,17 +28,19 @@ import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './apply/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './apply/kubelet-certificates.ts';
 
-/** The state of all machines of a cluster, including unreachable ones. @returns also their desired files */
-export function observeCluster(
-  run: Run,
-  request: OpenRequest & Omit<NodeSelection, 'needed'>,
-): Promise<ClusterObservation & Pick<RenderedDirectory, 'fileSets'>> {
+/** The observed state of the nodes, and their desired files. */
+type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
+
+/** The state of all machines of a cluster, including unreachable ones. */
+export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelection, 'needed'>): Promise<Observed> {
   const { chosen, machines } = request;
   return withCluster(run, request, async ({ space, loaded, cluster, rendered, connections }) => {
     const { controlPlane, workers, nodeClients, unreachable } = connections;
+    const { signal } = run;
+    const reached = [...controlPlane, ...workers];
     // in parallel, so that both share the same request to each machine
     const [{ outdated }, reachable] = await Promise.all([
-      readGenerations([...controlPlane, ...workers], rendered),
+      readGenerations(reached, rendered),
       // unreadable nodes are reported separately
       reachableAt(connections).catch(() => undefined),
       refreshAll(connections),
@@ -47,17 +49,16 @@ export function observeCluster(
     const api = await readyApi(connections).catch(() => undefined);
     const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
     const [etcd, endpoints, looks, podNetwork, addons, uncertified, held, seen] = await Promise.all([
-      etcdOf(cluster, machines, connections),
-      api && reachable && endpointsOf({ cluster, rendered, signal: run.signal }, reachable, api),
-      api && probesOf(cluster, connections, rendered, run.signal),
-      api &&
-        observePodNetwork({ cluster, api, signal: run.signal }, [...controlPlane, ...workers]).catch(networkUnchecked),
+      observeEtcd(cluster, machines, nodeClients),
+      api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
+      api && probesOf(cluster, connections, rendered, signal),
+      api && observePodNetwork({ cluster, api, signal }, reached).catch(networkUnchecked),
       api && addonProblems(api),
-      api && missingCertificates(cluster, connections, rendered.identities, run.signal).catch(() => undefined),
-      withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, run.signal).catch(() => undefined),
+      api && missingCertificates(cluster, connections, rendered.identities, signal).catch(() => undefined),
+      withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal).catch(() => undefined),
       readNodes(
         wanted.map(({ name }) => name),
-        { reached: [...controlPlane, ...workers], unreachable, signal: run.signal },
+        { reached, unreachable, signal },
         (node) => observeNode(node, { nodeClient: nodeClients.get(node.name), api }),
       ),
     ]);
@@ -99,7 +100,7 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
 export function observeThroughApi(
   run: Run,
   { space, loaded, chosen, kubeconfig }: ReaderInput & Pick<NodeSelection, 'chosen'>,
-): Promise<ClusterObservation & Pick<RenderedDirectory, 'fileSets'>> {
+): Promise<Observed> {
   const { cluster } = loaded;
   return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, fileSets, outdated, unseen }) => {
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
@@ -163,24 +164,11 @@ async function probesOf(
   return probeEndpoint(endpoint, [here, ...machines], nodes.length, identities, signal);
 }
 
-function removedTrustOn(
-  nodes: readonly NodeState[],
-  { trust }: DirectoryTrust,
-): ReadonlyMap<string, readonly number[]> {
+function removedTrustOn(nodes: readonly NodeState[], { trust }: DirectoryTrust) {
   return new Map(
     nodes.filter(isReached).flatMap(({ node, contact, contents }) => {
       const revisions = revisionsWithRemovedTrust(contents, formerRevisions(contact.facts), trust);
       return revisions.length ? [[node, revisions] as const] : [];
     }),
   );
-}
-
-async function etcdOf(
-  { controlPlaneNodes: nodes, etcd }: Cluster,
-  machines: ReadonlySet<string>,
-  { nodeClients }: Connections,
-): Promise<EtcdObservation> {
-  const names = nodes.map(({ name }) => name);
-  if (!names.some((name) => machines.has(name))) return { kind: 'none' };
-  return etcd.kind === 'external' ? { kind: 'external' } : observeEtcd(names, nodeClients);
 }

@@ -45,14 +45,11 @@ function usersOf({ workers, objects }: FormerUse): string {
 
 function unknownClientLines({ unknownWorkers, skippedWorkers, isApiDown }: EndpointReport): readonly string[] {
   const silent = unknownWorkers.map(({ node, why }) => `${node} (${why})`);
+  const skipped = `${count(skippedWorkers, 'worker')} that joined later ${skippedWorkers > 1 ? 'have' : 'has'}`;
   return [
     ...(isApiDown ? ['no API server responds, so its clients are unknown'] : []),
     ...(silent.length ? [`${listed(silent, 6)} cannot be checked, and may use it`] : []),
-    ...(skippedWorkers
-      ? [
-          `${count(skippedWorkers, 'worker')} that joined later ${skippedWorkers > 1 ? 'have' : 'has'} not been checked yet`,
-        ]
-      : []),
+    ...(skippedWorkers ? [`${skipped} not been checked yet`] : []),
   ];
 }
 

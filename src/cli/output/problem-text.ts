@@ -11,6 +11,9 @@ interface ShownProblem extends Omit<ClusterProblem, 'severity'> {
   readonly pod?: string | undefined;
 }
 
+/** The same problem on several nodes. */
+type ProblemGroup = ShownProblem & { readonly nodes: readonly string[] };
+
 /** Maximum number of different problems in the text; -o json has all. */
 const MAX_PROBLEMS = 20;
 
@@ -18,7 +21,7 @@ const NODES = '\0';
 
 /** The problems with what to do. The same problem on several nodes is shown once. */
 export function problemLines(problems: readonly ShownProblem[], io: TextOptions): readonly string[] {
-  const groups = new Map<string, ShownProblem & { readonly nodes: readonly string[] }>();
+  const groups = new Map<string, ProblemGroup>();
   for (const problem of problems) {
     const { severity, node, component, pod, what } = problem;
     const general = node === undefined ? problem.hint : withoutNode(problem.hint, node);
@@ -46,12 +49,7 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
 }
 
 /** `cp3 etcd: `, `etcd on cp1 and cp2: `, `cp1, cp2 and cp3: `, `etcd: `, ''. */
-function subjectText({
-  severity,
-  component,
-  pod,
-  nodes,
-}: ShownProblem & { readonly nodes: readonly string[] }): string {
+function subjectText({ severity, component, pod, nodes }: ProblemGroup): string {
   const [names, subject] = [listed(nodes, 4), component ?? pod];
   const isPlace = subject !== undefined && (nodes.length > 1 || !severity);
   const who = isPlace ? `${subject} on ${names}` : [names, subject].filter(Boolean).join(' ');

@@ -1,5 +1,5 @@
 import { isAuthority } from '../../health/status/certificates.ts';
-import type { Status } from '../../health/status/status.ts';
+import type { NodeStatus, Status } from '../../health/status/status.ts';
 import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../util/exposition.ts';
 
 /**
@@ -13,68 +13,48 @@ export function metricsText({ cluster, nodes, etcd, certificates, problems }: St
     labels: { ...all, node: name, ...labels },
     value: Number(value),
   });
+  const byNode = (valueFor: (status: NodeStatus) => number | boolean | undefined) =>
+    nodes.flatMap((each) => {
+      const value = valueFor(each);
+      return value === undefined ? [] : [node(each.node, value)];
+    });
+  const found = problems.map(({ node: on = '', severity, code }) => node(on, 1, { severity, code }));
+  const components = nodes.flatMap(({ node: on, components }) =>
+    components.flatMap(({ component, state }) =>
+      state === 'unknown' ? [] : [node(on, state === 'ok', { component })],
+    ),
+  );
+  const expiries = certificates.flatMap((each) =>
+    each.nodes.map((on) => node(on, secondsOf(each.notAfter), { name: each.name, ca: String(isAuthority(each)) })),
+  );
   const metrics: readonly (readonly [name: string, help: string, samples: readonly Sample[]])[] = [
     ['timestamp_seconds', 'When the status was checked, in seconds since 1970.', one(wholeSeconds(now))],
     ['ok', 'Whether no problems were found.', one(!problems.length)],
-    [
-      'problems',
-      'Number of problems by code and node.',
-      mergedSamples(
-        problems.map(({ node: on = '', severity, code }) => node(on, 1, { severity, code })),
-        (a, b) => a + b,
-      ),
-    ],
+    ['problems', 'Number of problems by code and node.', mergedSamples(found, (a, b) => a + b)],
     ['directory_outdated', 'Whether the cluster directory is out of date.', one(problems.some(isOutdated))],
     ['upgrade_unfinished', 'Whether an upgrade must still be finished.', one(cluster.upgradedFrom !== undefined)],
     ['rotation_unfinished', 'Whether a rotation must still be finished.', one(cluster.rotation !== undefined)],
     ['etcd_voters', 'Voting etcd members.', etcd ? one(etcd.voters) : []],
     ['etcd_healthy_voters', 'Healthy voting etcd members.', etcd ? one(etcd.healthyVoters) : []],
     ['etcd_quorum', 'Number of voting members that etcd needs.', etcd ? one(etcd.needed) : []],
-    [
-      'node_up',
-      'Whether the machine could be reached.',
-      nodes.flatMap((each) => (each.isThroughApi ? [] : [node(each.node, each.unreachable === undefined)])),
-    ],
-    [
-      'component_ok',
-      'Whether a component of a node is healthy.',
-      nodes.flatMap(({ node: on, components }) =>
-        components.flatMap(({ component, state }) =>
-          state === 'unknown' ? [] : [node(on, state === 'ok', { component })],
-        ),
-      ),
-    ],
-    [
-      'drifted_files',
-      'Files on a node that differ from its revision.',
-      nodes.flatMap((each) => (each.unreachable === undefined ? [node(each.node, each.drift.length)] : [])),
-    ],
+    ['node_up', 'Whether the machine could be reached.', byNode(isUp)],
+    ['component_ok', 'Whether a component of a node is healthy.', components],
+    ['drifted_files', 'Files on a node that differ from its revision.', byNode(driftedFiles)],
     [
       'backup_timestamp_seconds',
       'When the newest scheduled etcd snapshot of a node was taken, in seconds since 1970; 0 if there is none.',
-      nodes.flatMap(({ node: on, backup }) =>
-        backup ? [node(on, wholeSeconds(Date.parse(backup.at ?? '') || 0))] : [],
-      ),
+      byNode(({ backup }) => backup && secondsOf(backup.at)),
     ],
     [
       'backup_uploaded_timestamp_seconds',
       'When the newest snapshot of a node in the bucket was taken, in seconds since 1970; 0 if there is none.',
-      nodes.flatMap(({ node: on, backup }) =>
-        backup?.upload ? [node(on, wholeSeconds(Date.parse(backup.upload.at ?? '') || 0))] : [],
-      ),
+      byNode(({ backup }) => backup?.upload && secondsOf(backup.upload.at)),
     ],
     [
       'certificate_not_after_seconds',
       'When a certificate on the nodes expires, in seconds since 1970.',
       // a bundle can contain several CAs
-      mergedSamples(
-        certificates.flatMap((each) =>
-          each.nodes.map((on) =>
-            node(on, wholeSeconds(Date.parse(each.notAfter)), { name: each.name, ca: String(isAuthority(each)) }),
-          ),
-        ),
-        Math.min,
-      ),
+      mergedSamples(expiries, Math.min),
     ],
   ];
   return metrics
@@ -83,4 +63,7 @@ export function metricsText({ cluster, nodes, etcd, certificates, problems }: St
     .trimEnd();
 }
 
+const secondsOf = (time = ''): number => wholeSeconds(Date.parse(time) || 0);
+const isUp = ({ isThroughApi, unreachable }: NodeStatus) => (isThroughApi ? undefined : unreachable === undefined);
+const driftedFiles = ({ unreachable, drift }: NodeStatus) => (unreachable === undefined ? drift.length : undefined);
 const isOutdated = ({ code }: Status['problems'][number]): boolean => code === 'outdated';

@@ -56,9 +56,8 @@ function localEndpointLines({ cluster, looks }: Status): readonly string[] {
   const isAway = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
   const here = looks.find(({ from }) => from === undefined);
   if (!here || !isAway(here) || looks.every(isAway)) return [];
-  return [
-    `${cluster.endpoint ?? ''} responds to the nodes, but not to this machine: ${oneLine(here.failed[0]?.seen ?? '')}`,
-  ];
+  const why = oneLine(here.failed[0]?.seen ?? '');
+  return [`${cluster.endpoint ?? ''} responds to the nodes, but not to this machine: ${why}`];
 }
 
 function header({ cluster, nodes }: Status): string {
@@ -79,15 +78,12 @@ function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare
   const up = `${healthyVoters} of ${count(voters, 'member')} healthy${unknownVoters ? `, ${unknownVoters} unknown` : ''}`;
   const sizes = members.flatMap(({ dbSize }) => (dbSize === undefined ? [] : [dbSize]));
   const lags = members.flatMap(({ lag }) => (lag === undefined ? [] : [lag]));
-  return [
-    voters > 1 ? `${up}, ${needed} needed: ${mayFail(spare, unknownVoters)}` : up,
-    [
-      ...(sizes.length ? [`database\u00a0${bytesInWords(Math.max(...sizes)).replace(' ', '\u00a0')}`] : []),
-      ...(lags.length ? [`lag\u00a0${Math.max(...lags)}`] : []),
-    ].join(', '),
-  ]
-    .filter(Boolean)
-    .join('; ');
+  const quorum = voters > 1 ? `${up}, ${needed} needed: ${mayFail(spare, unknownVoters)}` : up;
+  const figures = [
+    ...(sizes.length ? [`database\u00a0${bytesInWords(Math.max(...sizes)).replace(' ', '\u00a0')}`] : []),
+    ...(lags.length ? [`lag\u00a0${Math.max(...lags)}`] : []),
+  ];
+  return figures.length ? `${quorum}; ${figures.join(', ')}` : quorum;
 }
 
 function mayFail(spare: number, unknownVoters: number): string {
@@ -172,10 +168,10 @@ function lockLines(nodes: readonly NodeStatus[]): readonly string[] {
 
 /** Details of all states in the table that are not `ok`. */
 function detailLines(nodes: readonly NodeStatus[]): readonly string[] {
-  const all = nodes.flatMap(({ node, components }) => components.map((each) => ({ node, ...each })));
-  const unhealthy = all.filter(({ state }) => state !== 'ok');
-  return unhealthy.map((each) =>
-    [`${each.node} ${each.component}`, each.state, each.detail].filter(Boolean).join(': '),
+  return nodes.flatMap(({ node, components }) =>
+    components
+      .filter(({ state }) => state !== 'ok')
+      .map(({ component, state, detail }) => `${node} ${component}: ${state}${detail && `: ${detail}`}`),
   );
 }
 
@@ -216,27 +212,15 @@ function chosenNodes({ nodes }: Status): { readonly shown: readonly NodeStatus[]
   const unhealthy = nodes.filter((node) => !isHealthy(node));
   const shown = unhealthy.slice(0, MAX_ROWS);
   const revisions = grouped(nodes.filter(isHealthy).map(({ node, revision }) => [revision.current ?? 'none', node]));
-  const other = shown.length ? 'other ' : '';
-  return {
-    shown,
-    rest: [
-      ...(unhealthy.length > shown.length
-        ? [`${unhealthy.length - shown.length} more are unhealthy (-o json lists all)`]
-        : []),
-      ...[...revisions].map(([revision, on]) => `${count(on.length, `${other}node`)} all ok at revision ${revision}`),
-    ],
-  };
+  const hidden = unhealthy.length - shown.length;
+  const noun = shown.length ? 'other node' : 'node';
+  const summary = [...revisions].map(([revision, on]) => `${count(on.length, noun)} all ok at revision ${revision}`);
+  return { shown, rest: hidden ? [`${hidden} more are unhealthy (-o json lists all)`, ...summary] : summary };
 }
 
 function isHealthy({ components, revision, drift, strays, unreachable }: NodeStatus): boolean {
-  return (
-    unreachable === undefined &&
-    components.every(({ state }) => state === 'ok') &&
-    !drift.length &&
-    !strays.length &&
-    !revision.unfinished &&
-    revision.wanted !== false
-  );
+  const isApplied = !drift.length && !strays.length && !revision.unfinished && revision.wanted !== false;
+  return unreachable === undefined && isApplied && components.every(({ state }) => state === 'ok');
 }
 
 /** @param cell begins with the state of a component */

@@ -1,7 +1,7 @@
 import { hasCertificate } from '../../pki/certificate.ts';
 import { daysLeft, lifeInWords, lifeState, renewalWindow } from '../../pki/life.ts';
 import { PKI } from '../../render/layout.ts';
-import { isoTime, listed, oneLine } from '../../util/text.ts';
+import { grouped, isoTime, listed, oneLine } from '../../util/text.ts';
 import { certificateName } from '../certificates/inventory.ts';
 import { SERVING } from '../certificates/served.ts';
 import type { CertificateSeen, NodeComponent, NodeState } from '../node-state.ts';
@@ -52,18 +52,12 @@ export function certificateProblems(
 ): readonly Problem[] {
   const several = expiredOnSeveral(statuses, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
-  const shared = statuses.filter(({ nodes: on }) => on.length > 1);
-  const groups: readonly { readonly node: string | undefined; readonly all: readonly CertificateStatus[] }[] = [
-    { node: undefined, all: shared },
-    ...nodes.map(({ node }) => ({ node, all: statuses.filter(({ nodes: on }) => on.length === 1 && on[0] === node) })),
-  ];
-  return [
-    ...several,
-    ...groups
-      .flatMap(({ node, all }) => ofGroup(node, all, ends, now))
-      .filter(({ code }) => code !== 'certificate-expired' || !several.length),
-    ...nodes.flatMap((node) => inMemory(node, now)),
-  ];
+  // shared certificates belong to no node
+  const groups = grouped(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
+  const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
+    .flatMap((node) => ofGroup(node, groups.get(node) ?? [], ends, now))
+    .filter(({ code }) => code !== 'certificate-expired' || !several.length);
+  return [...several, ...ofGroups, ...nodes.flatMap((node) => inMemory(node, now))];
 }
 
 /** A certificate that only a process still uses, although it has a file, is reported by `inMemory`. */

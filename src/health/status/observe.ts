@@ -1,3 +1,4 @@
+import type { Cluster } from '../../config/cluster.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
@@ -10,17 +11,10 @@ import type { NodeClient } from '../node-client.ts';
 import { type NodeParts, type NodeState, readNode } from '../node-state.ts';
 import type { ClusterProblem } from '../problem.ts';
 import { type EtcdView, etcdView } from '../quorum.ts';
-import type { UnfinishedRotation } from './status.ts';
+import type { ClusterSummary } from './status.ts';
 
 /** Everything that `status` has observed. Errors are part of the data, not exceptions. */
-export interface ClusterObservation {
-  readonly name: string;
-  readonly kubernetesVersion: string;
-  /** The previous version, until the upgrade from it is complete. */
-  readonly upgradedFrom?: string | undefined;
-  readonly rotation?: UnfinishedRotation | undefined;
-  /** `host:port` of the API for clients; undefined if that is the only node itself. */
-  readonly endpoint: string | undefined;
+export interface ClusterObservation extends ClusterSummary {
   /** Validity of new certificates in milliseconds; undefined if unknown. */
   readonly certValidity?: number;
   /** The selected nodes, in the order of the cluster file. */
@@ -71,10 +65,15 @@ export function observeNode(node: ManagedNode, processes: NonNullable<NodeParts[
   });
 }
 
+/** @param machines the nodes that are checked */
 export async function observeEtcd(
-  nodes: readonly string[],
+  { controlPlaneNodes, etcd }: Cluster,
+  machines: ReadonlySet<string>,
   nodeClients: ReadonlyMap<string, NodeClient>,
 ): Promise<EtcdObservation> {
+  const nodes = controlPlaneNodes.map(({ name }) => name);
+  if (!nodes.some((name) => machines.has(name))) return { kind: 'none' };
+  if (etcd.kind === 'external') return { kind: 'external' };
   const reports = await etcdReports(nodes, nodeClients, 'certain');
   const view = etcdView(reports);
   if (view.members.length) return { kind: 'seen', view };

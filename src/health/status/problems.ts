@@ -60,21 +60,16 @@ function findProblems(status: NodeStatus, observed: NodeState, condition: Cluste
   ];
 }
 
+const CORRECT_FILE = 'correct the cluster file, then `bootstrap plan` and `bootstrap apply`';
+
 /** If nothing was ever applied to a node, its missing components are not reported separately. */
-function neverApplied(
-  { components, node, revision: { reverted } }: NodeStatus,
-  { nodesWithData }: ClusterCondition,
-): Problem {
+function neverApplied({ components, node, revision }: NodeStatus, { nodesWithData }: ClusterCondition): Problem {
+  const { reverted } = revision;
   if (nodesWithData.length)
     return problem('error', 'never-applied', `it has no revision, and ${lostDataText(nodesWithData)}`, lostHint(node));
   if (reverted) {
     const what = `its first revision, ${reverted.revision}, was rolled back: ${reverted.why}`;
-    return problem(
-      'error',
-      'never-applied',
-      what,
-      'correct the cluster file, then `bootstrap plan` and `bootstrap apply`',
-    );
+    return problem('error', 'never-applied', what, CORRECT_FILE);
   }
   const runs = components.filter(({ component, state }) => component !== 'kubelet' && state === 'ok');
   const what = runs.length
@@ -83,11 +78,10 @@ function neverApplied(
   return problem('error', 'never-applied', what, '`bootstrap plan` shows what `bootstrap apply` would change');
 }
 
-const namesOf = (components: readonly ComponentStatus[]) =>
-  listed(
-    components.map(({ component }) => component),
-    4,
-  );
+function namesOf(components: readonly ComponentStatus[]): string {
+  const names = components.map(({ component }) => component);
+  return listed(names, 4);
+}
 
 const lostDataText = (nodesWithData: readonly string[]): string =>
   `it has no etcd data, but ${listed(nodesWithData)} ${nodesWithData.length > 1 ? 'do' : 'does'}`;
@@ -109,9 +103,7 @@ function revisionProblems({ node, revision, lock }: NodeStatus): readonly Proble
   if (wanted !== false || revision.current === undefined) return [];
   if (reverted) {
     const what = `it automatically rolled back revision ${reverted.revision} at ${reverted.at}: ${reverted.why}`;
-    return [
-      problem('warning', 'reverted', what, 'correct the cluster file, then `bootstrap plan` and `bootstrap apply`'),
-    ];
+    return [problem('warning', 'reverted', what, CORRECT_FILE)];
   }
   if (lock?.live) return [];
   const what = 'the cluster file has changes that are not applied';
@@ -127,15 +119,15 @@ function fileProblems({ node, role, drift, strays, revision }: NodeStatus, { app
     const hint = `${apply} restores the files; ${apply.replace('apply', 'plan')} shows the changes first`;
     problems.push(problem('warning', 'drift', what, hint));
   }
-  const strayProblems = strays.map((path) => {
+  for (const path of strays) {
     const isCopy = role === 'control-plane' && POD_COMPONENTS.some((name) => basename(path).startsWith(name));
     const what = isCopy
       ? 'the kubelet may use this copy instead of the manifest'
       : 'unmanaged file in the manifests directory';
     const hint = `move it away on ${node}: the kubelet runs all files there, except hidden ones`;
-    return problem(isCopy ? 'error' : 'warning', 'stray', `${what}: ${path}`, hint);
-  });
-  return [...problems, ...strayProblems];
+    problems.push(problem(isCopy ? 'error' : 'warning', 'stray', `${what}: ${path}`, hint));
+  }
+  return problems;
 }
 
 function machineProblems({ node, disk, components }: NodeStatus, { contact, runtime }: NodeState): Problem[] {
@@ -143,9 +135,8 @@ function machineProblems({ node, disk, components }: NodeStatus, { contact, runt
   if (runtime?.problem !== undefined) {
     const service = /\bcrio\b/.test(runtime.problem) ? 'crio' : 'containerd';
     const what = `its container runtime does not respond, so no pod can start there: ${runtime.problem}`;
-    problems.push(
-      problem('error', 'runtime', what, `\`systemctl status ${service}\` on ${node} shows why; start it there`),
-    );
+    const hint = `\`systemctl status ${service}\` on ${node} shows why; start it there`;
+    problems.push(problem('error', 'runtime', what, hint));
   }
   const room = `free disk space on ${node}; \`df -h\` and \`crictl rmi --prune\` help`;
   if (disk && !disk.writable) {
@@ -158,9 +149,8 @@ function machineProblems({ node, disk, components }: NodeStatus, { contact, runt
   const kubelet = components.find(({ component }) => component === 'kubelet');
   if (contact.kind === 'reached' && kubelet?.state === 'ok' && !startsAtBoot(contact.facts.kubelet)) {
     const what = `kubelet.service is ${contact.facts.kubelet.enabled}: it does not start at boot`;
-    problems.push(
-      problem('warning', 'boot', what, `\`systemctl enable kubelet\` on ${node}`, { component: 'kubelet' }),
-    );
+    const hint = `\`systemctl enable kubelet\` on ${node}`;
+    problems.push(problem('warning', 'boot', what, hint, { component: 'kubelet' }));
   }
   return problems;
 }
@@ -296,9 +286,8 @@ export function skewInWords({ milliseconds, uncertainty }: ClockSkew, whose?: st
 }
 
 /** Clocks that are certainly wrong. If all nodes agree, it is the clock of this machine. */
-export function clockProblems(
-  clocks: readonly { readonly node: string; readonly clock: ClockSkew }[],
-): readonly Problem[] {
+export function clockProblems(nodes: readonly NodeStatus[]): readonly Problem[] {
+  const clocks = nodes.flatMap(({ node, clock }) => (clock ? [{ node, clock }] : []));
   const off = clocks.filter(({ clock }) => clock.isOff);
   const first = off[0];
   if (!first) return [];
@@ -362,17 +351,16 @@ export function endpointProblems(
   const failing = through.flatMap(({ failed }) => failed).filter(({ problem }) => !isSound || problem !== 'timeout');
   const [why] = failing;
   const tries = through.reduce((sum, look) => sum + look.tries, 0);
-  const away = cutOff.flatMap(({ from, failed }) => (from === undefined ? [] : [{ from, why: failed[0]?.seen ?? '' }]));
+  const away = cutOff.filter(({ from }) => from !== undefined);
   const problems: Problem[] = [];
   if (failing.length) {
     const what = `${failing.length} of ${tries} connections to ${where} do not lead to a ready API server: ${oneLine(why?.seen ?? '')}`;
     const hint = 'the load balancer must only use API servers that respond to `/readyz` with 200';
     problems.push(problem('error', 'endpoint', what, why?.problem === 'wrong-name' ? NAME_HINT : hint));
   }
-  const [first] = away;
-  if (first) {
-    const from = away.map((each) => each.from);
-    const what = `${listed(from, 5)} cannot connect to ${where}, but others can: ${oneLine(first.why)}`;
+  if (away.length) {
+    const from = away.flatMap((each) => each.from ?? []);
+    const what = `${listed(from, 5)} cannot connect to ${where}, but others can: ${oneLine(away[0]?.failed[0]?.seen ?? '')}`;
     const hint =
       'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends';
     problems.push(problem('warning', 'endpoint', what, hint));

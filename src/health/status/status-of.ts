@@ -3,15 +3,22 @@ import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts'
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
 import { isRecorded } from '../drift.ts';
-import { type StaleDirectory, staleDirectoryHint, staleDirectoryLines } from '../generations.ts';
+import { staleDirectoryHint, staleDirectoryLines } from '../generations.ts';
 import { ETCD_MANIFEST } from '../managed-node.ts';
-import { isReached, type NodeState } from '../node-state.ts';
+import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import { isOfControlPlane } from '../through-api.ts';
 import { certificateProblems, certificateStatuses, nodesWithExpired } from './certificates.ts';
 import { componentsOf } from './components.ts';
 import { etcdProblems, etcdStatus } from './etcd.ts';
 import type { ClusterObservation, EtcdObservation } from './observe.ts';
-import { clientProblems, clockProblems, clockSkew, endpointProblems, nodeProblems } from './problems.ts';
+import {
+  type ClusterCondition,
+  clientProblems,
+  clockProblems,
+  clockSkew,
+  endpointProblems,
+  nodeProblems,
+} from './problems.ts';
 import {
   type NodeStatus,
   type Problem,
@@ -38,10 +45,6 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
   const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
-  const clocks = nodes.flatMap(({ node, clock }) => (clock ? [{ node, clock }] : []));
-  const versions = nodes.flatMap(({ node, kubeletVersion }) =>
-    kubeletVersion === undefined ? [] : kubeletVersionProblem(node, kubeletVersion, observed.kubernetesVersion),
-  );
   const expired = nodesWithExpired(certificates);
   const { podNetwork } = observed;
   const problems = [
@@ -52,8 +55,8 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
       .flatMap(([status, node]) => nodeProblems(status, node, conditionFor(observed, node, expired.has(node.node))))
       .filter(({ code }) => applied || code !== 'never-applied'),
     ...certificateProblems(certificates, observed.nodes, now),
-    ...clockProblems(clocks),
-    ...versions,
+    ...clockProblems(nodes),
+    ...nodes.flatMap((node) => kubeletVersionProblem(node, observed.kubernetesVersion)),
     ...(observed.endpoints ? clientProblems(observed.endpoints) : []),
     ...(podNetwork?.problems ?? []).map(({ isStarting: _, ...found }) => found),
     ...(observed.addons ?? []).map(({ severity, what, hint }) => problem(severity, 'addon', what, hint)),
@@ -62,15 +65,9 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
   ];
   const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
   const { kind } = observed.etcd;
+  const etcdKind = kind === 'external' || kind === 'none' ? kind : 'local';
   return {
-    cluster: {
-      name,
-      kubernetesVersion,
-      upgradedFrom,
-      rotation,
-      endpoint,
-      etcd: kind === 'external' || kind === 'none' ? kind : 'local',
-    },
+    cluster: { name, kubernetesVersion, upgradedFrom, rotation, endpoint, etcd: etcdKind },
     applied,
     nodes,
     etcd: applied ? etcd : undefined,
@@ -92,19 +89,15 @@ function kubeletCertificateProblems({ uncertified }: ClusterObservation): readon
   });
 }
 
-function conditionFor({ nodes, etcd }: ClusterObservation, { node, isWorker, contact }: NodeState, expired: boolean) {
+function conditionFor({ nodes, etcd }: ClusterObservation, state: NodeState, expired: boolean): ClusterCondition {
   const hasOwnEtcd = etcd.kind === 'seen' || etcd.kind === 'silent';
   // if no etcd member is running, all must start in parallel, like in a new cluster: `apply` rejects a single node
-  const isAlone = isWorker || etcd.kind !== 'silent';
-  const dataOf = (each: NodeState['contact']) => (each.kind === 'reached' ? each.facts.etcdData.length : 0);
-  const isEmpty = hasOwnEtcd && !isWorker && contact.kind === 'reached' && !dataOf(contact);
-  const hasRevision = ({ contact: each }: NodeState) => each.kind === 'reached' && each.facts.current !== undefined;
-  const nodesWithData = nodes.filter((each) => dataOf(each.contact) && hasRevision(each)).map((each) => each.node);
-  return {
-    expired,
-    apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : ''}\``,
-    nodesWithData: isEmpty ? nodesWithData : [],
-  };
+  const isAlone = state.isWorker || etcd.kind !== 'silent';
+  const isEmpty = hasOwnEtcd && !state.isWorker && isReached(state) && !state.contact.facts.etcdData.length;
+  const hasData = ({ contact: { facts } }: ReachedNode) => facts.etcdData.length > 0 && facts.current !== undefined;
+  const withData = isEmpty ? nodes.filter(isReached).filter(hasData) : [];
+  const apply = `\`bootstrap apply${isAlone ? ` --node ${state.node}` : ''}\``;
+  return { expired, apply, nodesWithData: withData.map(({ node }) => node) };
 }
 
 /** Clusters created by kubeadm count too. */
@@ -131,6 +124,7 @@ function nodeStatus(
 ): NodeStatus {
   const { node, isWorker, contact, drift, strays, kubeletVersion } = observed;
   const facts = contact.kind === 'reached' ? contact.facts : undefined;
+  const timeOf = (taken: number | undefined) => (taken === undefined ? undefined : isoSeconds(taken));
   return {
     node,
     role: isWorker ? 'worker' : 'control-plane',
@@ -151,16 +145,11 @@ function nodeStatus(
     kubeletVersion,
     needsReboot: facts?.needsReboot,
     backup: facts?.backup && {
-      at: facts.backup.taken === undefined ? undefined : isoSeconds(facts.backup.taken),
+      at: timeOf(facts.backup.taken),
       bytes: facts.backup.bytes,
       late: facts.backup.due !== undefined && facts.clock > facts.backup.due,
       problem: oneLine(facts.backup.problem),
-      ...(facts.upload && {
-        upload: {
-          at: facts.upload.taken === undefined ? undefined : isoSeconds(facts.upload.taken),
-          problem: oneLine(facts.upload.problem, 400),
-        },
-      }),
+      ...(facts.upload && { upload: { at: timeOf(facts.upload.taken), problem: oneLine(facts.upload.problem, 400) } }),
     },
   };
 }
@@ -180,11 +169,7 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
     at: revision && revision.at !== '-' ? oneLine(revision.at, 40) : undefined,
     by: revision && oneLine(revision.by, 80),
     wanted: current === undefined ? undefined : isWanted,
-    unfinished: transaction && {
-      to: transaction.to,
-      state: transaction.state,
-      live: lock !== undefined && lock.secondsLeft > 0,
-    },
+    unfinished: transaction && { to: transaction.to, state: transaction.state, live: (lock?.secondsLeft ?? 0) > 0 },
     reverted: reverted && { revision: reverted.revision, at: oneLine(reverted.at, 40), why: oneLine(reverted.why) },
   };
 }
@@ -219,7 +204,10 @@ function worstFirst(problems: readonly Problem[]): readonly Problem[] {
   return [...problems].sort((a, b) => rank(a) - rank(b));
 }
 
-function kubeletVersionProblem(node: string, kubelet: string, cluster: string): readonly Problem[] {
+function kubeletVersionProblem(
+  { node, kubeletVersion: kubelet = '' }: NodeStatus,
+  cluster: string,
+): readonly Problem[] {
   const [theirs, ours] = [releaseOf(kubelet), releaseOf(cluster)];
   const skew = theirs && ours && skewOf('kubelet', theirs, ours);
   if (!skew) return [];
@@ -231,17 +219,12 @@ function kubeletVersionProblem(node: string, kubelet: string, cluster: string): 
 
 /** Whether this cluster directory is out of date, and which nodes still store a removed CA or key. */
 function trustProblems({ outdated, removedTrust = new Map() }: ClusterObservation): readonly Problem[] {
-  const stale = (found: StaleDirectory) => {
-    const what = `${staleDirectoryLines(found).join('; ')}. The reported state of the API and etcd may be wrong`;
-    return problem('error', 'outdated', what, staleDirectoryHint(found));
-  };
-  return [
-    ...(outdated ? [stale(outdated)] : []),
-    ...[...removedTrust].map(([node, revisions]) => {
-      const numbers = revisions.map(String);
-      const what = `keeps ${count(numbers.length, 'revision')} (${listed(numbers, 5)}) with a removed CA or key`;
-      const hint = `\`bootstrap apply --node ${node}\` deletes ${numbers.length === 1 ? 'it' : 'them'}`;
-      return problem('warning', 'given-up', what, hint, { node });
-    }),
-  ];
+  const stored = [...removedTrust].map(([node, revisions]) => {
+    const what = `keeps ${count(revisions.length, 'revision')} (${listed(revisions.map(String), 5)}) with a removed CA or key`;
+    const hint = `\`bootstrap apply --node ${node}\` deletes ${revisions.length === 1 ? 'it' : 'them'}`;
+    return problem('warning', 'given-up', what, hint, { node });
+  });
+  if (!outdated) return stored;
+  const what = `${staleDirectoryLines(outdated).join('; ')}. The reported state of the API and etcd may be wrong`;
+  return [problem('error', 'outdated', what, staleDirectoryHint(outdated)), ...stored];
 }

@@ -10,26 +10,23 @@ import type { ClusterProblem } from '../problem.ts';
 import type { EtcdMemberView } from '../quorum.ts';
 import type { Verdict } from './components.ts';
 
-/** A type, not an interface, so that it can be printed as data. */
-export type UnfinishedRotation = {
-  readonly subjects: readonly Subject[];
-  readonly phase: Phase;
-  /** ISO 8601. */
-  readonly since: string;
+/** The cluster according to its directory. A type, not an interface, so that it can be printed as data. */
+export type ClusterSummary = {
+  readonly name: string;
+  readonly kubernetesVersion: string;
+  /** The previous version, until the upgrade from it is complete. */
+  readonly upgradedFrom?: string | undefined;
+  /** A rotation of CAs or keys that is not finished; `since` is in ISO 8601. */
+  readonly rotation?:
+    | { readonly subjects: readonly Subject[]; readonly phase: Phase; readonly since: string }
+    | undefined;
+  /** `host:port` of the API for clients; undefined if that is the only node itself. */
+  readonly endpoint: string | undefined;
 };
 
 /** The data of `status`, from which text and JSON are generated. */
 export interface Status {
-  readonly cluster: {
-    readonly name: string;
-    readonly kubernetesVersion: string;
-    /** The previous version, until the upgrade from it is complete. */
-    readonly upgradedFrom: string | undefined;
-    /** A rotation of CAs or keys that is not finished. */
-    readonly rotation: UnfinishedRotation | undefined;
-    readonly endpoint: string | undefined;
-    readonly etcd: 'local' | 'external' | 'none';
-  };
+  readonly cluster: ClusterSummary & { readonly etcd: 'local' | 'external' | 'none' };
   /** False if nothing was ever applied to any reachable node. */
   readonly applied: boolean;
   readonly nodes: readonly NodeStatus[];
