@@ -108,14 +108,9 @@ async function healthz(
 ): Promise<Health> {
   const http = openHttp({ what, reach, tls });
   try {
-    const answer = await http.request({
-      method: 'GET',
-      path: '/healthz',
-      milliseconds: seconds * 1000,
-      fresh: true,
-      signal,
-    });
-    return healthOf(answer.status, answer.text);
+    const milliseconds = seconds * 1000;
+    const { status, text } = await http.request({ method: 'GET', path: '/healthz', milliseconds, fresh: true, signal });
+    return healthOf(status, text);
   } catch (error) {
     return notOk(seenIn(error));
   } finally {

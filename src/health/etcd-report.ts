@@ -63,9 +63,10 @@ export async function etcdReport(
   }
   // without a leader, a request to the quorum would only time out
   const hasLeader = status.leaderId !== '0';
+  // a learner does not serve reads through the quorum
+  const mayServe = hasLeader && !status.isLearner;
   const [read, members, alarms] = await Promise.all([
-    // a learner does not serve such reads
-    hasLeader && !status.isLearner ? etcdRead(etcd, options).then(() => undefined, seenIn) : undefined,
+    mayServe ? etcdRead(etcd, options).then(() => undefined, seenIn) : undefined,
     etcdMembers(etcd, hasLeader ? 'linearizable' : 'local', options)
       .catch((error) => (hasLeader && seenIn(error) ? etcdMembers(etcd, 'local', options) : undefined))
       .catch((error) => void seenIn(error)),
@@ -73,16 +74,7 @@ export async function etcdReport(
     status.errors.length && hasLeader ? etcdAlarms(etcd, options).catch((error) => alarmsIn(status, error)) : [],
   ]);
   const problem = hasLeader ? read : 'it has no leader';
-  return {
-    node,
-    member,
-    status,
-    members,
-    alarms,
-    serves: hasLeader && !status.isLearner && read === undefined,
-    isDead: false,
-    problem,
-  };
+  return { node, member, status, members, alarms, serves: mayServe && read === undefined, isDead: false, problem };
 }
 
 async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): Promise<boolean> {
@@ -119,18 +111,13 @@ export async function etcdReports(
       name !== '' && !reports.some(({ status, member }) => (status ? status.memberId === id : member === name)),
   );
   if (!teller || !others?.length) return reports;
-  return [
-    ...reports,
-    ...(await Promise.all(others.map((member) => reportThrough(nodeClients.get(teller.node), member)))),
-  ];
+  const through = nodeClients.get(teller.node);
+  return [...reports, ...(await Promise.all(others.map((member) => reportThrough(through, member))))];
 }
 
-async function reportThrough(
-  nodeClient: NodeClient | undefined,
-  { name, clientUrls }: EtcdMember,
-): Promise<MemberReport> {
+async function reportThrough(through: NodeClient | undefined, { name, clientUrls }: EtcdMember): Promise<MemberReport> {
   try {
-    const etcd = await nodeClient?.etcdClient(clientUrls[0] ?? '');
+    const etcd = await through?.etcdClient(clientUrls[0] ?? '');
     return etcd ? await etcdReport(name, etcd) : unreachableMember(name, 'was not checked');
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;

@@ -119,17 +119,16 @@ export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string
  */
 export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSignal): Promise<void> {
   const { host, port } = apiPlace(cluster);
-  const there = await servedLeaf(host, { reach: { host, port }, seconds: CHECK_SECONDS, signal }).catch(
-    () => undefined,
-  );
-  if (!there) {
+  const leafAt = (name: string, reach: HostPort) =>
+    servedLeaf(name, { reach, seconds: CHECK_SECONDS, signal }).catch(() => undefined);
+  if (!(await leafAt(host, { host, port }))) {
     const what = `no server responds at ${formatHostPort({ host, port })}, so clients are not switched to it`;
     throw new BootstrapError('refused', what, {
       hint: 'if only the control-plane nodes can connect to it, run `bootstrap apply` without --objects, which checks it from there',
     });
   }
   const looks = apiAddresses({ ...cluster, endpoint: undefined }).map(async ({ name, ...reach }) => {
-    const leaf = await servedLeaf(name, { reach, seconds: CHECK_SECONDS, signal }).catch(() => undefined);
+    const leaf = await leafAt(name, reach);
     return leaf && !isFor(namesOf(leaf.sans), host) ? [name] : [];
   });
   const lacking = (await Promise.all(looks)).flat();

@@ -53,20 +53,13 @@ export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
 
 /** Reads the records of all nodes, and lists unreachable ones. @throws BootstrapError if a node cannot be read */
 export async function readGenerationRecords(nodes: readonly { readonly agent: NodeAgent }[]) {
-  const { found, unreachable } = await readReachable(
-    nodes,
-    async ({ agent }) => [agent, await recordOn(agent)] as const,
-  );
+  const { found, unreachable } = await readReachable(nodes, async ({ agent }) => {
+    const files = await agent.read([PATH, ...TRUST_PATHS]);
+    const generations = readGenerations(files.get(PATH)?.toString() ?? '');
+    const record: GenerationRecord = { name: agent.node, generations, trust: trustIn((path) => files.get(path)) };
+    return [agent, record] as const;
+  });
   return { records: new Map(found), unreachable };
-}
-
-async function recordOn(agent: Pick<NodeAgent, 'node' | 'read'>): Promise<GenerationRecord> {
-  const files = await agent.read([PATH, ...TRUST_PATHS]);
-  return {
-    name: agent.node,
-    generations: readGenerations(files.get(PATH)?.toString() ?? ''),
-    trust: trustIn(files),
-  };
 }
 
 export const GENERATIONS_OBJECT = {
@@ -202,9 +195,9 @@ const SIGNING = { certificate: `${PKI}/ca.crt`, key: `${PKI}/ca.key` } as const;
 const TRUST_PATHS: readonly string[] = [...BUNDLES.map(([, path]) => path), TOKEN_KEYS, ENCRYPTION_PROVIDERS];
 
 /** The trusted CAs and keys in these files. Damaged files are ignored. */
-function trustIn(files: ReadonlyMap<string, Buffer>): Trust {
+function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {
   const read = (path: string, lines: (text: string) => readonly string[]): readonly string[] => {
-    const content = files.get(path);
+    const content = contentOf(path);
     try {
       return content ? lines(content.toString()) : [];
     } catch (error) {
@@ -255,18 +248,11 @@ export function revisionsWithRemovedTrust(
   trust: Trust,
 ): readonly number[] {
   return revisions.filter((revision) => {
-    const own = new Map(
-      TRUST_PATHS.flatMap((path) => {
-        const content = files.get(revisionPath(revision, `files${path}`));
-        return content ? [[path, content] as const] : [];
-      }),
-    );
+    const stored = (path: string) => files.get(revisionPath(revision, `files${path}`));
     const index = files.get(revisionPath(revision, 'index'))?.toString() ?? '';
-    const certificate = own.get(SIGNING.certificate);
-    const signing =
-      certificate && index.includes(`\t${SIGNING.key}\n`)
-        ? [...trustIn(new Map([[SIGNING.certificate, certificate]]))].map((line) => line.replace(' trusts ', ' signs '))
-        : [];
-    return [...trustIn(own), ...signing].some((line) => !trust.has(line));
+    const hasKey = index.includes(`\t${SIGNING.key}\n`);
+    const signers = trustIn((path) => (hasKey && path === SIGNING.certificate ? stored(path) : undefined));
+    const signing = [...signers].map((line) => line.replace(' trusts ', ' signs '));
+    return [...trustIn(stored), ...signing].some((line) => !trust.has(line));
   });
 }

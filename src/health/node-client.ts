@@ -72,23 +72,15 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       openApi({ reach: way, identity, ...us, what: `the apiserver of ${node}` }),
     );
   };
+  const etcdThrough = async (at: Endpoint, identity: string, isTls: boolean, what: string): Promise<HttpClient> => {
+    const way = await reach(at);
+    const tls = isTls && etcdClient ? { ...etcdClient, identity } : undefined;
+    return getOrCreate(etcds, `${connectionKey(way)} ${identity}`, () => openEtcd({ what, reach: way, tls }));
+  };
   const etcd = async (): Promise<HttpClient | undefined> => {
     const at = endpoints.etcd;
     if (!at || (at.scheme === 'https' && !etcdClient)) return undefined;
-    const tls = at.scheme === 'https' && etcdClient ? { ...etcdClient, identity: at.identity } : undefined;
-    const way = await reach(at);
-    return getOrCreate(etcds, `${connectionKey(way)} ${at.identity}`, () =>
-      openEtcd({ what: `etcd of ${node}`, reach: way, tls }),
-    );
-  };
-  const etcdAt = async (url: string): Promise<HttpClient | undefined> => {
-    const { scheme, host = '', port } = parseEtcdUrl(url) ?? {};
-    if (port === undefined || !etcdClient) return undefined;
-    const way = await reach({ address: host, port });
-    const tls = scheme === 'https' ? { ...etcdClient, identity: host } : undefined;
-    return getOrCreate(etcds, `${connectionKey(way)} ${host}`, () =>
-      openEtcd({ what: `etcd at ${url}`, reach: way, tls }),
-    );
+    return etcdThrough(at, at.identity, at.scheme === 'https', `etcd of ${node}`);
   };
 
   return {
@@ -128,11 +120,15 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       }
     },
     etcdClient: async (clientUrl) => {
-      const client = await (clientUrl === undefined ? etcd() : etcdAt(clientUrl));
-      if (client) return client;
-      if (clientUrl !== undefined)
+      if (clientUrl === undefined) {
+        const client = await etcd();
+        if (client) return client;
+        throw new BootstrapError('failed', `${node}: etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`);
+      }
+      const { scheme, host = '', port } = parseEtcdUrl(clientUrl) ?? {};
+      if (port === undefined || !etcdClient)
         throw new BootstrapError('failed', `${node}: cannot connect to etcd at ${clientUrl}`);
-      throw new BootstrapError('failed', `${node}: etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`);
+      return etcdThrough({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
     },
     certificate: async (server, kubeletPort) => {
       const at = tlsEndpoint(endpoints, server, kubeletPort);

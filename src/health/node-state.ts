@@ -234,11 +234,8 @@ async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient,
     (component) =>
       (component !== 'etcd' && !health[component]?.ok) || (component !== 'kubelet' && !pods?.get(component)?.ready),
   );
-  const logs = await Promise.all(
-    (facts.current === undefined ? [] : unhealthy).map(
-      async (component) => [component, await agent.logs(component, 5)] as const,
-    ),
-  );
+  const withLogs = facts.current === undefined ? [] : unhealthy;
+  const logs = await Promise.all(withLogs.map(async (each) => [each, await agent.logs(each, 5)] as const));
   const kubeletVersion = object?.status?.nodeInfo?.kubeletVersion || undefined;
   return { state: { health, pods, served, logs: new Map(logs.filter(([, text]) => text)), kubeletVersion }, unhealthy };
 }
@@ -257,12 +254,8 @@ async function explainUnhealthyPods(
   );
   const found = await podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>());
   const silent = new Set(pods.flatMap((each) => (hasOwnLog(judgePod(each, { runtime })) ? [] : [each.pod])));
-  return {
-    logs: new Map([...logs].filter(([pod]) => !silent.has(pod))),
-    startErrors: new Map(
-      pods.flatMap(({ pod, name: podName }) => [[pod, found.get(podName) ?? ''] as const]).filter(([, why]) => why),
-    ),
-  };
+  const errors = pods.map((each) => [each.pod, found.get(each.name) ?? ''] as const).filter(([, why]) => why);
+  return { logs: new Map([...logs].filter(([pod]) => !silent.has(pod))), startErrors: new Map(errors) };
 }
 
 async function readComponentPods(api: ApiClient, fileSet: NodeFiles): Promise<NodeState['pods']> {

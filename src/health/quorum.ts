@@ -77,12 +77,10 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
 
 /** The most reliable report about the members: one with a quorum, then the most up-to-date one. */
 function mostReliableReport(reports: readonly MemberReport[]): MemberReport | undefined {
-  const rank = ({ serves, status }: MemberReport) => [Number(serves), status?.raftTerm ?? 0, status?.raftIndex ?? 0];
+  const term = ({ status }: MemberReport) => status?.raftTerm ?? 0;
+  const index = ({ status }: MemberReport) => status?.raftIndex ?? 0;
   const known = reports.filter(({ members }) => members?.length);
-  return [...known].sort((a, b) => {
-    const [p, q] = [rank(a), rank(b)];
-    return p.map((value, i) => (q[i] ?? 0) - value).find((difference) => difference !== 0) ?? 0;
-  })[0];
+  return known.sort((a, b) => Number(b.serves) - Number(a.serves) || term(b) - term(a) || index(b) - index(a))[0];
 }
 
 /** By ID, or by name if a member does not report its ID. */
@@ -260,13 +258,7 @@ export function etcdClusterVersion({ members }: EtcdView): Release | undefined {
   const isDowngrading = members.some((member) => member.isDowngrading);
   // when all members are newer, the cluster version follows within seconds
   if (!isDowngrading && members.every(({ version }) => version !== undefined)) return undefined;
-  const [newest] = parseReleases(members.map(({ storageVersion }) => storageVersion)).sort((a, b) =>
-    minorsBetween(a, b),
-  );
+  const [newest] = members.flatMap(({ storageVersion = '' }) => releaseOf(storageVersion) ?? []).sort(minorsBetween);
   const isOlderThan = (release: Release) => newest !== undefined && minorsBetween(newest, release) > 0;
-  return parseReleases(members.map(({ version }) => version)).some(isOlderThan) ? newest : undefined;
-}
-
-function parseReleases(texts: readonly (string | undefined)[]): Release[] {
-  return texts.flatMap((text) => releaseOf(text ?? '') ?? []);
+  return members.flatMap(({ version = '' }) => releaseOf(version) ?? []).some(isOlderThan) ? newest : undefined;
 }

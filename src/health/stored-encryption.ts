@@ -147,11 +147,8 @@ async function leavesOf(read: Read): Promise<ReadonlySet<number>> {
     // data inside of a larger element may look like a page
     if (numberAt(page, 0) !== number) continue;
     const kind = page.readUInt16LE(8);
-    if (kind === BRANCH)
-      branches.set(
-        number,
-        elementsOf(page).map((at) => numberAt(page, at + 8)),
-      );
+    const child = (at: number) => numberAt(page, at + 8);
+    if (kind === BRANCH) branches.set(number, elementsOf(page).map(child));
     if (kind !== LEAF) continue;
     for (const at of elementsOf(page)) {
       const [isBucket, key] = [page.readUInt32LE(at) === 1, at + page.readUInt32LE(at + 4)];

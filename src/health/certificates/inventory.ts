@@ -78,14 +78,12 @@ export function placesOf(
   { kind, name, roles }: Pick<ListedCertificate, 'kind' | 'name' | 'roles'>,
   held: ReadonlyMap<string, readonly PlacedFile[]> | undefined,
 ): readonly PlacedFile[] {
-  const what =
-    kind === 'leaf'
-      ? [leafPlace(name)]
-      : [
-          ...(roles.includes('signs') ? [authorityPlace(name, 'signer')] : []),
-          ...(roles.includes('trusted') ? [authorityPlace(name, 'bundle')] : []),
-        ];
-  return what.flatMap((place) => held?.get(place) ?? []);
+  const filesOf = (place: string) => held?.get(place) ?? [];
+  if (kind === 'leaf') return filesOf(leafPlace(name));
+  return [
+    ...(roles.includes('signs') ? filesOf(authorityPlace(name, 'signer')) : []),
+    ...(roles.includes('trusted') ? filesOf(authorityPlace(name, 'bundle')) : []),
+  ];
 }
 
 /** Users of certificates that are on no node: the static pod server, and users with a kubeconfig. */

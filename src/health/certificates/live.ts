@@ -77,12 +77,7 @@ export function liveView(input: LiveInput): LiveView {
 }
 
 /** @param row its counterpart in the cluster directory: both expire at the same time wherever they are found */
-function foundCertificate(
-  node: string,
-  certificate: Certificate,
-  input: LiveInput,
-  row?: CertificateRow,
-): FoundCertificate {
+function foundCertificate(node: string, certificate: Certificate, input: LiveInput, row?: CertificateRow) {
   const { issuerOf, now, within, certValidity } = input;
   const facts = factsOf(certificate, issuerOf(certificate));
   return { node, row, facts, state: lifeState(facts, now, within ?? (row && renewalWindow(certValidity))) };
@@ -97,16 +92,11 @@ function compareLeaf(row: CertificateRow, { nodes, digests }: LiveInput, shown: 
     return typeof shown === 'object' ? agreement('unseen', compare(facts, shown)) : undefined;
   if (!isReached(state)) return agreement('unreachable');
   const onNode = certificateOn(state, row);
-  const secret = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
-  const digest = state.contact.facts.files.get(secret)?.sha256;
-  const isSame = digest === digests.get(state.node)?.get(secret);
-  const file = places.some(isCertificate)
-    ? compare(facts, onNode)
-    : digest === undefined
-      ? 'absent'
-      : isSame
-        ? 'same'
-        : 'other';
+  const kubeconfig = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
+  const digest = state.contact.facts.files.get(kubeconfig)?.sha256;
+  const byDigest =
+    digest === undefined ? 'absent' : digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
+  const file = places.some(isCertificate) ? compare(facts, onNode) : byDigest;
   if (shown === undefined) return agreement(file);
   if (typeof shown === 'string') return agreement(file, 'silent');
   return agreement(file, compare(facts, shown), onNode?.fingerprint === shown.fingerprint);

@@ -140,7 +140,6 @@ export async function rejectUnreachableEndpoint(
  * own machine.
  */
 export function hasClientsToMove(report: EndpointReport | undefined): boolean {
-  return (
-    report?.former.some(({ objects }) => [CLUSTER_INFO, PROXY_CONFIG].some((each) => objects.includes(each))) === true
-  );
+  const objects = report?.former.flatMap((each) => each.objects) ?? [];
+  return objects.includes(CLUSTER_INFO) || objects.includes(PROXY_CONFIG);
 }

@@ -50,6 +50,15 @@ export const CLOCK_LIMIT_MS = 4 * 60_000;
 /** Disk space in bytes for revisions, and for etcd in its first minutes. */
 export const MIN_FREE_BYTES = 64 << 20;
 
+const CHECKS = [
+  checkPrograms,
+  checkUploadPrograms,
+  checkKernel,
+  checkConflictsAndNetwork,
+  checkFirewalls,
+  checkHardware,
+];
+
 /** The problems of single machines, and of machines in combination; errors first. */
 export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
   const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
@@ -58,37 +67,15 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
     return node ? [{ ...look, ...reportReader(look), cluster, node }] : [];
   });
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
-  const found = [
-    ...machines.flatMap((machine) => {
-      const { node } = machine;
-      const own: PreflightFinding[] = [];
-      const say: ReportWithSeverity = (severity, what, hint, fix) =>
-        void own.push({ node: node.name, severity, what, hint, fix });
-      const error: Report = (...finding) => say('error', ...finding);
-      const warn: Report = (...finding) => say('warning', ...finding);
-      const context = { ...machine, opening, say, error, warn };
-      for (const check of [
-        checkPrograms,
-        checkUploadPrograms,
-        checkKernel,
-        checkConflictsAndNetwork,
-        checkFirewalls,
-        checkHardware,
-      ])
-        check(context);
-      return own;
-    }),
-    ...findDuplicates(
-      looks,
-      'machine-id',
-      'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`',
-    ),
-    ...findDuplicates(
-      looks,
-      'mac',
-      'give each machine its own: in the same network, packets would arrive at the wrong one',
-    ),
-  ];
+  const found: PreflightFinding[] = [];
+  for (const machine of machines) {
+    const say: ReportWithSeverity = (severity, what, hint, fix) =>
+      void found.push({ node: machine.node.name, severity, what, hint, fix });
+    const error: Report = (...finding) => say('error', ...finding);
+    const warn: Report = (...finding) => say('warning', ...finding);
+    for (const check of CHECKS) check({ ...machine, opening, say, error, warn });
+  }
+  found.push(...findDuplicates(looks, 'machine-id'), ...findDuplicates(looks, 'mac'));
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
 }
 
@@ -161,6 +148,8 @@ const opensFirewalld = (machine: Machine): boolean =>
   machine.cluster.packages?.openFirewalld === true &&
   machine.all('firewall').some(([name]) => name === 'firewalld');
 
+const installHint = (program: string) => `install ${program}, or set spec.packages to let bootstrap install it`;
+
 function checkPrograms(context: CheckContext): void {
   const { cluster, node, value, say, error } = context;
   const { criSocket, installUnit } = node.kubelet;
@@ -172,23 +161,15 @@ function checkPrograms(context: CheckContext): void {
     context.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
   // spec.packages replaces it by the version that it sets
   const wanted = (isContainerd && cluster.packages?.containerdVersion) || '';
-  const unsupported = unsupportedContainerd(
-    isVersion(containerd, wanted) ? containerd : wanted,
-    cluster.version,
-    cluster.bundle !== undefined,
-  );
+  const effective = isVersion(containerd, wanted) ? containerd : wanted;
+  const unsupported = unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
   if (unsupported) context.warn(unsupported.what, unsupported.hint);
   if (why && (containerd || !isContainerd || why.includes('unknown service')))
     error(`no container runtime responds at ${criSocket}: ${why}`, 'install or start it there, and enable the CRI');
   else if (why && !cluster.packages)
-    error(
-      `no container runtime listens at ${criSocket}`,
-      'install containerd, or set spec.packages to let bootstrap install it',
-      'runtime',
-    );
+    error(`no container runtime listens at ${criSocket}`, installHint('containerd'), 'runtime');
   if (cluster.packages) return;
-  if (unit === 'not-found' && !version)
-    error('kubelet not found', 'install it, or set spec.packages to let bootstrap install it');
+  if (unit === 'not-found' && !version) error('kubelet not found', installHint('it'));
   else if (unit === 'not-found' && !installUnit)
     error('kubelet.service not found', 'set spec.kubelet.installUnit to let bootstrap create it');
   const release = releaseOf(version);
@@ -207,10 +188,7 @@ const MIN_CURL = '7.87';
 function checkUploadPrograms({ cluster, node, has, value, error }: CheckContext): void {
   if (!s3Of(cluster) || node.role !== 'control-plane') return;
   for (const program of cluster.packages ? [] : ['age', 'curl'].filter((each) => !has(each)))
-    error(
-      `${program} not found, which spec.etcd.backup.s3 needs`,
-      'install it, or set spec.packages to let bootstrap install it',
-    );
+    error(`${program} not found, which spec.etcd.backup.s3 needs`, installHint('it'));
   if (has('curl') && value('curl').localeCompare(MIN_CURL, 'en', { numeric: true }) < 0)
     error(
       `its curl ${value('curl')} cannot upload to S3`,
@@ -404,15 +382,11 @@ function checkFirewalls(context: CheckContext): void {
     const sources = blocked.map((subnet) => `--add-source=${subnet}`).join(' ');
     const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
     const opens = cluster.packages?.openFirewalld;
-    if (opensFirewalld(context))
-      warn(
-        `firewalld will trust the pods, and open ${listed(
-          inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, '')),
-          20,
-        )}`,
-        'to write the rules yourself, remove spec.packages.openFirewalld',
-      );
-    else if (blocked.length)
+    if (opensFirewalld(context)) {
+      const opened = inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, ''));
+      const hint = 'to write the rules yourself, remove spec.packages.openFirewalld';
+      warn(`firewalld will trust the pods, and open ${listed(opened, 20)}`, hint);
+    } else if (blocked.length)
       warn(
         'firewalld is active, and may block traffic between pods even if all ports are open',
         `run \`${trust}\`, and ${ports}; or run \`systemctl disable --now firewalld\``,
@@ -454,22 +428,25 @@ function checkHardware({ cluster, node, value, skew, uncertainty, say, error, wa
 }
 
 /** Values that must be unique to each machine; cloned machines share them. */
-function findDuplicates(
-  looks: readonly MachineReport[],
-  word: 'machine-id' | 'mac',
-  hint: string,
-): readonly PreflightFinding[] {
+const UNIQUE = {
+  'machine-id': {
+    noun: 'machine id',
+    hint: 'create a new one there with `rm /etc/machine-id; systemd-machine-id-setup`',
+  },
+  mac: {
+    noun: 'MAC address',
+    hint: 'give each machine its own: in the same network, packets would arrive at the wrong one',
+  },
+};
+
+function findDuplicates(looks: readonly MachineReport[], word: keyof typeof UNIQUE): readonly PreflightFinding[] {
+  const { noun, hint } = UNIQUE[word];
   const found = looks.flatMap(({ node, lines }) => {
     const values = new Set((lines.get(word) ?? []).flatMap(([value]) => value || []));
     return [...values].map((value) => [value, node] as const);
   });
-  return [...grouped(found)].flatMap(([value, [first = '', ...others]]) =>
-    others.map((node) => ({
-      node,
-      hint,
-      fix: undefined,
-      severity: 'warning',
-      what: `it has the same ${word === 'mac' ? 'MAC address' : 'machine id'} as ${first}, ${value}`,
-    })),
-  );
+  return [...grouped(found)].flatMap(([value, [first = '', ...others]]) => {
+    const what = `it has the same ${noun} as ${first}, ${value}`;
+    return others.map((node) => ({ node, hint, fix: undefined, severity: 'warning', what }));
+  });
 }
