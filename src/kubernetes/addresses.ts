@@ -49,10 +49,7 @@ export function familyOf(address: string): Family {
 
 /** Converts a valid address to a number. */
 function addressNumber(address: string): bigint {
-  return ipaddr
-    .parse(address)
-    .toByteArray()
-    .reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+  return addressBytes(address).reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
 }
 
 /** Formats an address; IPv6 in the short form of RFC 5952. */

@@ -1,3 +1,4 @@
+import { getOrCreate } from '../util/cache.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import { checkRuntimeConfig } from './api-versions.ts';
@@ -56,9 +57,7 @@ const loaded = new Map<number, Catalogue>();
 /** Loads the data of one of the `KNOWN_MINORS`. All later calls are synchronous. */
 export async function loadCatalogue(minor: number): Promise<Catalogue> {
   const data = await import('./data.ts');
-  const catalogue = loaded.get(minor) ?? makeCatalogue(data, minor, minorFacts(minor).etcd, new Map());
-  loaded.set(minor, catalogue);
-  return catalogue;
+  return getOrCreate(loaded, minor, () => makeCatalogue(data, minor, minorFacts(minor).etcd, new Map()));
 }
 
 /** Tables are created on first use and shared through `made` with catalogues for a different etcd. */
@@ -70,10 +69,8 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
     name === 'etcd' ? { name, major: 3, minor: Number(etcdMinor.slice(2)) } : { name, major: 1, minor };
   const tableOf = (name: Component): FlagTable => {
     const program = programOf(name);
-    const key = programText(program);
-    const table = made.get(key) ?? flagTable(program, name === 'etcd' ? etcd.etcd : kubernetes[name], takes, instead);
-    made.set(key, table);
-    return table;
+    const histories = name === 'etcd' ? etcd.etcd : kubernetes[name];
+    return getOrCreate(made, programText(program), () => flagTable(program, histories, takes, instead));
   };
   const kubelet = programOf('kubelet');
   let tree: KubeletField | undefined;

@@ -61,13 +61,10 @@ const FIRST_WITH_PROBES = '3.5.11';
 export function etcdFlaws(tag: string): readonly Diagnostic[] {
   const release = releaseOf(tag);
   const first = releaseOf(FIRST_WITH_PROBES);
-  if (release && first && isOlder(release, first))
-    return [
-      error(
-        `etcd ${tag} never becomes ready: releases before ${FIRST_WITH_PROBES} have no /livez and /readyz`,
-        `use ${newestEtcdTag('3.5')} or newer`,
-      ),
-    ];
+  if (release && first && isOlder(release, first)) {
+    const message = `etcd ${tag} never becomes ready: releases before ${FIRST_WITH_PROBES} have no /livez and /readyz`;
+    return [error(message, `use ${newestEtcdTag('3.5')} or newer`)];
+  }
   const minor = release && knownMinor(release);
   if (!minor) return [];
   const fixed = releaseOf(RELEASES[minor].fixed);

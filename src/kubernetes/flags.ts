@@ -105,12 +105,8 @@ export function checkNames(
   return given.flatMap((text) => {
     if (isController && text === '*') return [];
     const name = isController ? text.replace(/^-/, '') : text;
-    const found = absence(
-      program,
-      isController ? data.controllers : data.admissionPlugins,
-      name,
-      `${kind} ${quote(name)}`,
-    );
+    const histories = isController ? data.controllers : data.admissionPlugins;
+    const found = absence(program, histories, name, `${kind} ${quote(name)}`);
     // similar names of new plugins and controllers are common
     const severity = isCompletelyKnown(program) ? 'error' : 'warning';
     return found ? { ...found, severity, message: `--${flag}: ${found.message}` } : [];

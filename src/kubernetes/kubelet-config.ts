@@ -29,7 +29,7 @@ export function checkKubeletConfig(
   gates: GateData,
   config: Json,
 ): readonly FieldFinding[] {
-  if (!isMap(config)) return [at([], error(`${showJson(config)} is not a map`))];
+  if (!isMap(config)) return isNot('a map', [], config);
   const { featureGates = null } = config;
   const set = Object.entries(isMap(featureGates) ? featureGates : {}).flatMap(([gate, on]) =>
     typeof on === 'boolean' ? [[gate, on] as const] : [],
@@ -69,33 +69,25 @@ function absent(parent: KubeletField, minor: number, name: string, field: Kubele
   return error(message, didYouMean(name, parent.children.keys()));
 }
 
-function checkField(field: KubeletField, minor: number, path: Path, value: Json | undefined): FieldFinding[] {
-  const { type } = field;
-  const scalar = (of: string, where: Path, inner: Json | undefined): FieldFinding[] => {
-    const problem = SCALARS[of]?.(inner) || checkLimits(field.limits, inner);
-    return problem ? [told(where, inner, problem)] : [];
-  };
+/** @param type of the field, or of its items */
+function checkField(field: KubeletField, minor: number, path: Path, value: Json, type = field.type): FieldFinding[] {
   if (type === 'any' || field.path.endsWith('.timeAdded')) return [];
-  if (type === 'object') {
-    return isMap(value) ? checkFields(field, minor, path, value) : [at(path, error(`${showJson(value)} is not a map`))];
-  }
+  if (type === 'object') return isMap(value) ? checkFields(field, minor, path, value) : isNot('a map', path, value);
   const item = /^array<(.*)>$/.exec(type)?.[1];
   if (item !== undefined) {
-    if (!isList(value)) return [at(path, error(`${showJson(value)} is not a list`))];
-    return value.flatMap((inner: Json, i) => {
-      if (item !== 'object') return scalar(item, [...path, i], inner);
-      return isMap(inner)
-        ? checkFields(field, minor, [...path, i], inner)
-        : [at([...path, i], error(`${showJson(inner)} is not a map`))];
-    });
+    if (!isList(value)) return isNot('a list', path, value);
+    return value.flatMap((inner, i) => checkField(field, minor, [...path, i], inner, item));
   }
   const entry = /^map<string,(.*)>$/.exec(type)?.[1];
   if (entry !== undefined) {
-    if (!isMap(value)) return [at(path, error(`${showJson(value)} is not a map`))];
+    if (!isMap(value)) return isNot('a map', path, value);
     return Object.entries(value).flatMap(([key, inner]) => checkEntry(entry, field.limits, path, key, inner));
   }
-  return scalar(type, path, value);
+  const problem = SCALARS[type]?.(value) || checkLimits(field.limits, value);
+  return problem ? [told(path, value, problem)] : [];
 }
+
+const isNot = (what: string, path: Path, value: Json) => [at(path, error(`${showJson(value)} is not ${what}`))];
 
 function checkEntry(type: string, limits: string, map: Path, key: string, value: Json | undefined): FieldFinding[] {
   const path = [...map, key];

@@ -116,22 +116,20 @@ interface Plugin {
   readonly needsConfiguration?: boolean;
 }
 
+const policyPlugin = (kind: string): Plugin => ({
+  reading: { kinds: [kind], checks: { staticManifestsDir } },
+  isDefault: true,
+  since: 36,
+});
+
 /** Other plugins have no configuration, or accept any. */
 const PLUGINS: Readonly<Record<string, Plugin>> = {
   PodSecurity: { reading: POD_SECURITY, isDefault: true },
   ResourceQuota: { reading: QUOTA, isDefault: true },
   MutatingAdmissionWebhook: { reading: WEBHOOK, isDefault: true },
   ValidatingAdmissionWebhook: { reading: WEBHOOK, isDefault: true },
-  MutatingAdmissionPolicy: {
-    reading: { kinds: ['MutatingAdmissionPolicyConfiguration'], checks: { staticManifestsDir } },
-    isDefault: true,
-    since: 36,
-  },
-  ValidatingAdmissionPolicy: {
-    reading: { kinds: ['ValidatingAdmissionPolicyConfiguration'], checks: { staticManifestsDir } },
-    isDefault: true,
-    since: 36,
-  },
+  MutatingAdmissionPolicy: policyPlugin('MutatingAdmissionPolicyConfiguration'),
+  ValidatingAdmissionPolicy: policyPlugin('ValidatingAdmissionPolicyConfiguration'),
   EventRateLimit: { reading: EVENT_LIMITS, needsConfiguration: true },
   ImagePolicyWebhook: { reading: IMAGE_POLICY, needsConfiguration: true },
   PodTolerationRestriction: { reading: TOLERATIONS },
@@ -150,7 +148,7 @@ const admissionIn = (directory: string): Reading => ({
   kinds: ['AdmissionConfiguration'],
   checks: {
     plugins: (plugins, settings) => {
-      const configured = listAt({ plugins: plugins ?? null }, 'plugins')
+      const configured = listAt(plugins)
         .filter((plugin) => isSet(plugin, 'configuration') || isSet(plugin, 'path'))
         .map((plugin) => textAt(plugin, 'name'));
       return Object.entries(PLUGINS).map(

@@ -4,7 +4,17 @@ import { parseDuration } from '../duration.ts';
 import { readGates } from '../gates.ts';
 import type { Problem } from '../problem.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
-import { type FlagCheck, type FlagRules, flaw, needs, notNegative, REQUIRED, required, since, warns } from './rule.ts';
+import {
+  atFlag,
+  type FlagCheck,
+  type FlagRules,
+  needs,
+  notNegative,
+  REQUIRED,
+  required,
+  since,
+  warns,
+} from './rule.ts';
 import type { Settings } from './settings.ts';
 import { http2Problem } from './shared.ts';
 
@@ -98,7 +108,7 @@ export const ETCD_RULES: FlagRules = {
     [RENAMED]: (_, settings, flag) => {
       const old = `experimental-${flag}`;
       const isTwice = settings.has(flag) && settings.has(old);
-      return isTwice && { ...flaw([], `cannot be combined with --${flag}; remove it`), flag: old };
+      return isTwice && atFlag(old, `cannot be combined with --${flag}; remove it`);
     },
   },
   'server/embed/config_logging.go, setupLogging, setupLogRotation; go.uber.org/zap/zapcore/level.go, UnmarshalText': {
@@ -147,20 +157,14 @@ export const ETCD_RULES: FlagRules = {
       const election = settings.number('election-timeout', 1000);
       if (heartbeat === 0) return 'must be greater than 0; write milliseconds, such as 100';
       const problem = `--election-timeout (${election}) must be at least five times --${flag} (${heartbeat}); set election-timeout: ${heartbeat * 10}`;
-      return (
-        5 * heartbeat > election && {
-          ...flaw([], problem),
-          flag: settings.has('election-timeout') ? 'election-timeout' : flag,
-        }
-      );
+      return 5 * heartbeat > election && atFlag(settings.has('election-timeout') ? 'election-timeout' : flag, problem);
     },
     'election-timeout': (timeout, settings, flag) =>
       settings.number(flag, 1000) > 50_000 && `${timeout} is more than 50000 milliseconds`,
     'experimental-enable-lease-checkpoint-persist': (_, settings, flag) => {
       const isOn = isGateOn(settings, flag) && !isGateOn(settings, 'experimental-enable-lease-checkpoint');
       if (!isOn || settings.has(flag)) return isOn && 'needs --experimental-enable-lease-checkpoint=true';
-      const problem = 'LeaseCheckpointPersist needs LeaseCheckpoint; add LeaseCheckpoint=true';
-      return { ...flaw([], problem), flag: 'feature-gates' };
+      return atFlag('feature-gates', 'LeaseCheckpointPersist needs LeaseCheckpoint; add LeaseCheckpoint=true');
     },
     'compact-hash-check-time experimental-compact-hash-check-time': (_, settings, flag) =>
       settings.duration(flag, '1m') <= 0 && 'must be greater than 0; write a duration such as 1m',

@@ -5,6 +5,7 @@ import { readRuntimeConfig } from '../api-versions.ts';
 import { goRegexpProblem, parseGoBool } from '../go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
 import {
+  atFlag,
   eachItem,
   excludes,
   type FlagCheck,
@@ -48,14 +49,8 @@ const fileOfMode =
   (path, settings, flag) => {
     const isOn = modesOf(settings).includes(mode);
     if (isOn === (path !== '') || settings.text('authorization-config')) return undefined;
-    return isOn
-      ? {
-          at: [],
-          message: `${mode} needs --${flag}`,
-          hint: `set ${flag}, or remove ${mode}`,
-          flag: 'authorization-mode',
-        }
-      : `needs the mode ${mode}; add ${mode} to authorization-mode, or remove the flag`;
+    if (isOn) return atFlag('authorization-mode', `${mode} needs --${flag}; set ${flag}, or remove ${mode}`);
+    return `needs the mode ${mode}; add ${mode} to authorization-mode, or remove the flag`;
   };
 
 const webhookVersion =
@@ -288,13 +283,8 @@ export const API_SERVER_RULES: FlagRules = {
       return LEADERSHIP.slice(1).map((shorter, i) => {
         const longer = LEADERSHIP[i] ?? '';
         const isRight = (times[i] ?? 0) > (times[i + 1] ?? 0);
-        return (
-          !isRight && {
-            at: [],
-            message: `--${longer} must be greater than --${shorter}`,
-            flag: settings.has(longer) ? longer : shorter,
-          }
-        );
+        const flag = settings.has(longer) ? longer : shorter;
+        return !isRight && atFlag(flag, `--${longer} must be greater than --${shorter}`);
       });
     }),
   },

@@ -1,6 +1,6 @@
 import { type Cidr, parseCidr } from '../addresses.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
-import { type FlagRules, type Flaw, flaw, REQUIRED, required, warns, within } from './rule.ts';
+import { atFlag, type FlagRules, type Flaw, REQUIRED, required, warns, within } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
@@ -40,7 +40,7 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
         const common = ['cluster-signing-cert-file', 'cluster-signing-key-file'].find(isSet);
         const own = SIGNERS.flat().find(isSet);
         const problem = `cannot be combined with --${common}; remove one of them: either one CA signs everything, or each signer has its own`;
-        return common !== undefined && own !== undefined && { ...flaw([], problem), flag: own };
+        return common !== undefined && own !== undefined && atFlag(own, problem);
       },
     },
   [`${APP}/service_accounts.go, newServiceAccountTokenController`]: {
@@ -70,7 +70,7 @@ function isEnabled(settings: Settings, ...names: readonly string[]): boolean {
 
 /** The range of each node must fit into the pod network of its IP family. */
 function nodeRangeFlaws(settings: Settings): readonly Flaw[] {
-  const wrong = (flag: string, problem: string) => [{ ...flaw([], problem), flag }];
+  const wrong = (flag: string, problem: string) => [atFlag(flag, problem)];
   if (!settings.text('cluster-cidr'))
     return wrong('allocate-node-cidrs', 'needs --cluster-cidr; set spec.networking.podSubnet');
   const [pods, services] = ['cluster-cidr', 'service-cluster-ip-range'].map((flag) => networks(settings.text(flag)));

@@ -4,7 +4,7 @@ import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { Problem } from '../problem.ts';
 import { checkFile, type Reading } from './documents.ts';
-import { type Flaw, flaw, type Path, type Problems } from './rule.ts';
+import { type Flaw, flaw, nested, type Path, type Problems } from './rule.ts';
 import type { Settings } from './settings.ts';
 
 /** Reports a file that does not exist, as far as this is known. */
@@ -35,16 +35,13 @@ function checkUse(root: Json | undefined, directory: string, settings: Settings)
   const [clusterName, userName] = [textAt(used, 'cluster'), textAt(used, 'user')];
   const cluster = ['clusters', entry('clusters', clusterName), 'cluster'] as const;
   const user = ['users', entry('users', userName), 'user'] as const;
-  const problems = [
-    ...clusterProblems(below(root, ...cluster)).map((problem) => [cluster, problem] as const),
-    ...userProblems(below(root, ...user)).map((problem) => [user, problem] as const),
-  ];
   return [
     cluster[1] < 0 && flaw(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
     user[1] < 0 &&
       userName !== '' &&
       flaw(['contexts', at, 'context', 'user'], `user ${quote(userName)} does not exist`),
-    ...problems.map(([place, problem]) => problem && flaw(place, problem)),
+    ...nested(cluster, clusterProblems(below(root, ...cluster))),
+    ...nested(user, userProblems(below(root, ...user))),
     ...[
       [...cluster, 'certificate-authority'],
       ...['client-certificate', 'client-key', 'tokenFile'].map((field) => [...user, field]),

@@ -67,17 +67,15 @@ function cpuOptionFlaws(value: Json | undefined, settings: Settings, config: Jso
       ([first, other]) => first === name && chosen.includes(name) && chosen.includes(other),
     );
     const isSocket = name === 'align-by-socket' && chosen.includes(name);
-    return nested(
-      [name],
-      [
-        optionProblem(Object.keys(CPU_OPTIONS), name, on),
-        settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
-        pair && `cannot be combined with ${pair[1]}; remove one of them`,
-        isSocket &&
-          textAt(config, 'topologyManagerPolicy') === 'single-numa-node' &&
-          'cannot be combined with topologyManagerPolicy: single-numa-node',
-      ],
-    );
+    const problems = [
+      optionProblem(Object.keys(CPU_OPTIONS), name, on),
+      settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
+      pair && `cannot be combined with ${pair[1]}; remove one of them`,
+      isSocket &&
+        textAt(config, 'topologyManagerPolicy') === 'single-numa-node' &&
+        'cannot be combined with topologyManagerPolicy: single-numa-node',
+    ];
+    return nested([name], problems);
   });
 }
 
@@ -87,14 +85,12 @@ function topologyOptionFlaws(value: Json | undefined, settings: Settings, config
   return Object.entries(textsAt(value)).flatMap(([name, on]) => {
     const isLimit = name === 'max-allowable-numa-nodes';
     const gate = 'TopologyManagerPolicyBetaOptions';
-    return nested(
-      [name],
-      [
-        optionProblem(TOPOLOGY_OPTIONS, name, on),
-        isLimit && settings.minor < 35 && !settings.gate(gate) && `needs the feature gate ${gate}`,
-        isLimit && !(/^\+?\d+$/.test(on) && Number(on) >= 8) && `${quote(on)} is not a number of at least 8`,
-      ],
-    );
+    const problems = [
+      optionProblem(TOPOLOGY_OPTIONS, name, on),
+      isLimit && settings.minor < 35 && !settings.gate(gate) && `needs the feature gate ${gate}`,
+      isLimit && !(/^\+?\d+$/.test(on) && Number(on) >= 8) && `${quote(on)} is not a number of at least 8`,
+    ];
+    return nested([name], problems);
   });
 }
 

@@ -5,6 +5,7 @@ import { isLabelValue, isQualifiedName } from '../names.ts';
 import type { Problem } from '../problem.ts';
 import { isWholeQuantity } from '../quantity.ts';
 import { text } from './documents.ts';
+import { missing } from './kubeconfig.ts';
 import { contentProblem, keyPairProblem } from './pem.ts';
 import { type FieldCheck, type FieldRules, flaw, type Problems, since, warns } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -241,13 +242,7 @@ function tlsFlaws(_: Json | undefined, settings: Settings, config: JsonMap): Pro
   ];
   const at = (field: readonly string[], problem: Problem) => problem && flaw(field, problem);
   return [
-    ...files.map(
-      ([field, path]) =>
-        settings.isMissing(path) && {
-          ...flaw(field, `${path} does not exist; add it to spec.files`),
-          dependsOnNode: true as const,
-        },
-    ),
+    ...files.map(([field, path]) => missing(path, settings, field)),
     at(caField, ca !== '' && contentProblem(settings, ca, 'certificate')),
     at(['tlsPrivateKeyFile'], hasPair && keyPairProblem(settings, certificate, key)),
     // since 1.36, the kubelet starts, but has no certificate
@@ -268,7 +263,7 @@ const IMAGE = /^(?:[A-Za-z0-9.[\]:-]+\/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:\/[a-z0
 const COMPLETE = /^(?!(?:index\.)?docker\.io\/[^/]+$|index\.docker\.io\/)(?:[^/]*[.:][^/]*|localhost)\//;
 
 function allowlistFlaws(list: Json | undefined, settings: Settings, config: JsonMap): Problem | Problems {
-  const patterns = listAt({ list: list ?? null }, 'list').map(String);
+  const patterns = listAt(list).map(String);
   if (!patterns.length || !settings.gate('KubeletEnsureSecretPulledImages')) return undefined;
   if (config['imagePullCredentialsVerificationPolicy'] !== 'NeverVerifyAllowlistedImages')
     return 'needs imagePullCredentialsVerificationPolicy: NeverVerifyAllowlistedImages';

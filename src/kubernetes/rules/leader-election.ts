@@ -1,7 +1,7 @@
 import { below, textAt } from '../../util/json.ts';
 import { parseDuration } from '../duration.ts';
 import type { Problem } from '../problem.ts';
-import { type FlagRules, flaw } from './rule.ts';
+import { atFlag, type FlagRules } from './rule.ts';
 import type { Settings } from './settings.ts';
 
 /** Flag → field in the configuration file of kube-scheduler, and the default. */
@@ -38,7 +38,7 @@ export const LEADER_ELECTION: FlagRules = {
         const problem =
           lock === 'leases' ? timesProblem(settings) : `the resource lock ${lock} is not supported; write leases`;
         const flag = [...FLAGS, 'config'].find((name) => settings.has(name)) ?? 'leader-elect';
-        return problem && { ...flaw([], problem), flag };
+        return problem && atFlag(flag, problem);
       },
     },
 };

@@ -55,9 +55,7 @@ const faultOf = ({ at, isHarmless, ...flaw }: Flaw): Diagnostic => ({
 
 /** Applies tables to the flags of a process. */
 export function checkFlagRules(tables: readonly FlagRules[], settings: Settings): readonly Finding[] {
-  const rules = tables.flatMap((table) =>
-    Object.values(table).flatMap(Object.entries<FlagCheck | readonly FlagCheck[]>),
-  );
+  const rules = tables.flatMap((table) => Object.values(table)).flatMap((checks) => Object.entries(checks));
   return rules.flatMap(([names, checks]) =>
     names.split(/\s+/).flatMap((name) =>
       flawsOf([checks].flat().flatMap((check) => check(settings.text(name), settings, name))).map((flaw) => {
@@ -88,12 +86,10 @@ export const warns =
 
 export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settings): readonly Flaw[] {
   return Object.entries(checks).flatMap(([path, own]) =>
-    valuesAt(root, path).flatMap(([at, value]) =>
-      nested(
-        at,
-        [own].flat().flatMap((check) => check(value, settings, root)),
-      ),
-    ),
+    valuesAt(root, path).flatMap(([at, value]) => {
+      const problems = [own].flat().flatMap((check) => check(value, settings, root));
+      return nested(at, problems);
+    }),
   );
 }
 
@@ -101,6 +97,9 @@ const flawsOf = (found: Problems): readonly Flaw[] =>
   found.flatMap((one) => (typeof one === 'string' ? (one ? flaw([], one) : []) : one || []));
 
 export const flaw = (at: Path, problem: string): Flaw => ({ at, ...readProblem(problem) });
+
+/** A problem that is reported at this flag instead of the checked one. */
+export const atFlag = (flag: string, problem: string): Flaw => ({ ...flaw([], problem), flag });
 
 /** Moves problems below a place. */
 export const nested = (at: Path, problems: Problems): readonly Flaw[] =>

@@ -150,11 +150,9 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
 
 /** component-helpers/scheduling/corev1/nodeaffinity, newNodeSelectorTerm. */
 function nodeRequirement(value: Json | undefined): Problem {
-  const [key, operator, values] = [
-    textAt(value, 'key'),
-    textAt(value, 'operator'),
-    listAt(value, 'values').map(String),
-  ];
+  const key = textAt(value, 'key');
+  const operator = textAt(value, 'operator');
+  const values = listAt(value, 'values').map(String);
   if (!isQualifiedName(key)) return `has the invalid key ${quote(key)}`;
   switch (operator) {
     case 'Exists':
