@@ -136,6 +136,7 @@ export function parseFacts(output: string): NodeFacts {
   const mayChown = need('owners')[0] === 'yes';
   const [current] = one('current') ?? [];
   const reverted = one('reverted');
+  const upload = one('upload');
   const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
   return {
     hostname,
@@ -156,9 +157,7 @@ export function parseFacts(output: string): NodeFacts {
     transaction: readTransaction(one('transaction')),
     lock: readLock(one('lock')),
     backup: readBackup(one('backup')),
-    ...(one('upload') && {
-      upload: { taken: Number(one('upload')?.[0]) * 1000 || undefined, problem: one('upload')?.[1] ?? '' },
-    }),
+    ...(upload && { upload: { taken: timeOf(upload[0]), problem: upload[1] ?? '' } }),
     restore: readRestore(one('restore')),
     reverted: reverted && { revision: Number(reverted[0]), at: reverted[1] ?? '', why: reverted[2] ?? '' },
   };
@@ -204,16 +203,13 @@ function readTransaction(fields: Fields | undefined): TransactionFacts | undefin
   return { state, to: Number(to), from: Number(from), digest };
 }
 
+/** Converts seconds to milliseconds; undefined if the time is unknown. */
+const timeOf = (seconds: string | undefined): number | undefined => Number(seconds) * 1000 || undefined;
+
 function readBackup(fields: Fields | undefined): BackupFacts | undefined {
   if (!fields) return undefined;
   const [taken, bytes, due, problem = ''] = fields;
-  const time = (seconds: string | undefined) => Number(seconds) * 1000 || undefined;
-  return {
-    taken: time(taken),
-    bytes: Number(bytes),
-    due: time(due),
-    problem,
-  };
+  return { taken: timeOf(taken), bytes: Number(bytes), due: timeOf(due), problem };
 }
 
 /**
@@ -248,10 +244,5 @@ export const formerRevisions = ({ revisions, current }: Pick<NodeFacts, 'revisio
 export function readLock(fields: Fields | undefined): LockFacts | undefined {
   if (!fields) return undefined;
   const [token = '', since = '', left, who = ''] = fields;
-  return {
-    token,
-    who,
-    since,
-    secondsLeft: Number(left),
-  };
+  return { token, who, since, secondsLeft: Number(left) };
 }

@@ -7,7 +7,8 @@ import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 import { logged } from '../util/log.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
-import type { ContainerLog, InstalledFiles, LogLine, NodeAgent, TriedSnapshot } from './agent.ts';
+import type { InstalledFiles, NodeAgent, TriedSnapshot } from './agent.ts';
+import { parseContainerLogs } from './container-logs.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
 import { readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
 import { MEBIBYTE } from './run-program.ts';
@@ -111,19 +112,10 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
   const { token } = holder;
   const script = readNodeScript(packageDir);
 
-  const run = (
-    verb: Verb,
-    args: readonly string[],
-    payload?: Buffer,
-    maxBytes = MAX_BYTES[verb] ?? MEBIBYTE,
-  ): Promise<CommandResult> => {
+  const run = (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes = MAX_BYTES[verb] ?? MEBIBYTE) => {
     const { argv, input } = scriptCommand(script.forVerb(verb), verb, args.map(oneLine), payload);
-    const options = {
-      input,
-      seconds: TIMEOUT_SECONDS[verb],
-      maxBytes,
-      ...(signal && !UNINTERRUPTIBLE.has(verb) && { signal }),
-    };
+    const interruption = signal && !UNINTERRUPTIBLE.has(verb) && { signal };
+    const options = { input, seconds: TIMEOUT_SECONDS[verb], maxBytes, ...interruption };
     const shown = args.filter((arg) => arg !== token).join(' ');
     return logged(
       `${node}: node.sh ${verb} ${shown.slice(0, 100)}`.trimEnd(),
@@ -134,7 +126,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
   /** Like `run`, but throws an error if the verb fails. */
   const call = async (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes?: number): Promise<Buffer> => {
     const outcome = await run(verb, args, payload, maxBytes);
-    if (outcome.status !== 0) throw failure(node, verb, TIMEOUT_SECONDS[verb], outcome);
+    if (outcome.status !== 0) throw failure(node, verb, outcome);
     return outcome.stdout;
   };
 
@@ -172,7 +164,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       const held = lockOwner(first);
       // the lock of a process on this machine that was killed: taken over, so that the user can resume the command
       const outcome = held && holder.isDead(held.token) ? await run('lock', [...args, held.token]) : first;
-      if (outcome.status !== 0) throw failure(node, 'lock', TIMEOUT_SECONDS.lock, outcome);
+      if (outcome.status !== 0) throw failure(node, 'lock', outcome);
     },
     unlock: () => change('unlock'),
     keepLock: () => change('keep'),
@@ -212,11 +204,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     reset: (what, etcdDataDir) => change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
     async pods() {
       const records = recordsIn(await call('pods', []));
-      return records('pod').map(([pod = '', uid = '', , restarts]) => ({
-        pod,
-        uid,
-        restarts: Number(restarts),
-      }));
+      return records('pod').map(([pod = '', uid = '', , restarts]) => ({ pod, uid, restarts: Number(restarts) }));
     },
     runtimePods: () => ask('runtime', (output) => parseRuntimePods(String(output))),
     ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
@@ -268,11 +256,9 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     },
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
       // up to where each log was already read
-      const read = after
-        .map((log) => `container\t${log.container}\t${log.uid}\t${log.attempt}\t${log.size}\n`)
-        .join('');
+      const read = after.map((log) => `container\t${log.container}\t${log.uid}\t${log.attempt}\t${log.size}\n`);
       const args = [`${pod}-${node.toLowerCase()}`, String(lines), previous ? 'previous' : 'current', container];
-      return parseContainerLogs(String(await call('container-logs', args, Buffer.from(read))));
+      return parseContainerLogs(String(await call('container-logs', args, Buffer.from(read.join('')))));
     },
   };
 }
@@ -301,11 +287,7 @@ function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
 function parseTriedSnapshot(output: Buffer): TriedSnapshot {
   const [, revision, keys, identity = ''] = SNAPSHOT_RESULT.exec(output.toString('latin1')) ?? [];
   if (revision === undefined) throw new Error('the output has no revision');
-  return {
-    revision: Number(revision),
-    keys: Number(keys),
-    identity,
-  };
+  return { revision: Number(revision), keys: Number(keys), identity };
 }
 
 /** The script omits files larger than 1 MiB; a tar also has a header for each file. */
@@ -338,15 +320,13 @@ const lockOwner = ({ status, stdout }: CommandResult): LockFacts | undefined =>
   status === 75 ? readLock(recordsIn(stdout)('lock')[0]) : undefined;
 
 /** Converts a failed run of the script to an error for the user. */
-function failure(node: string, verb: string, seconds: number, outcome: CommandResult): BootstrapError {
+function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapError {
   const held = lockOwner(outcome);
-  if (held) {
-    const { who, since, secondsLeft } = held;
-    return new BootstrapError('locked', `${node}: another command is changing this node: ${who}, since ${since}`, {
-      hint: `wait for it to finish; if it was killed, its lock expires in ${secondsLeft} s`,
-    });
-  }
-  return scriptError(node, verb, seconds, outcome);
+  if (!held) return scriptError(node, verb, TIMEOUT_SECONDS[verb], outcome);
+  const { who, since, secondsLeft } = held;
+  return new BootstrapError('locked', `${node}: another command is changing this node: ${who}, since ${since}`, {
+    hint: `wait for it to finish; if it was killed, its lock expires in ${secondsLeft} s`,
+  });
 }
 
 /** A process as recorded in the lock of a node. */
@@ -378,35 +358,6 @@ export function thisHolder(): Holder {
 
 /** Replaces characters that separate fields. */
 const stripSeparators = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
-
-/** A log line in the CRI format: `2026-11-24T00:39:35.773Z stderr F text`; P: the next line continues it. */
-const LINE = /^(\S+) (stdout|stderr) ([FP])(?: (.*))?$/s;
-
-/** Parses the output of the script's verb `container-logs`. Log lines cannot start like its own header lines. */
-export function parseContainerLogs(output: string): readonly ContainerLog[] {
-  const logs: (Omit<ContainerLog, 'lines'> & { readonly lines: LogLine[] })[] = [];
-  const begun = new Map<string, string>();
-  for (const line of output.split('\n')) {
-    const [word, container = '', uid = '', attempt, size] = line.split('\t');
-    if (word === 'container' && size !== undefined) {
-      logs.push({ container, uid, attempt: Number(attempt), size: Number(size), lines: [] });
-      begun.clear();
-      continue;
-    }
-    if (line === '') continue;
-    const [, time = '', stream, kind, text = ''] = LINE.exec(line) ?? [];
-    if (stream !== 'stdout' && stream !== 'stderr') {
-      // not in the CRI format, passed on unchanged
-      logs.at(-1)?.lines.push({ time: '', stream: 'stdout', text: line });
-    } else if (kind === 'P') {
-      begun.set(stream, `${begun.get(stream) ?? ''}${text}`);
-    } else {
-      logs.at(-1)?.lines.push({ time, stream, text: `${begun.get(stream) ?? ''}${text}` });
-      begun.delete(stream);
-    }
-  }
-  return logs;
-}
 
 /** `REGISTRY=URL` for each place that its images can come from. */
 const registryUrls = (all: Registries): readonly string[] =>

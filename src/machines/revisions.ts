@@ -25,8 +25,7 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
     entries.map((entry): NodeFile => {
       const { path, sha256, mode, owner } = entry;
       const content = isOpen(entry) ? contents.get(`${base}/files${path}`) : undefined;
-      const effect = effectOf(entry);
-      const common = { path, mode, owner, effect };
+      const common = { path, mode, owner, effect: effectOf(entry) };
       return content
         ? { ...common, content, sensitive: false }
         : { ...common, content: Buffer.alloc(0), sha256, sensitive: true };

@@ -1,5 +1,5 @@
 import { below, isMap, type Json, type JsonMap, listAt, numberAt, textAt, textsAt } from '../util/json.ts';
-import { oneLine } from '../util/text.ts';
+import { compareTexts, grouped, oneLine } from '../util/text.ts';
 import { recordsIn } from './node-script.ts';
 
 /** The pods on a node according to its container runtime. Works without an API server and with a stopped kubelet. */
@@ -114,10 +114,7 @@ export function parsePull(output: Buffer): PullResult {
   const missing = records('missing').map(
     ([image = '', why = '']) => [image, runtimeWords(why).replace(`${image}: `, '')] as const,
   );
-  return {
-    missing: new Map(missing.sort(([a], [b]) => compare(a, b))),
-    ...readRuntimeProblem(records),
-  };
+  return { missing: new Map(missing.sort(([a], [b]) => compareTexts(a, b))), ...readRuntimeProblem(records) };
 }
 
 function readRuntimeProblem(records: ReturnType<typeof recordsIn>): { readonly problem?: string } {
@@ -142,7 +139,7 @@ export function parseEnds(text: string): readonly ContainerEnd[] {
     .sort((a, b) => b.finishedAt - a.finishedAt)
     .map(({ uid, status }) => ({
       uid,
-      container: textAt(status, 'metadata', 'name'),
+      container: containerName(status),
       exitCode: numberAt(status, 'exitCode'),
       reason: textAt(status, 'reason'),
       message: runtimeWords(textAt(status, 'message')),
@@ -170,14 +167,10 @@ function parseCrictl(lines: readonly string[]): readonly RuntimePod[] {
   if (start < 0 || middle < start) throw new Error('the output of crictl is incomplete');
   const sandboxes = itemsOf(lines.slice(start + 1, middle), 'items');
   const containers = itemsOf(lines.slice(middle + 1), 'containers');
-  const newest = new Map<string, JsonMap>();
-  for (const sandbox of sandboxes) {
-    const key = ['namespace', 'name', 'uid'].map((field) => textAt(sandbox, 'metadata', field)).join('/');
-    const other = newest.get(key);
-    // a re-created sandbox, for example after a reboot: the old one exists for a while
-    if (!other || isNewer(sandbox, other)) newest.set(key, sandbox);
-  }
-  return [...newest.values()].map((sandbox) => podOf(sandbox, containers));
+  const podKey = (sandbox: JsonMap) =>
+    ['namespace', 'name', 'uid'].map((field) => textAt(sandbox, 'metadata', field)).join('/');
+  // a re-created sandbox, for example after a reboot: the old one exists for a while
+  return newestBy(sandboxes, podKey).map((sandbox) => podOf(sandbox, containers));
 }
 
 function itemsOf(lines: readonly string[], field: string): readonly JsonMap[] {
@@ -189,14 +182,8 @@ function itemsOf(lines: readonly string[], field: string): readonly JsonMap[] {
 function podOf(sandbox: JsonMap, containers: readonly JsonMap[]): RuntimePod {
   const id = textAt(sandbox, 'id');
   const annotations = textsAt(sandbox, 'annotations');
-  const createdAt = timeOf(below(sandbox, 'createdAt'));
-  const last = new Map<string, JsonMap>();
-  for (const container of containers) {
-    if (textAt(container, 'podSandboxId') !== id) continue;
-    const name = textAt(container, 'metadata', 'name');
-    const other = last.get(name);
-    if (!other || isNewer(container, other)) last.set(name, container);
-  }
+  const createdAt = createdTime(sandbox);
+  const own = containers.filter((container) => textAt(container, 'podSandboxId') === id);
   const source = annotations['kubernetes.io/config.source'];
   return {
     namespace: textAt(sandbox, 'metadata', 'namespace'),
@@ -206,7 +193,7 @@ function podOf(sandbox: JsonMap, containers: readonly JsonMap[]): RuntimePod {
     annotations,
     ready: textAt(sandbox, 'state') === 'SANDBOX_READY',
     ...(createdAt !== undefined && { createdAt }),
-    containers: sortByName([...last].map(([name, container]) => containerOf(name, container))),
+    containers: sortByName(newestBy(own, containerName).map(containerOf)),
   };
 }
 
@@ -216,17 +203,18 @@ const STATES: ReadonlyMap<string, RuntimeContainer['state']> = new Map([
   ['CONTAINER_EXITED', 'exited'],
 ]);
 
-function containerOf(name: string, container: JsonMap): RuntimeContainer {
-  const startedAt = timeOf(below(container, 'createdAt'));
+const containerName = (container: Json | undefined): string => textAt(container, 'metadata', 'name');
+
+function containerOf(container: JsonMap): RuntimeContainer {
+  const startedAt = createdTime(container);
   const counted = textAt(container, 'annotations', 'io.kubernetes.container.restartCount');
-  const attempt = below(container, 'metadata', 'attempt');
   return {
-    name,
+    name: containerName(container),
     id: textAt(container, 'id'),
     // CRI's ImageSpec: with containerd, `image` contains the image ID
     image: textAt(container, 'image', 'userSpecifiedImage') || textAt(container, 'image', 'image'),
     state: STATES.get(textAt(container, 'state')) ?? 'unknown',
-    restarts: /^\d+$/.test(counted) ? Number(counted) : typeof attempt === 'number' ? attempt : 0,
+    restarts: /^\d+$/.test(counted) ? Number(counted) : numberAt(container, 'metadata', 'attempt'),
     ...(startedAt !== undefined && { startedAt }),
   };
 }
@@ -251,26 +239,30 @@ function parseCgroups(lines: readonly string[]): readonly RuntimePod[] {
 
 function sortPods(pods: readonly RuntimePod[]): readonly RuntimePod[] {
   const key = ({ namespace, name }: RuntimePod) => `${namespace}/${name}`;
-  return [...pods].sort(
-    (a, b) => compare(key(a), key(b)) || compare(b.createdAt ?? '', a.createdAt ?? '') || compare(a.uid, b.uid),
+  return pods.toSorted(
+    (a, b) =>
+      compareTexts(key(a), key(b)) || compareTexts(b.createdAt ?? '', a.createdAt ?? '') || compareTexts(a.uid, b.uid),
   );
 }
 
 const sortByName = (containers: readonly RuntimeContainer[]): readonly RuntimeContainer[] =>
-  [...containers].sort((a, b) => compare(a.name, b.name));
+  containers.toSorted((a, b) => compareTexts(a.name, b.name));
 
-const compare = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
-
-function isNewer(a: JsonMap, b: JsonMap): boolean {
-  const [one, other] = [nanosecondsOf(below(a, 'createdAt')), nanosecondsOf(below(b, 'createdAt'))];
-  return (one ?? 0n) > (other ?? 0n);
+/** The newest sandbox or container for each key. */
+function newestBy(items: readonly JsonMap[], keyOf: (item: JsonMap) => string): readonly JsonMap[] {
+  const groups = grouped(items.map((item) => [keyOf(item), item]));
+  return [...groups.values()].map((group) =>
+    group.reduce((a, b) => (createdNanoseconds(b) > createdNanoseconds(a) ? b : a)),
+  );
 }
 
 /** The CRI uses nanoseconds since the epoch, and protobuf's JSON has 64-bit numbers as strings. */
-const nanosecondsOf = (value: Json | undefined): bigint | undefined =>
-  typeof value === 'string' && /^\d{1,19}$/.test(value) ? BigInt(value) : undefined;
+function createdNanoseconds(item: JsonMap): bigint {
+  const text = textAt(item, 'createdAt');
+  return /^\d{1,19}$/.test(text) ? BigInt(text) : 0n;
+}
 
-function timeOf(value: Json | undefined): string | undefined {
-  const nanoseconds = nanosecondsOf(value);
+function createdTime(item: JsonMap): string | undefined {
+  const nanoseconds = createdNanoseconds(item);
   return nanoseconds ? new Date(Number(nanoseconds / 1_000_000n)).toISOString() : undefined;
 }

@@ -35,37 +35,22 @@ const commonOptions = () => [
 const KNOWN_HOSTS_ONLY = 'StrictHostKeyChecking=yes';
 
 /** A connection that is not shared. */
-export const directSshCommand = (
-  ssh: SshSettings,
-  { config }: Pick<SshPaths, 'config'>,
-  line: string,
-): readonly string[] =>
-  connectCommand(
-    { ...ssh, configFile: config },
-    [KNOWN_HOSTS_ONLY, 'LogLevel=ERROR'].flatMap(option),
-    NOT_SHARED,
-    line,
-  );
+export function directSshCommand(ssh: SshSettings, { config }: SshPaths, line: string): readonly string[] {
+  const words = asOptions(KNOWN_HOSTS_ONLY, 'LogLevel=ERROR');
+  return connectCommand({ ...ssh, configFile: config }, words, NOT_SHARED, line);
+}
 
 /** A connection that only logs in. @param acceptsNew ssh records host keys that it does not know yet, and reports that on stderr */
 export function loginSshCommand(ssh: SshSettings, config: string | undefined, acceptsNew: boolean): readonly string[] {
   const hostKeys = acceptsNew ? 'StrictHostKeyChecking=accept-new' : KNOWN_HOSTS_ONLY;
-  return connectCommand(
-    { ...ssh, configFile: config },
-    [hostKeys, 'LogLevel=INFO'].flatMap(option),
-    NOT_SHARED,
-    'true',
-  );
+  return connectCommand({ ...ssh, configFile: config }, asOptions(hostKeys, 'LogLevel=INFO'), NOT_SHARED, 'true');
 }
 
 /** A connection that other commands can share until a minute after its last use. */
-export function masterSshCommand(
-  ssh: SshSettings,
-  { control, log, config }: SshPaths,
-  line: string,
-): readonly string[] {
+export function masterSshCommand(ssh: SshSettings, paths: SshPaths, line: string): readonly string[] {
+  const { control, log, config } = paths;
   const share = ['ControlMaster=auto', `ControlPath=${control}`, 'ControlPersist=60'];
-  const words = ['-E', log, ...[KNOWN_HOSTS_ONLY, 'LogLevel=INFO'].flatMap(option)];
+  const words = ['-E', log, ...asOptions(KNOWN_HOSTS_ONLY, 'LogLevel=INFO')];
   return connectCommand({ ...ssh, configFile: config }, words, share, line);
 }
 
@@ -73,16 +58,9 @@ const NOT_SHARED = ['ControlPath=none'];
 
 /** @param words also apply to the jump host. @param sharing options for the connection to the node only */
 function connectCommand(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
-  const common = [...words, '-T', ...commonOptions().flatMap(option)];
-  return [
-    'ssh',
-    ...settings(ssh, absolute),
-    ...common,
-    ...[...sharing, ...jump(ssh, common)].flatMap(option),
-    '--',
-    ssh.host,
-    line,
-  ];
+  const common = [...words, '-T', ...asOptions(...commonOptions())];
+  const own = asOptions(...sharing, ...jump(ssh, common));
+  return ['ssh', ...settings(ssh, absolute), ...common, ...own, '--', ssh.host, line];
 }
 
 /** `ssh -J` would pass on neither the key nor the options that prevent prompts and unknown host keys. */
@@ -91,7 +69,7 @@ function jump({ jumpHost, configFile, identityFile }: SshSettings, common: reado
   const words = [
     ...['ssh', ...settings({ ...jumpHost, configFile, identityFile: undefined }, absolute)],
     ...(identityFile === undefined ? [] : ['-i', absolute(identityFile)]),
-    ...[...common, ...NOT_SHARED.flatMap(option)],
+    ...[...common, ...asOptions(...NOT_SHARED)],
   ];
   const escaped = (word: string) => shellQuoted(word).replaceAll('%', '%%');
   return [`ProxyCommand=${words.map(escaped).join(' ')} -W '[%h]:%p' -- ${escaped(jumpHost.host)}`];
@@ -100,7 +78,7 @@ function jump({ jumpHost, configFile, identityFile }: SshSettings, common: reado
 /** Uses an existing connection, or fails. Options in the user's ssh_config have no effect. */
 function sharedCommand(paths: SshPaths, ...words: readonly string[]): readonly string[] {
   const options = ['LogLevel=ERROR', 'BatchMode=yes', `ProxyCommand=sh -c 'echo ${NO_CONNECTION} >&2'`];
-  return ['ssh', '-F', '/dev/null', '-T', '-S', paths.control, ...options.flatMap(option), ...words];
+  return ['ssh', '-F', '/dev/null', '-T', '-S', paths.control, ...asOptions(...options), ...words];
 }
 
 export const sharedSshCommand = (paths: SshPaths, { host }: SshSettings, line: string): readonly string[] =>
@@ -112,7 +90,7 @@ export const exitSshCommand = (paths: SshPaths, { host }: SshSettings): readonly
 /** A command for the user to connect to the same host with the same options. */
 export function sshForPeople(ssh: SshSettings, ...options: readonly string[]): string {
   const jumping = ssh.jumpHost ? ['-J', targetOf(ssh.jumpHost)] : [];
-  const words = ['ssh', ...options.flatMap(option), ...settings(ssh, (path) => path), ...jumping, ssh.host, 'true'];
+  const words = ['ssh', ...asOptions(...options), ...settings(ssh, (path) => path), ...jumping, ssh.host, 'true'];
   return words.map(shellQuoted).join(' ');
 }
 
@@ -128,11 +106,11 @@ function settings({ configFile, port, user, identityFile }: SshSettings, path: (
     ...(port === undefined ? [] : ['-p', String(port)]),
     ...(user === undefined ? [] : ['-l', user]),
     // an agent with many keys would exceed the number of attempts that sshd allows
-    ...(identityFile === undefined ? [] : ['-i', path(identityFile), ...option('IdentitiesOnly=yes')]),
+    ...(identityFile === undefined ? [] : ['-i', path(identityFile), ...asOptions('IdentitiesOnly=yes')]),
   ];
 }
 
 /** Expands a path for `ssh -F`. For -i, ssh does this itself. */
 export const absolute = (path: string): string => (path.startsWith('~/') ? join(homedir(), path.slice(2)) : path);
 
-const option = (text: string): readonly string[] => ['-o', text];
+const asOptions = (...texts: readonly string[]): readonly string[] => texts.flatMap((text) => ['-o', text]);

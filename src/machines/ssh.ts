@@ -3,6 +3,7 @@ import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import type { ClusterNode, SshSettings } from '../config/cluster.ts';
+import { formatHostPort } from '../kubernetes/addresses.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -283,7 +284,7 @@ class SshConnection {
 
   /** @returns the socket that is forwarded to the port */
   forward(address: string, port: number): Promise<string> {
-    const to = `${address.includes(':') ? `[${address}]` : address}:${port}`;
+    const to = formatHostPort({ host: address, port });
     const known = this.#forwards.get(to);
     if (known) return known;
     const made = this.#forward(address, port, to);

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { compareTexts } from '../util/text.ts';
 
 /** What to do on a node after the content of a file has changed. */
 export type FileEffect =
@@ -49,7 +50,7 @@ export interface NodeFiles {
   readonly files: readonly NodeFile[];
 }
 
-const byPath = (a: { path: string }, b: { path: string }) => (a.path < b.path ? -1 : a.path > b.path ? 1 : 0);
+const byPath = (a: { path: string }, b: { path: string }) => compareTexts(a.path, b.path);
 
 export const manifestEffect = (pod: string): FileEffect => ({ kind: 'manifest', pod });
 

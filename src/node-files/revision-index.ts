@@ -1,6 +1,7 @@
 import { dirname } from 'node:path/posix';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
+import { compareTexts } from '../util/text.ts';
 import type { NodeDirectory, NodeFile, NodeFiles } from './node-files.ts';
 
 /** The name of the node script in a revision, which the node uses for automatic actions. */
@@ -76,9 +77,8 @@ export function readDirectoryLine(line: string): NodeDirectory | undefined {
  * at any time.
  */
 export function inPlacingOrder(files: readonly NodeFile[]): readonly NodeFile[] {
-  const compare = (a: string, b: string) => (a < b ? -1 : a > b ? 1 : 0);
-  return [...files].sort(
-    (a, b) => rank(a) - rank(b) || compare(dirname(a.path), dirname(b.path)) || compare(a.path, b.path),
+  return files.toSorted(
+    (a, b) => rank(a) - rank(b) || compareTexts(dirname(a.path), dirname(b.path)) || compareTexts(a.path, b.path),
   );
 }
 

@@ -87,7 +87,7 @@ export async function streamFileAtomic<T>(
   mode: number,
   write: (take: (piece: Buffer) => Promise<void>) => Promise<T>,
 ): Promise<T> {
-  const temporary = temporaryPath(path, temporaryEnding());
+  const temporary = temporaryPath(path);
   const failed = (error: unknown) => fail(path, error);
   const handle = await open(temporary, 'wx', mode).catch(failed);
   const remove = () => rmSync(temporary, { force: true });

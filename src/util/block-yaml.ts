@@ -96,8 +96,8 @@ class Reader {
     const entries = new Map<string, Json>();
     for (let line = this.#line; line?.indent === indent && !isItem(line); line = this.#line) {
       const [, quoted, plain, rest] = KEY.exec(line.text) ?? [];
-      const key = quoted === undefined ? plain : text(quoted);
-      if (key === undefined || entries.has(key) || (plain && WORD_WITH_MEANING.test(plain))) throw new GiveUp();
+      const key = quoted === undefined ? plain : json(quoted);
+      if (typeof key !== 'string' || entries.has(key) || (plain && WORD_WITH_MEANING.test(plain))) throw new GiveUp();
       entries.set(key, rest && !rest.startsWith('#') ? this.#scalar(rest, indent) : this.#belowKey(indent));
     }
     this.#mustEnd(indent);
@@ -195,12 +195,6 @@ const fold = (lines: string): string => lines.replace(/\n(\n*)/g, (_, more: stri
 
 function isItem(line: Line): boolean {
   return line.text.startsWith('- ') || line.text === '-';
-}
-
-function text(source: string): string {
-  const value: unknown = json(source);
-  if (typeof value !== 'string') throw new GiveUp();
-  return value;
 }
 
 function unambiguous(source: string): Json {

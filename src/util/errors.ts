@@ -109,15 +109,9 @@ export function warning(message: string, hint?: string): Diagnostic {
 
 /** `cluster.yaml:12:9`, `--set spec.x=1`, or the rule of a default value. */
 export function describeOrigin(origin: Origin): string {
-  switch (origin.kind) {
-    case 'file':
-    case 'profile':
-      return `${origin.place.file}:${origin.place.line}:${origin.place.column}`;
-    case 'option':
-      return origin.text;
-    case 'default':
-      return 'default';
-  }
+  if (origin.kind === 'default') return 'default';
+  if (origin.kind === 'option') return origin.text;
+  return `${origin.place.file}:${origin.place.line}:${origin.place.column}`;
 }
 
 /** Formats a fault: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */

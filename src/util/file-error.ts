@@ -1,4 +1,4 @@
-import { existsSync, lstatSync } from 'node:fs';
+import { existsSync, lstatSync, type Stats } from 'node:fs';
 import { dirname, isAbsolute, join } from 'node:path';
 import { BootstrapError, systemErrorCode, systemErrorReason } from './errors.ts';
 import { shellQuoted } from './posix-quote.ts';
@@ -30,7 +30,7 @@ export function convertFileError(error: unknown): unknown {
 function hintFor(path: string, code: string | undefined): string | undefined {
   if (code === 'EACCES' || code === 'EPERM') return ownerHint(path);
   if (code !== 'ENOTDIR' && code !== 'EEXIST') return undefined;
-  const file = upwards(path).find(({ isDirectory }) => !isDirectory)?.path;
+  const file = upwards(path).find(({ stat }) => !stat.isDirectory())?.path;
   return file && `this must be a directory: \`mv ${shellQuoted(file)} ${shellQuoted(`${file}.old`)}\` renames the file`;
 }
 
@@ -38,7 +38,7 @@ function hintFor(path: string, code: string | undefined): string | undefined {
 function ownerHint(path: string): string {
   const me = process.geteuid?.();
   const all = upwards(path);
-  const mine = all.findIndex(({ uid }) => uid === me);
+  const mine = all.findIndex(({ stat }) => stat.uid === me);
   if (mine === 0) return `\`chmod u+rw ${shellQuoted(path)}\` gives you access`;
   const topmost = all[mine - 1]?.path;
   if (topmost === undefined) return 'run this as the user who owns the cluster directory';
@@ -49,13 +49,10 @@ function ownerHint(path: string): string {
 }
 
 /** The first existing component of a path, from its end to the root. */
-function upwards(
-  path: string,
-): readonly { readonly path: string; readonly uid: number; readonly isDirectory: boolean }[] {
+function upwards(path: string): readonly { readonly path: string; readonly stat: Stats }[] {
   const above = path === dirname(path) ? [] : upwards(dirname(path));
   try {
-    const stat = lstatSync(path);
-    return [{ path, uid: stat.uid, isDirectory: stat.isDirectory() }, ...above];
+    return [{ path, stat: lstatSync(path) }, ...above];
   } catch {
     return above;
   }

@@ -1,4 +1,4 @@
-import type { ParsedTarEntryWithData, TarHeader } from 'modern-tar';
+import type { TarHeader } from 'modern-tar';
 
 export interface TarFile {
   /** Relative, with `/` as separator. */
@@ -40,11 +40,7 @@ export async function packEntries(entries: readonly TarEntry[]): Promise<Buffer>
 export async function unpackFiles(tar: Buffer): Promise<ReadonlyMap<string, Buffer>> {
   if (tar.length === 0) return new Map();
   const { unpackTar } = await import('modern-tar');
-  const isFile = ({ header }: ParsedTarEntryWithData) => (header.type ?? 'file') === 'file';
   const entries = await unpackTar(tar, { strict: true });
-  return new Map(
-    entries
-      .filter(isFile)
-      .map(({ header, data }) => [header.name.replace(/^\.\//, ''), Buffer.from(data ?? new Uint8Array())]),
-  );
+  const files = entries.filter(({ header }) => (header.type ?? 'file') === 'file');
+  return new Map(files.map(({ header, data }) => [header.name.replace(/^\.\//, ''), Buffer.from(data ?? [])]));
 }

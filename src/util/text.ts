@@ -25,6 +25,9 @@ export function oneOf(names: readonly string[]): string {
   return names.length > 1 ? `${names.slice(0, -1).join(', ')} or ${names.at(-1)}` : names.join('');
 }
 
+/** Sorts by UTF-16 code units, so that the order does not depend on the locale. */
+export const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
+
 /** Values by their key, in the order in which the keys first occur. */
 export function grouped<K, V>(entries: Iterable<readonly [key: K, value: V]>): ReadonlyMap<K, readonly V[]> {
   const groups = new Map<K, V[]>();

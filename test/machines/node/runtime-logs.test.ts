@@ -1,6 +1,6 @@
 import { utimesSync } from 'node:fs';
 import { afterEach, describe, expect, test } from 'vitest';
-import { parseContainerLogs } from '../../../src/machines/open-agent.ts';
+import { parseContainerLogs } from '../../../src/machines/container-logs.ts';
 import { type Box, makeBox } from '../../support/node-box.ts';
 
 const boxes: Box[] = [];

@@ -1,0 +1,30 @@
+import type { ContainerLog, LogLine } from './agent.ts';
+
+/** A log line in the CRI format: `2026-11-24T00:39:35.773Z stderr F text`; P: the next line continues it. */
+const LINE = /^(\S+) (stdout|stderr) ([FP])(?: (.*))?$/s;
+
+/** Parses the output of the script's verb `container-logs`. Log lines cannot start like its own header lines. */
+export function parseContainerLogs(output: string): readonly ContainerLog[] {
+  const logs: (Omit<ContainerLog, 'lines'> & { readonly lines: LogLine[] })[] = [];
+  const begun = new Map<string, string>();
+  for (const line of output.split('\n')) {
+    const [word, container = '', uid = '', attempt, size] = line.split('\t');
+    if (word === 'container' && size !== undefined) {
+      logs.push({ container, uid, attempt: Number(attempt), size: Number(size), lines: [] });
+      begun.clear();
+      continue;
+    }
+    if (line === '') continue;
+    const [, time = '', stream, kind, text = ''] = LINE.exec(line) ?? [];
+    if (stream !== 'stdout' && stream !== 'stderr') {
+      // not in the CRI format, passed on unchanged
+      logs.at(-1)?.lines.push({ time: '', stream: 'stdout', text: line });
+    } else if (kind === 'P') {
+      begun.set(stream, `${begun.get(stream) ?? ''}${text}`);
+    } else {
+      logs.at(-1)?.lines.push({ time, stream, text: `${begun.get(stream) ?? ''}${text}` });
+      begun.delete(stream);
+    }
+  }
+  return logs;
+}
