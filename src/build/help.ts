@@ -26,8 +26,7 @@ export async function writeHelp(out: string): Promise<void> {
     program(() => undefined),
     '',
   );
-  const lines = Object.entries(texts).map(([path, text]) => `  ${JSON.stringify(path)}: ${JSON.stringify(text)},`);
   const head =
-    '/** `config show` → its --help output at 80 columns. */\nexport const HELP: Readonly<Record<string, string>> = {';
-  await writeFile(join(out, 'help.ts'), `${head}\n${lines.join('\n')}\n};\n`);
+    '/** `config show` → its --help output at 80 columns. */\nexport const HELP: Readonly<Record<string, string>> =';
+  await writeFile(join(out, 'help.ts'), `${head} ${JSON.stringify(texts, undefined, 2)};\n`);
 }

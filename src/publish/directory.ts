@@ -132,13 +132,8 @@ export function planDirectory(
   const strays: string[] = [];
   for (const path of present) {
     const node = path.split('/')[0] ?? '';
-    if (
-      path === INDEX ||
-      wanted.has(path) ||
-      (members.has(node) && !chosen.has(node)) ||
-      isTemporaryName(basename(path))
-    )
-      continue;
+    const isSkipped = members.has(node) && !chosen.has(node);
+    if (path === INDEX || wanted.has(path) || isSkipped || isTemporaryName(basename(path))) continue;
     const isBanned = banned.has(path.slice(node.length));
     const before = index[path] === undefined && !isBanned ? undefined : contentOf(join(root, path));
     const isOurs = before !== undefined && index[path] === sha256(before);
@@ -166,14 +161,12 @@ export async function writeDirectory(root: string, fileSets: readonly NodeFiles[
   const umask = process.umask();
   for (const fileSet of fileSets) if (changed.has(fileSet.node)) makeDirectories(root, fileSet, umask);
   // before they are written, so that the next run recognizes the files of an interrupted one
-  const created = plan.changes
-    .filter(({ kind }) => kind === 'create')
-    .flatMap(({ path, after }) => (after ? [[path, sha256(after)] as const] : []));
-  if (created.length) await writeIndex(root, { ...readIndex(root), ...Object.fromEntries(created) });
-  await writeFilesAtomic(
-    [...writes].sort((a, b) => Number(isManifest(a.path)) - Number(isManifest(b.path))),
-    { durable: false },
+  const created = plan.changes.flatMap(({ kind, path, after }) =>
+    kind === 'create' && after ? [[path, sha256(after)] as const] : [],
   );
+  if (created.length) await writeIndex(root, { ...readIndex(root), ...Object.fromEntries(created) });
+  writes.sort((a, b) => Number(isManifest(a.path)) - Number(isManifest(b.path)));
+  await writeFilesAtomic(writes, { durable: false });
   await removeFiles(plan.changes.flatMap(({ kind, path }) => (kind === 'remove' ? [join(root, path)] : [])));
   for (const node of changed)
     if (!fileSets.some((fileSet) => fileSet.node === node)) removeEmptyDirectories(join(root, node ?? ''));

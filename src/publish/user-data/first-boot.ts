@@ -172,8 +172,6 @@ export function withoutRedHat(scripts: InstallScripts): InstallScripts {
 /** Removing indentation is safe: the scripts contain no here-documents and no multi-line strings. */
 function withoutComments(script: string): string {
   const lines = script.split('\n').map((line) => line.trim());
-  return lines
-    .filter((line) => line.startsWith('#!') || !/^(?:#|$)/.test(line))
-    .join('\n')
-    .concat('\n');
+  const code = lines.filter((line) => line.startsWith('#!') || !/^(?:#|$)/.test(line));
+  return `${code.join('\n')}\n`;
 }

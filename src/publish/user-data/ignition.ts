@@ -145,11 +145,7 @@ function isKubeletUnit({ path, mode }: NodeFile): boolean {
  * here, it is in the image or among the files, and `enabled` becomes a preset.
  */
 function kubeletEntry(files: readonly NodeFile[], enabled: boolean): Entry {
-  const text = (path: string) =>
-    files
-      .filter(isKubeletUnit)
-      .find((file) => file.path === path)
-      ?.content.toString();
+  const text = (path: string) => files.find((file) => file.path === path && isKubeletUnit(file))?.content.toString();
   const [contents, dropIn] = [text(KUBELET_UNIT), text(KUBELET_DROP_IN)];
   return {
     name: basename(KUBELET_UNIT),

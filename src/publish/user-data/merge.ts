@@ -197,9 +197,6 @@ export function withParts(
 
 function encodePart(content: string): { readonly encoding: string; readonly body: string } {
   if (PLAIN.test(content)) return { encoding: '7bit', body: content };
-  const lines =
-    Buffer.from(content)
-      .toString('base64')
-      .match(/.{1,76}/g) ?? [];
-  return { encoding: 'base64', body: lines.join('\n') };
+  const base64 = Buffer.from(content).toString('base64');
+  return { encoding: 'base64', body: base64.replace(/.{76}(?=.)/g, '$&\n') };
 }

@@ -131,7 +131,7 @@ export function revisionDirectories(machine: Machine): readonly NodeDirectory[] 
   for (const { path } of revisionFiles(machine)) {
     for (let dir = dirname(path); dir.startsWith(NODE_STATE); dir = dirname(dir)) paths.add(dir);
   }
-  return [...paths].sort().map((path) => ({ path, mode: 0o700, owner: 'root:root' }));
+  return [...paths].sort().map((path) => ({ path, mode: 0o700, owner: ROOT }));
 }
 
 const ROOT = 'root:root';
@@ -150,13 +150,12 @@ export async function tarOf(machine: Machine, secrets: Secrets): Promise<Buffer>
   }
   const isWhole = secrets.kind === 'inline';
   const { directories, files } = isWhole ? machine.fileSet : withoutSecrets(machine.fileSet);
-  const entries = [
+  return packEntries([
     ...directories.map(directoryEntry),
     ...inPlacingOrder(files).map((file) => fileEntry(file, file.owner)),
     ...(isWhole ? revisionDirectories(machine) : []).map(directoryEntry),
     ...(isWhole ? revisionFiles(machine) : []).map((file) => fileEntry(file)),
-  ];
-  return packEntries(entries);
+  ]);
 }
 
 function directoryEntry({ path, mode, owner }: NodeDirectory): TarEntry {

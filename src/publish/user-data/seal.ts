@@ -1,7 +1,8 @@
-import { createCipheriv, createHash, hkdfSync, pbkdf2Sync } from 'node:crypto';
+import { createCipheriv, hkdfSync, pbkdf2Sync } from 'node:crypto';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
+import { sha256 } from '../../util/sha256.ts';
 import type { PackageInstaller } from './additions.ts';
 import type { RecordFile } from './payload.ts';
 
@@ -32,12 +33,12 @@ export function seal(payload: Buffer): Sealed {
   const stretched = pbkdf2Sync(key, salt, ROUNDS, KEY_BYTES + IV_BYTES, 'sha256');
   const cipher = createCipheriv('aes-256-cbc', stretched.subarray(0, KEY_BYTES), stretched.subarray(KEY_BYTES));
   const content = Buffer.concat([Buffer.from('Salted__'), salt, cipher.update(payload), cipher.final()]);
-  return { content, sha256: createHash('sha256').update(content).digest('hex'), key: new SealKey(key) };
+  return { content, sha256: sha256(content), key: new SealKey(key) };
 }
 
 /** The name of the file to upload. It depends on the content, so an old file is never confused with it and may be kept. */
-export function sealedName(node: string, { sha256 }: Sealed): string {
-  return `${node}-${sha256.slice(0, 16)}.bundle`;
+export function sealedName(node: string, sealed: Sealed): string {
+  return `${node}-${sealed.sha256.slice(0, 16)}.bundle`;
 }
 
 const NODE = '{node}';

@@ -106,9 +106,8 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
     case 'cloud-config': {
       const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, payload, scripts));
       if (!settings.own) return made(Buffer.from(cloudConfigText(ours)));
-      return made(
-        Buffer.from(mergeOwn(ours, settings.own, new Set(fileSet.files.map(({ path }) => path)), settings.isGroup)),
-      );
+      const paths = new Set(fileSet.files.map(({ path }) => path));
+      return made(Buffer.from(mergeOwn(ours, settings.own, paths, settings.isGroup)));
     }
     case 'ignition': {
       const ignition = (packed: boolean) =>
@@ -155,15 +154,14 @@ function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings
   const isOwnMost = (own?.content.length ?? 0) > limit;
   const isFetched = secrets.kind === 'fetch';
   // the most effective ones first
-  const helps: readonly (readonly [text: string, isPossible: boolean])[] = [
-    ['a smaller --merge', isOwnMost],
-    ['leave out --compress none', settings.compress === 'none' && gzip !== 'no'],
-    ['spec.pki.algorithm: ECDSA-P256', !isFetched && pki.algorithm.startsWith('RSA')],
-    ['--secrets fetch --url URL: the machine downloads its files', !isFetched && format !== 'tar'],
-    ['a smaller --merge', own !== undefined && !isOwnMost],
-    ['a provider with a higher limit', true],
-  ];
-  const possible = helps.flatMap(([text, isPossible]) => (isPossible ? [text] : []));
+  const possible = [
+    isOwnMost && 'a smaller --merge',
+    settings.compress === 'none' && gzip !== 'no' && 'leave out --compress none',
+    !isFetched && pki.algorithm.startsWith('RSA') && 'spec.pki.algorithm: ECDSA-P256',
+    !isFetched && format !== 'tar' && '--secrets fetch --url URL: the machine downloads its files',
+    own !== undefined && !isOwnMost && 'a smaller --merge',
+    'a provider with a higher limit',
+  ].filter(Boolean);
   const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
   const most = `${limit}${limitNote ? ` (${limitNote})` : ''}`;
   const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${most}`;
