@@ -93,6 +93,16 @@ test('errors about mirror pods and back-off messages are not reported as the cau
   expect(lastKubeletError(mirror, 'etcd-cp1')).toBe('connection refused');
 });
 
+test('recent errors of the kubelet are found around New Year', () => {
+  const on = (day: string, time: string, text: string) =>
+    complaint(time, 'uid-new', text).replace(/^E\d{4}/, `E${day}`);
+  const [old, recent] = [on('1231', '20:00:00', 'old'), on('1231', '23:59:59', 'recent')];
+  const now = 'I0101 00:00:01.000000     812 kubelet.go:1] "SyncLoop"';
+  expect(lastKubeletError([old, now].join('\n'), 'etcd-cp1')).toBe('');
+  expect(lastKubeletError([old, recent, now].join('\n'), 'etcd-cp1')).toBe('recent');
+  expect(lastKubeletError([old, on('0101', '00:00:00', 'new')].join('\n'), 'etcd-cp1')).toBe('new');
+});
+
 test('control characters are removed', async () => {
   const said = await told([pod('new')], [complaint('04:00:10', 'uid-new', 'no\u001b[2J\nway')]);
   expect(said).toBe('no way');

@@ -81,14 +81,18 @@ export function lastKubeletError(log: string, podName: string, isMeant = (_line:
   const { namespace, name } = parsePodName(podName);
   const mark = ` pod="${namespace}/${name}"`;
   const lines = log.split('\n');
-  const now = Math.max(...lines.map(timeIn));
+  const now = lines.map(timeIn).findLast(Number.isFinite) ?? 0;
+  // a line that seems to be months ahead is from last year
+  const ageOf = (each: string) => now - timeIn(each) + (timeIn(each) - now > YEAR_MS / 2 ? YEAR_MS : 0);
   const line = lines.findLast(
-    (each) => /^[EW]/.test(each) && each.includes(mark) && now - timeIn(each) <= RECENT_MS && isMeant(each),
+    (each) => /^[EW]/.test(each) && each.includes(mark) && ageOf(each) <= RECENT_MS && isMeant(each),
   );
   return line === undefined ? '' : oneLine(reasonIn(parseLine(line).text));
 }
 
-/** Only for comparisons: klog prints no year. */
+const YEAR_MS = 366 * 864e5;
+
+/** Only for comparisons, in a leap year: klog prints no year. */
 function timeIn(line: string): number {
   const time = TIME.exec(line);
   const [month = 0, day = 0, ...clock] = (time ?? []).slice(1).map(Number);
