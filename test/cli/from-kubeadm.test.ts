@@ -70,3 +70,15 @@ test('a dry run reports each warning once, with its line in the existing file', 
     expect.stringMatching(/^warning: kubeadm\.yaml:10:\d+: nodeRegistration\.kubeletExtraArgs\.volume-plugin-dir: /),
   ]);
 });
+
+test.each(['--worker', '--host'])('%s is rejected with --from-kubeadm, instead of being ignored', async (option) => {
+  const { status, stderr } = await bootstrapHere(
+    emptyDir(),
+    'init',
+    '--from-kubeadm',
+    'kubeadm.yaml',
+    option,
+    'w1=10.0.0.5',
+  );
+  expect([status, stderr]).toEqual([64, expect.stringContaining('cannot be used with')]);
+});

@@ -211,6 +211,11 @@ describe.runIf((['weed', 'age', 'curl', 'openssl'] as const).every(needTool))(
         stderr: expect.stringContaining('s3://BUCKET/PREFIX'),
       });
       expect(recover('s3://backups/none').stderr).toContain('has no copy of a cluster directory');
+      put(`/odd/directories/directory-${id}-2026-12-21T000000Z.tar.gz.age`, gzipSync(await packFiles([])));
+      expect(recover('s3://backups/odd')).toMatchObject({
+        status: 76,
+        stderr: expect.stringContaining('contains no cluster.yaml'),
+      });
       const url = `s3://backups/lost/snapshots/cp1-${id}-2026-12-21T000000Z.db.age`;
       expect(recover('s3://backups/lost')).toMatchObject({ status: 76, stderr: expect.stringContaining(url) });
       expect(recover(url).stderr).toMatch(/restored the cluster directory.*cp1 cannot be reached/s);

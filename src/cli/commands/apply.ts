@@ -22,7 +22,7 @@ import {
   withRollout,
 } from '../rollout/rollout-request.ts';
 import { keyProgress, type OpenedCluster, openCluster } from '../workspace.ts';
-import { plan, readPlanFile, tasksFor } from './plan.ts';
+import { plan, planOpened, readPlanFile, tasksFor } from './plan.ts';
 
 /** `apply`: applies the cluster file, or a saved plan if nothing has changed since. */
 export async function apply(options: ApplyOptions & SshOptions, planFile?: string): Promise<number> {
@@ -30,7 +30,7 @@ export async function apply(options: ApplyOptions & SshOptions, planFile?: strin
   // check the options before reading any files
   rolloutTimes(options);
   checkSshOptions(options);
-  if (options.dryRun) {
+  if (options.dryRun && planFile === undefined) {
     if (hasSshOptions(options)) await awaitNewMachines(await openCluster(options), options);
     return plan(options);
   }
@@ -53,6 +53,7 @@ async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file
   const node = options.node ?? kept.plan.nodes.map((each) => each.node);
   const deleted = kept.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
   const loaded = { ...opened.loaded, prunes: (object: string) => deleted?.includes(object) === true };
+  if (options.dryRun) return planOpened({ ...opened, loaded }, { ...options, node, kept });
   // passing a reviewed plan is the confirmation
   return applyOpened({ ...opened, loaded }, { ...options, node, yes: true }, (run, request) =>
     applyCluster(run, { ...request, kept }),

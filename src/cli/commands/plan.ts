@@ -11,6 +11,7 @@ import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { count } from '../../util/text.ts';
+import type { PlanClusterRequest } from '../../workflows/apply/apply.ts';
 import { APPLY, frozenTasks, planCluster } from '../../workflows/apply/apply.ts';
 import { planDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
@@ -24,7 +25,7 @@ import { type ApplyOptions, exitStatusWithSkipped } from '../rollout/rollout-req
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';
 
-type PlanOptions = ApplyOptions & { readonly out?: string };
+type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & { readonly out?: string };
 
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
 export async function plan({ kubeconfig, ...options }: PlanOptions & ReaderOptions): Promise<number> {
@@ -66,7 +67,7 @@ async function planKeepingEmulation(opened: OpenedCluster, options: PlanOptions)
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
-  const { dropEndpoint, out, force, frozen, renewal } = options;
+  const { out, frozen } = options;
 
   const showRendered = ({ warnings, pki }: RenderedDirectory) => {
     reportFaults([...loaded.warnings, ...warnings], io);
@@ -76,8 +77,8 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions): P
     if (out !== undefined) throw new BootstrapError('refused', `${what}, so this plan cannot be saved`, { hint });
     io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
   };
-  const settings = { dropEndpoint, force, frozen, renewal, tasks: tasksFor(options) };
-  const request = { space, loaded, ...selectNodes(cluster, options.node), ...settings, showRendered };
+  const settings = { ...options, tasks: tasksFor(options) };
+  const request = { ...settings, space, loaded, ...selectNodes(cluster, options.node), showRendered };
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request));
   if (out !== undefined) {
     if (!found.isComplete) throw cannotKeep();

@@ -86,13 +86,13 @@ export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly dropEndpoint?: string | undefined;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: RenderDirectoryOptions['renewal'];
+  /** A saved plan and its file. A different plan is rejected. */
+  readonly kept?: { readonly file: string; readonly plan: PlanDocument } | undefined;
   /** Reports changes in the cluster directory; called again if clients turn out to need other certificates. */
   readonly showRendered: (rendered: RenderedDirectory) => void;
 }
 
 export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
-  /** A saved plan and its file. If the new plan differs, nothing is applied. */
-  readonly kept?: { readonly file: string; readonly plan: PlanDocument } | undefined;
   readonly onKey: RenderDirectoryOptions['onKey'];
 }
 
@@ -133,6 +133,8 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
       .tasks(cluster)
       .filter((task) => !outdated || 'planNodes' in task || DIFFERENCES.includes(task));
     const planned = await planTasks(run, { ...request, ...desired, generations }, tasks);
+    if (request.kept)
+      rejectOutdatedPlan(request.kept, planned.plan, planDigest(opened.loaded, desired.rendered.fileSets));
     for (const [node, error] of connections.unreachable)
       if (!planned.input.unreached.has(node)) warn(`${node}: ${error.message}`);
     for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);

@@ -57,6 +57,9 @@ export async function downloadDirectory(run: Run, { dir, clusterFile, show }: Wo
   await writeFileAtomic(archive, await readS3Object(bucket, newest.key, buffer), 0o600);
   const packed = await buffer(readOpened(archive)).finally(() => removeFiles([archive]));
   const files = await unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
+  const text = files.get(CLUSTER_FILE);
+  const hint = 'delete it from the bucket, then run this command again to use the copy before it';
+  if (!text) throw new BootstrapError('refused', `${newest.url} contains no ${CLUSTER_FILE}`, { hint });
   // everyone with the key of the nodes can upload an archive
   const restored = [...files]
     .filter(([name]) => (isOwn(name) || /^pki\/(?!.*\.\.)/.test(name)) && pathBelow(dir, join(dir, name)))
@@ -69,6 +72,6 @@ export async function downloadDirectory(run: Run, { dir, clusterFile, show }: Wo
   for (const { path } of restored) await makeDirectory(dirname(path), 0o700);
   await writeFilesAtomic(restored);
   await writeGitignore(dir);
-  await writeFileAtomic(clusterFile, files.get(CLUSTER_FILE) ?? '', 0o644);
+  await writeFileAtomic(clusterFile, text, 0o644);
   run.note(`restored the cluster directory from ${newest.url}`);
 }

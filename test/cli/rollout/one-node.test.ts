@@ -78,7 +78,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(refused(['apply', 'plan.json'], 76)).toMatch(
         /error: the plan in plan\.json is out of date:\n {2}cp1: its files or its revision have changed: \/etc\/example\/policy\.txt\n {2}.*bootstrap plan/,
       );
+      expect(refused(['apply', 'plan.json', '--dry-run'], 76)).toContain('the plan in plan.json is out of date');
       writeFileSync(file(POLICY), 'two\n');
+      expect(run(world.dir, ['apply', 'plan.json', '--dry-run'], { status: 2 }).stdout).toContain(`  - ${POLICY}`);
       say({ files: [{ path: POLICY, content: 'three\n' }] });
       expect(refused(['apply', 'plan.json'], 76)).toMatch(
         /cp1: the desired files have changed, with the cluster file: \/etc\/ex/,

@@ -205,7 +205,7 @@ function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject
 
 /** `etcd=new-ca.crt` */
 function readGivenCa(text: string, subjects: readonly Subject[]): GivenAuthority {
-  const [name = '', file = ''] = [text.slice(0, text.indexOf('=')), text.slice(text.indexOf('=') + 1)];
+  const [, name, file] = /^([^=]*)=(.*)$/s.exec(text) ?? [];
   const subject = subjects.find((each) => each === name && each !== 'service-account');
   if (!subject || !file) {
     const what = `--new-ca ${text}: must be NAME=FILE, with the name of a CA that is being rotated`;
