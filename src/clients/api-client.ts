@@ -1,5 +1,4 @@
-import type { Pod, Status } from '../kubernetes/objects.ts';
-import { type ApiPath, type List, PATHS } from '../kubernetes/objects.ts';
+import { type ApiPath, type List, PATHS, type Pod, type Status } from '../kubernetes/objects.ts';
 import type { Reach } from '../machines/transport.ts';
 import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';
 import type { SecretPem } from '../util/secret.ts';
@@ -70,11 +69,7 @@ const MAX_COLLECTION_CHARACTERS = 256 << 20;
 
 /** @throws ProbeError `tls` if certificate, key or CA are invalid */
 export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver' }: ApiOptions): ApiClient {
-  const http = openHttp({
-    what,
-    reach,
-    tls: { server: { ca, identity }, client: { certificate: cert, key } },
-  });
+  const http = openHttp({ what, reach, tls: { server: { ca, identity }, client: { certificate: cert, key } } });
   const request: ApiClient['request'] = (method, path, options = {}) => send(http, method, path, options);
   const object = async (method: string, path: string, options: ApiRequest) => {
     const answer = await request(method, path, options);

@@ -1,7 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import { posix } from 'node:path';
-import type { ApiObject } from '../kubernetes/objects.ts';
-import { PATHS } from '../kubernetes/objects.ts';
+import { type ApiObject, PATHS } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import type { Watch } from '../util/wait.ts';
 import { bodyOf } from './api-client.ts';

@@ -134,7 +134,8 @@ export async function keysBelow(
   const range = { range_end: base64(rangeEnd(beginning)), keys_only: true, limit: PAGE_KEYS };
   const found: string[] = [];
   for (let from = base64(beginning); ; ) {
-    const page = (await keyValues(etcd, { ...range, key: from }, options)).map(({ key }) => key);
+    const answer = await call(etcd, 'kv/range', { ...range, key: from }, options);
+    const page = listAt(answer, 'kvs').map((each) => textAt(each, 'key'));
     found.push(...page.map((key) => Buffer.from(key, 'base64').toString()));
     const last = page.at(-1);
     if (last === undefined || page.length < PAGE_KEYS) return found;
@@ -146,17 +147,8 @@ const PAGE_KEYS = 5000;
 
 /** The value of a key; undefined if the key does not exist. */
 export async function contentOf(etcd: HttpClient, key: string, options?: CallOptions): Promise<Buffer | undefined> {
-  const [found] = await keyValues(etcd, { key: base64(key) }, options);
-  return found && Buffer.from(found.value, 'base64');
-}
-
-/** Keys and values are base64. */
-async function keyValues(etcd: HttpClient, range: JsonMap, options?: CallOptions) {
-  const answer = await call(etcd, 'kv/range', range, options);
-  return listAt(answer, 'kvs').map((each) => ({
-    key: textAt(each, 'key'),
-    value: textAt(each, 'value'),
-  }));
+  const [found] = listAt(await call(etcd, 'kv/range', { key: base64(key) }, options), 'kvs');
+  return found === undefined ? undefined : Buffer.from(textAt(found, 'value'), 'base64');
 }
 
 /**

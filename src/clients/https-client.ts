@@ -81,6 +81,12 @@ export function openHttp(target: HttpTarget): HttpClient & Connectable {
     // the connection decides about TLS, so the client for plain HTTP works for both
     return exchange(target, request, requestHttp({ ...options, ...(fresh ? { createConnection } : { agent }) }));
   };
+  const send = (request: HttpRequest) =>
+    attempt(request, request.fresh ?? false).catch((error: unknown) => {
+      const isRepeatable = request.repeatable ?? request.method !== 'POST';
+      if (error instanceof StaleConnection && isRepeatable) return attempt(request, true);
+      throw error;
+    });
   return {
     what: target.what,
     request: (request) =>
@@ -92,16 +98,6 @@ export function openHttp(target: HttpTarget): HttpClient & Connectable {
     connect: createConnection,
     close: () => agent.destroy(),
   };
-
-  async function send(request: HttpRequest): Promise<HttpAnswer> {
-    try {
-      return await attempt(request, request.fresh ?? false);
-    } catch (error) {
-      if (!(error instanceof StaleConnection)) throw error;
-      if (!(request.repeatable ?? request.method !== 'POST')) throw error.failure;
-      return attempt(request, true);
-    }
-  }
 }
 
 function headersFor({ tls }: HttpTarget, request: HttpRequest): Record<string, string> {
@@ -111,13 +107,7 @@ function headersFor({ tls }: HttpTarget, request: HttpRequest): Record<string, s
 }
 
 /** The server has closed an idle connection before it was used again. */
-class StaleConnection extends Error {
-  readonly failure: ProbeError;
-  constructor(failure: ProbeError) {
-    super(failure.message);
-    this.failure = failure;
-  }
-}
+class StaleConnection extends ProbeError {}
 
 async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRequest): Promise<HttpAnswer> {
   const { what, reach, tls } = target;
@@ -157,8 +147,8 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
     if (error instanceof BootstrapError) throw error;
     const bytesRead = connection ? rawBytes(connection) : 0;
     const { problem, seen } = failureOf(error, { reach, identity: tls?.server?.identity, ready, bytesRead });
-    const failure = new ProbeError(what, problem, seen);
-    throw sent.reusedSocket && problem === 'broken' && !answered ? new StaleConnection(failure) : failure;
+    const isStale = sent.reusedSocket && problem === 'broken' && !answered;
+    throw isStale ? new StaleConnection(what, problem, seen) : new ProbeError(what, problem, seen);
   }
 }
 

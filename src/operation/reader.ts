@@ -1,7 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { ReadingApi } from '../clients/api-client.ts';
-import { type ApiClient, isSuccess, messageOf, openApi, reasonOf } from '../clients/api-client.ts';
+import { type ApiClient, isSuccess, messageOf, openApi, type ReadingApi, reasonOf } from '../clients/api-client.ts';
 import { readKubeconfig, unusedProxy } from '../clients/kubeconfig.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import type { Cluster } from '../config/cluster.ts';

@@ -2,8 +2,7 @@ import { type ApiClient, type CallOptions, isMissing, isSuccess } from '../../cl
 import { rejection } from '../../clients/api-retry.ts';
 import { canonicalAddress } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import type { CertificateSigningRequest, Node } from '../../kubernetes/objects.ts';
-import { decodeBase64, PATHS } from '../../kubernetes/objects.ts';
+import { type CertificateSigningRequest, decodeBase64, type Node, PATHS } from '../../kubernetes/objects.ts';
 import { compareNames, isNamed } from '../../pki/fit.ts';
 import { type Inventory, leafNode } from '../../pki/inventory.ts';
 import { PemError } from '../../pki/pem-blocks.ts';

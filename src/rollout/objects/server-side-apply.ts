@@ -95,28 +95,20 @@ function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): B
  * @returns undefined if the object has no such field
  */
 export function withoutField(object: JsonMap, field: string): JsonMap | undefined {
-  const left = without(object, field);
-  return left !== undefined && left !== REMOVED && isMap(left) ? left : undefined;
-}
-
-const REMOVED = Symbol('the value itself is what the path names');
-
-function without(value: Json, path: string): Json | typeof REMOVED | undefined {
-  if (path === '') return REMOVED;
-  if (isMap(value) && path.startsWith('.')) return withoutKey(value, path.slice(1));
-  if (isList(value) && path.startsWith('[')) return withoutItem(value, path);
-  return undefined;
-}
-
-function withoutKey(map: JsonMap, path: string): JsonMap | undefined {
+  const keys = Object.keys(object).filter((key) => field.startsWith(`.${key}`));
   // the longest key first: `config.conf` before `config`
-  const keys = Object.keys(map).filter((key) => path === key || /^[.[]/.test(path.slice(key.length)));
   for (const key of keys.sort((a, b) => b.length - a.length)) {
-    if (!path.startsWith(key)) continue;
-    const left = without(map[key] as Json, path.slice(key.length));
-    if (left !== undefined) return withEntries(map, { [key]: left === REMOVED ? undefined : left });
+    const rest = field.slice(key.length + 1);
+    if (!rest) return withEntries(object, { [key]: undefined });
+    const left = without(object[key], rest);
+    if (left) return withEntries(object, { [key]: left });
   }
   return undefined;
+}
+
+function without(value: Json | undefined, path: string): Json | undefined {
+  if (isMap(value)) return withoutField(value, path);
+  return isList(value) ? withoutItem(value, path) : undefined;
 }
 
 function withoutItem(list: readonly Json[], path: string): Json | undefined {
@@ -124,9 +116,10 @@ function withoutItem(list: readonly Json[], path: string): Json | undefined {
   if (!selector) return undefined;
   const index = list.findIndex((item, i) => matches(item, i, selector[1] ?? ''));
   if (index < 0) return undefined;
-  const left = without(list[index] as Json, path.slice(selector[0].length));
-  if (left === undefined) return undefined;
-  return list.flatMap((item, i) => (i !== index ? [item] : left === REMOVED ? [] : [left]));
+  const rest = path.slice(selector[0].length);
+  if (!rest) return list.toSpliced(index, 1);
+  const left = without(list[index], rest);
+  return left && list.with(index, left);
 }
 
 /** Selectors are `name="coredns"` or `containerPort=53,protocol="TCP"` for maps, `="a"` for items of a set, and `0` for an index. */
