@@ -1,12 +1,15 @@
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
+import { watchObjects } from '../../clients/api-watch.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { grouped } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
 import { differingFields } from './diff-objects.ts';
-import { markNodes } from './mark-nodes.ts';
+import { markNode } from './mark-nodes.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
 
 interface ObjectOutcome {
@@ -38,7 +41,7 @@ export const REGISTER_SECONDS = scaled(120);
  */
 export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, options: ApplyObjectsOptions = {}) {
   const retry = options.retry ?? retryFor(60, options.signal);
-  const untilRegistered = options.registerRetry ?? retryFor(REGISTER_SECONDS, options.signal);
+  const registerRetry = options.registerRetry ?? retryFor(REGISTER_SECONDS, options.signal);
   const outcomes: ObjectOutcome[] = [];
   const kept: KeptField[] = [];
   const done = (outcome: ObjectOutcome) => {
@@ -61,12 +64,21 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     await deleteObject(api, path, name, retry);
     done({ object: name, outcome: 'deleted' });
   });
-  const unregistered = await markNodes(api, wanted.nodes, {
-    retry: untilRegistered,
-    requestRetry: retry,
-    onMarked: (node, isChanged) => done({ object: `Node ${node}`, outcome: isChanged ? 'changed' : 'unchanged' }),
-    onWaiting: options.onWaiting,
-  });
+  // nodes do not wait for each other
+  const unmarked = new Set(wanted.nodes);
+  const markRegistered = async () => {
+    await mapConcurrent([...unmarked], async (marks) => {
+      const outcome = await markNode(api, marks, retry);
+      if (!outcome) return;
+      unmarked.delete(marks);
+      done({ object: `Node ${marks.node}`, outcome });
+    });
+    return checkResult([...unmarked].map(({ node }) => node));
+  };
+  const { seconds, signal = new AbortController().signal } = registerRetry;
+  const paths = wanted.nodes.map(({ node }) => PATHS.nodes.named(node));
+  const watch = watchObjects(api, paths);
+  const unregistered = await waitFor(markRegistered, { seconds, signal, watch, onPending: options.onWaiting });
   return { outcomes, kept, unregistered };
 }
 

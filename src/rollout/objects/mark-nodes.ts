@@ -1,53 +1,9 @@
 import { isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../clients/api-retry.ts';
-import { watchObjects } from '../../clients/api-watch.ts';
-import type { Node, NodeTaint } from '../../kubernetes/objects.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
+import { type Node, type NodeTaint, PATHS } from '../../kubernetes/objects.ts';
 import { CONTROL_PLANE_LABEL, type NodeMarks } from '../../render/cluster/object.ts';
-import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { secondsText } from '../../util/text.ts';
-import { checkResult, waitFor } from '../../util/wait.ts';
-
-interface MarkOptions {
-  /** Timeout for nodes to register. */
-  readonly retry: Pick<RetryOptions, 'seconds' | 'signal'>;
-  /** For a single API request. */
-  readonly requestRetry: RetryOptions;
-  /** Called for each node that has its labels and taints. @param isChanged whether some were missing */
-  readonly onMarked: (node: string, isChanged: boolean) => void;
-  /** Called with the nodes that have not registered yet. */
-  readonly onWaiting?: ((nodes: readonly string[]) => void) | undefined;
-}
-
-/**
- * Sets the labels and taints of each control-plane node as soon as it has registered. Nodes do not wait for each other.
- * @returns the names of nodes that did not register in time
- * @throws BootstrapError `failed` if the kube-apiserver rejects a change, or on interruption
- */
-export async function markNodes(
-  api: ObjectApi,
-  wanted: readonly NodeMarks[],
-  { retry, requestRetry, onMarked, onWaiting }: MarkOptions,
-): Promise<readonly string[]> {
-  const { seconds, signal = new AbortController().signal } = retry;
-  let rest = wanted;
-  const look = async () => {
-    const absent = await mapConcurrent(rest, async (marks): Promise<readonly NodeMarks[]> => {
-      const isChanged = await markNode(api, marks, requestRetry);
-      if (isChanged === undefined) return [marks];
-      onMarked(marks.node, isChanged);
-      return [];
-    });
-    rest = absent.flat();
-    return checkResult(rest.map(({ node }) => node));
-  };
-  const watch = watchObjects(
-    api,
-    wanted.map(({ node }) => PATHS.nodes.named(node)),
-  );
-  return waitFor(look, { seconds, signal, watch, onPending: onWaiting });
-}
 
 /** The error for control-plane nodes that did not register in time. */
 export function notRegistered(nodes: readonly string[], seconds: number): BootstrapError {
@@ -81,23 +37,23 @@ export function missingMarks(node: Node, { once, always }: NodeMarks) {
 
 /**
  * Adds missing labels and taints. If the node changes at the same time (detected by resourceVersion), it is read again.
- * @returns whether some were missing; undefined if the node has not registered
+ * @returns undefined if the node has not registered
  * @throws BootstrapError `failed` if the kube-apiserver rejects the change
  */
-async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOptions) {
+export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOptions) {
   const end = retry.now() + retry.seconds * 1000;
   for (;;) {
     const before = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!before) return undefined;
     const change = missingMarks(before, marks);
-    if (!change) return false;
+    if (!change) return 'unchanged';
     const version = before.metadata?.resourceVersion;
     const body: Node = {
       metadata: { labels: change.labels, ...(version !== undefined && { resourceVersion: version }) },
       ...(change.taints && { spec: { taints: change.taints } }),
     };
     const answer = await patchObject(api, PATHS.nodes.named(marks.node), body, retry);
-    if (isSuccess(answer)) return true;
+    if (isSuccess(answer)) return 'changed';
     if (answer.status !== 409 || retry.now() >= end) throw rejection(answer, `change the node ${marks.node}`);
   }
 }
