@@ -61,6 +61,14 @@ export async function runHelm(
   }
 }
 
+let helmVersion: Promise<string> | undefined;
+
+/** Options that make Helm 4 update objects like Helm 3, so that fields of operators cause no conflicts. */
+export async function clientSide(): Promise<readonly string[]> {
+  helmVersion ??= runHelm(['version', '--short'], { what: 'helm version' });
+  return /^v?3\./.test(await helmVersion) ? [] : ['--server-side=false'];
+}
+
 /** Shorter texts are words such as `true`, which would make a message unreadable if they were hidden. */
 const MIN_SECRET_LENGTH = 6;
 
@@ -109,6 +117,8 @@ export interface Release {
   readonly chart: { readonly metadata: { readonly version: string } };
 }
 
+export type ReleaseRef = { readonly namespace: string; readonly release: string };
+
 export interface StoredRevision {
   readonly number: number;
   /** Such as `deployed`, `failed` or `pending-upgrade`. */
@@ -118,11 +128,7 @@ export interface StoredRevision {
 }
 
 /** The revisions of a release, newest first. They are read from the API, which is much faster than starting Helm. */
-export async function listRevisions(
-  api: ApiClient,
-  namespace: string,
-  release: string,
-): Promise<readonly StoredRevision[]> {
+export async function listRevisions(api: ApiClient, { namespace, release }: ReleaseRef): Promise<StoredRevision[]> {
   const query = { labelSelector: `owner=helm,name=${release}` };
   const secrets = await api.list(PATHS.secrets.in(namespace), { query, metadataOnly: true });
   return secrets
@@ -136,7 +142,6 @@ export async function listRevisions(
 
 export async function readRelease(api: ApiClient, revision: StoredRevision | undefined): Promise<Release | undefined> {
   const stored = revision && (await api.get<Secret>(revision.path))?.data?.['release'];
-  return stored
-    ? (JSON.parse(gunzipSync(Buffer.from(decodeBase64(stored), 'base64')).toString()) as Release)
-    : undefined;
+  if (!stored) return undefined;
+  return JSON.parse(gunzipSync(Buffer.from(decodeBase64(stored), 'base64')).toString()) as Release;
 }

@@ -1,5 +1,6 @@
 import type { ReadingApi } from '../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, readObject, retryFor } from '../clients/api-retry.ts';
+import type { ReleaseRef } from '../clients/helm.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
 import { type ConfigMap, conditionOf, type Node, PATHS } from '../kubernetes/objects.ts';
 import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
@@ -7,7 +8,6 @@ import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { isMap, parseJson } from '../util/json.ts';
 import { listed, oneLine } from '../util/text.ts';
-import { checkResult } from '../util/wait.ts';
 import type { ClusterProblem } from './problem.ts';
 import { hasSchedulableNode } from './schedulable.ts';
 import { rolloutOf, type WorkloadObject } from './workload-rollout.ts';
@@ -34,7 +34,7 @@ export interface AddonRecord {
   /** Workloads that were changed, and have not been seen ready since. */
   readonly awaited?: readonly ObjectRef[] | undefined;
   /** Only charts have this field and the following ones. */
-  readonly helm?: { readonly namespace: string; readonly release: string };
+  readonly helm?: ReleaseRef;
   /** The `publicDigest` of the installed chart. */
   readonly digest?: string | undefined;
   /** Helm was started, and has not succeeded. */
@@ -65,8 +65,8 @@ export const workloadKind = (object: Pick<ObjectRef, 'kind' | 'apiVersion'>) =>
 const hasNode = (workload: WorkloadObject | undefined, nodes: readonly Node[]): boolean =>
   hasSchedulableNode(nodes, workload?.spec?.template?.spec?.tolerations ?? []);
 
-/** Whether CustomResourceDefinitions are established and workloads are ready. */
-export async function checkReady(api: ReadingApi, objects: readonly ObjectRef[], retry: RetryOptions) {
+/** Why CustomResourceDefinitions are not established or workloads are not ready; empty if they are. */
+export async function unready(api: ReadingApi, objects: readonly ObjectRef[], retry: RetryOptions) {
   const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
   const nodes = needsNode ? await api.list(PATHS.nodes.all) : [];
   const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {
@@ -81,13 +81,12 @@ export async function checkReady(api: ReadingApi, objects: readonly ObjectRef[],
     }
     return conditionOf(now, 'Established')?.status === 'True' ? [] : [`${objectName(object)} is not established yet`];
   });
-  return checkResult(pending.flat());
+  return pending.flat();
 }
 
 /** Why the workloads that an addon waits for are not ready; empty if they are, or if reading them is not allowed. */
 export async function unreadyIn(api: ReadingApi, record: AddonRecord | undefined): Promise<readonly string[]> {
-  const found = await checkReady(api, record?.awaited ?? [], retryFor(0)).catch(unlessRejected);
-  return !found || found.kind === 'good' ? [] : found.pending;
+  return (await unready(api, record?.awaited ?? [], retryFor(0)).catch(unlessRejected)) ?? [];
 }
 
 function unlessRejected(error: unknown): undefined {
@@ -100,9 +99,8 @@ export async function addonProblems(api: ReadingApi): Promise<readonly ClusterPr
   const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly ClusterProblem[]> => {
     const why = record.isUnfinished ? ['Helm did not finish'] : await unreadyIn(api, record);
     const what = oneLine(`${name} has not become ready: ${listed(why)}`, 500);
-    return why.length
-      ? [{ severity: 'warning', what, hint: '`bootstrap apply` resumes it, or shows why it fails' }]
-      : [];
+    const hint = '`bootstrap apply` resumes it, or shows why it fails';
+    return why.length ? [{ severity: 'warning', what, hint }] : [];
   });
   return found.flat();
 }

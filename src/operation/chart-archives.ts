@@ -25,9 +25,8 @@ export function storedDigest(chart: Chart, archive: string): string {
     if (existsSync(archive)) return sha256(readBytes(archive, chart.chart, MAX_ADDON_BYTES));
     throw placedError(locate(chart.at, ['chart']), `file ${JSON.stringify(chart.chart)} not found`);
   }
-  const [source, line = ''] = existsSync(digestFile(archive))
-    ? readFileSync(digestFile(archive), 'utf8').split(/\r?\n/)
-    : [];
+  if (!existsSync(digestFile(archive))) return '';
+  const [source, line = ''] = readFileSync(digestFile(archive), 'utf8').split(/\r?\n/);
   return source === sourceLine(chart) ? line.slice(0, 64) : '';
 }
 
@@ -49,25 +48,20 @@ export async function storeCharts(charts: readonly LoadedChart[], frozen: boolea
         hint: 'run `bootstrap render`, and commit charts/',
       });
     const content = isStored ? readBytes(archive, name, MAX_ADDON_BYTES) : await download(chart);
-    if (expected && sha256(content) !== expected)
-      throw new BootstrapError(
-        'refused',
-        `${isStored ? name : `the download of ${name}`} does not match ${digestFile(name)}`,
-        {
-          hint: isStored
-            ? 'delete the archive: it is downloaded again'
-            : `its publisher has changed it. If you trust the change, delete ${digestFile(name)}`,
-        },
-      );
+    if (expected && sha256(content) !== expected) throw digestMismatch(name, isStored);
     if (isStored) continue;
     await makeDirectory(dirname(archive), 0o755);
     await writeFileAtomic(archive, content, 0o644);
-    await writeFileAtomic(
-      digestFile(archive),
-      `${sourceLine(chart)}\n${sha256(content)}  ${basename(archive)}\n`,
-      0o644,
-    );
+    const digest = `${sourceLine(chart)}\n${sha256(content)}  ${basename(archive)}\n`;
+    await writeFileAtomic(digestFile(archive), digest, 0o644);
   }
+}
+
+function digestMismatch(name: string, isStored: boolean): BootstrapError {
+  const [what, hint] = isStored
+    ? [name, 'delete the archive: it is downloaded again']
+    : [`the download of ${name}`, `its publisher has changed it. If you trust the change, delete ${digestFile(name)}`];
+  return new BootstrapError('refused', `${what} does not match ${digestFile(name)}`, { hint });
 }
 
 async function download({ chart, repository, version }: Chart): Promise<Buffer> {

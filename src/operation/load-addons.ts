@@ -12,7 +12,7 @@ import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cl
 import { ciliumValues, type LoadedChart, mergeValues } from '../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
-import { BootstrapError, type Diagnostic, faultsOf, placedError, warningAt } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, faultsOf, placedError, warning } from '../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, jsonText } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';
@@ -60,11 +60,8 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
 
 function readFile({ dir }: Workspace, name: string, path: string, file: string): Addon {
   if (path.endsWith(SEALED)) {
-    if (!path.startsWith(join(dir, 'addons')))
-      throw new BootstrapError(
-        'cluster-file',
-        `${file}: an encrypted file must be in addons/ of the cluster directory`,
-      );
+    const misplaced = `${file}: an encrypted file must be in addons/ of the cluster directory`;
+    if (!path.startsWith(join(dir, 'addons'))) throw new BootstrapError('cluster-file', misplaced);
     const content = openedAddonFile(path);
     return content ? readAddon(name, file, content) : { name, objects: [], warnings: [], locked: file };
   }
@@ -72,10 +69,8 @@ function readFile({ dir }: Workspace, name: string, path: string, file: string):
   const secrets = addon.objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
   if (!secrets.length || !isEncrypted(join(dir, 'pki'))) return addon;
   const message = `${file} is not encrypted, although the keys are, and contains Secrets: ${listed(secrets.map((each) => each.name))}`;
-  return {
-    ...addon,
-    warnings: [...addon.warnings, warningAt(undefined, message, `run \`bootstrap pki encrypt ${file}\``)],
-  };
+  const unencrypted = warning(message, `run \`bootstrap pki encrypt ${file}\``);
+  return { ...addon, warnings: [...addon.warnings, unencrypted] };
 }
 
 /** Reads the values of all charts. @throws BootstrapError `cluster-file` for the first file that cannot be used */

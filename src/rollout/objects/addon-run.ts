@@ -3,39 +3,49 @@ import type { RetryOptions } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import {
   type AddonRecord,
-  checkReady,
   INVENTORY,
   type Inventory,
   type ObjectRef,
+  unready,
   warningEvents,
 } from '../../health/addons.ts';
-import type { AddonObject } from '../../render/cluster/addons.ts';
-import { objectPath } from '../../render/cluster/object.ts';
+import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
+import type { RenderedChart } from '../../render/cluster/charts.ts';
+import { objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { waitFor } from '../../util/wait.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import type { ObjectChange } from '../plan/types.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
 
 /** The steps that files in `addons/` and charts share. */
 
-export interface ApplyAddonsOptions {
+/** An API, and what the cluster records about its addons. */
+export interface InstalledAddons<Api = ApiClient> {
+  readonly api: Api;
+  readonly inventory: Inventory;
+}
+
+/** The files and charts to apply, and their plan. */
+export interface PlannedAddons {
+  readonly files: readonly Addon[];
+  readonly charts: readonly RenderedChart[];
+  /** The changes that the user has confirmed. No other objects or releases are deleted. */
+  readonly changes: readonly ObjectChange[];
+}
+
+export interface AddonsRun extends InstalledAddons, PlannedAddons {
   readonly signal: AbortSignal;
   /** Timeout for a file or chart to become ready. */
   readonly seconds: number;
-  /** Objects and releases whose deletion the user has confirmed. No others are deleted. */
-  readonly deletes: ReadonlySet<string>;
-  /** Objects that change according to the plan. */
-  readonly changes: ReadonlySet<string>;
+  readonly retry: RetryOptions;
   readonly onObject: (object: string, what: 'created' | 'changed' | 'deleted') => void;
   readonly onPending: (addon: string, pending: readonly string[]) => void;
   readonly onKept: (kept: readonly KeptField[]) => void;
 }
 
-export interface AddonsRun extends ApplyAddonsOptions {
-  readonly api: ApiClient;
-  readonly retry: RetryOptions;
-  readonly inventory: Inventory;
-}
+export const isPlanned = ({ changes }: PlannedAddons, kind: ObjectChange['kind'], object: string): boolean =>
+  changes.some((each) => each.kind === kind && each.object === object);
 
 export async function writeInventory({ api, inventory: { objects, records }, retry }: AddonsRun): Promise<void> {
   const { apiVersion, kind, ...metadata } = INVENTORY;
@@ -60,13 +70,11 @@ export async function awaitReady(run: AddonsRun, addon: string, objects: readonl
   const { api, retry, seconds, signal } = run;
   const watch = watchObjects(api, objects.map(objectPath));
   const onPending = (now: readonly string[]) => run.onPending(addon, now);
-  const pending = await waitFor(() => checkReady(api, objects, retry), { seconds, signal, watch, onPending });
+  const look = async () => checkResult(await unready(api, objects, retry));
+  const pending = await waitFor(look, { seconds, signal, watch, onPending });
   if (!pending.length) return;
-  const lines = [
-    `${addon} was applied, but is not ready: ${listed(pending, 5)}`,
-    ...(await warningEvents(api, objects)),
-  ];
-  throw new BootstrapError('failed', lines.join('\n'), {
+  const problem = `${addon} was applied, but is not ready: ${listed(pending, 5)}`;
+  throw new BootstrapError('failed', [problem, ...(await warningEvents(api, objects))].join('\n'), {
     hint: 'fix this, or allow more time with --timeout. The same command waits again, and then applies the remaining addons',
   });
 }
@@ -74,14 +82,11 @@ export async function awaitReady(run: AddonsRun, addon: string, objects: readonl
 export const withoutData = ({ data: _, ...ref }: AddonObject): ObjectRef => ref;
 
 /** A line of the inventory: `apps/v1 Deployment kube-system/metrics-server` */
-export const lineOf = ({ apiVersion, kind, namespace, name }: ObjectRef): string =>
-  `${apiVersion} ${kind} ${namespace === undefined ? '' : `${namespace}/`}${name}`;
+export const lineOf = (object: ObjectRef): string => `${object.apiVersion} ${objectName(object)}`;
 
 /** The lines that an object may have in the inventory, whose namespace is that of its file. */
 export const linesOf = (object: ObjectRef): readonly string[] =>
-  [object.namespace, ...(object.namespace === 'default' ? [undefined] : [])].map((namespace) =>
-    lineOf({ ...object, namespace }),
-  );
+  object.namespace === 'default' ? [lineOf(object), lineOf({ ...object, namespace: undefined })] : [lineOf(object)];
 
 export function refIn(line: string): AddonObject {
   const [apiVersion = '', kind = '', full = ''] = line.split(' ');

@@ -1,7 +1,6 @@
-import type { ApiClient } from '../../clients/api-client.ts';
-import { deleteObject, readObject, retryFor } from '../../clients/api-retry.ts';
+import { deleteObject, readObject } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
-import { type Inventory, readInventory, workloadKind } from '../../health/addons.ts';
+import { type Inventory, workloadKind } from '../../health/addons.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
@@ -11,8 +10,8 @@ import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import {
   type AddonsRun,
-  type ApplyAddonsOptions,
   awaitReady,
+  isPlanned,
   keyOf,
   lineOf,
   refIn,
@@ -27,92 +26,60 @@ import { openDiscovery, resolveNewObject, resolveObject } from './discovery.ts';
 import { releaseState } from './plan-charts.ts';
 import { applyOne } from './server-side-apply.ts';
 
-export interface DesiredAddons {
-  readonly files: readonly Addon[];
-  readonly charts: readonly RenderedChart[];
-}
-
-async function startRun(api: ApiClient, options: ApplyAddonsOptions): Promise<AddonsRun> {
-  // webhooks among the addons respond only when their pods run
-  return { ...options, api, retry: retryFor(options.seconds, options.signal), inventory: await readInventory(api) };
-}
-
 /**
  * Applies all CustomResourceDefinitions, then the files and charts in the order of their names, and waits until each is ready. Then
  * deletes what the plan lists.
  * @throws BootstrapError `failed` if the kube-apiserver rejects an object, or it is not ready in time
  */
-export async function applyAddons(api: ApiClient, desired: DesiredAddons, options: ApplyAddonsOptions): Promise<void> {
-  const run = await startRun(api, options);
-  await applyDefinitions(run, desired);
-  const wanted: ClusterObject[] = [];
+export async function applyAddons(run: AddonsRun): Promise<void> {
+  await applyDefinitions(run);
+  const stay = new Set<string>();
   const rank = (each: Addon | RenderedChart) => ('release' in each && each.isCilium ? '' : each.name);
-  for (const each of [...desired.files, ...desired.charts].sort((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
+  for (const each of [...run.files, ...run.charts].sort((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
     if ('release' in each) await applyChart(run, each, true);
-    else
-      wanted.push(
-        ...(await applyFile(
-          run,
-          `addons/${each.name}`,
-          each.objects.filter((one) => !isDefinition(one)),
-        )),
-      );
+    else for (const key of await applyFile(run, each)) stay.add(key);
   }
-  const stay = new Set(wanted.map(keyOf));
-  const find = openDiscovery(api);
+  const find = openDiscovery(run.api);
   for (const line of [...run.inventory.objects].toReversed()) {
     const object = await resolveObject(refIn(line), find);
-    if (object && run.deletes.has(objectName(object)) && !stay.has(keyOf(object))) await deleteAddon(run, object, line);
+    if (object && isPlanned(run, 'delete', objectName(object)) && !stay.has(keyOf(object)))
+      await deleteAddon(run, object, line);
   }
-  await uninstallCharts(run, desired.charts);
+  await uninstallCharts(run);
 }
 
 /** Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later. */
-export async function applyCilium(
-  api: ApiClient,
-  { files, charts }: DesiredAddons,
-  options: ApplyAddonsOptions,
-): Promise<void> {
-  const run = await startRun(api, options);
-  const cilium = charts.find(({ isCilium }) => isCilium);
-  if (!cilium || (await isCurrent(run, cilium))) return;
-  await applyDefinitions(run, { files, charts });
+export async function applyCilium(run: AddonsRun): Promise<void> {
+  const cilium = run.charts.find(({ isCilium }) => isCilium);
+  if (!cilium || (await releaseState(run, cilium)).isCurrent) return;
+  await applyDefinitions(run);
   await applyChart(run, cilium, false);
 }
 
-const isCurrent = async ({ api, inventory }: AddonsRun, chart: RenderedChart): Promise<boolean> =>
-  (await releaseState(api, chart, inventory.records.get(releaseName(chart)))).isCurrent;
-
 /** Includes those in `crds/` of charts, which Helm never upgrades. */
-async function applyDefinitions(run: AddonsRun, { files, charts }: DesiredAddons): Promise<void> {
-  for (const { name, objects } of files) await applyGroup(run, `addons/${name}`, objects.filter(isDefinition));
-  for (const chart of charts)
-    if (chart.definitions.length && !(await isCurrent(run, chart)))
+async function applyDefinitions(run: AddonsRun): Promise<void> {
+  for (const { name, objects } of run.files) await applyGroup(run, `addons/${name}`, objects.filter(isDefinition));
+  for (const chart of run.charts)
+    if (chart.definitions.length && !(await releaseState(run, chart)).isCurrent)
       await applyGroup(run, releaseName(chart), chart.definitions);
 }
 
-/** @returns all objects of the file, as stored in the API */
-async function applyFile(
-  run: AddonsRun,
-  addon: string,
-  objects: readonly AddonObject[],
-): Promise<readonly ClusterObject[]> {
-  const all: ClusterObject[] = [];
-  for (const group of groupByDependencies(objects)) all.push(...(await applyGroup(run, addon, group)));
+/** Applies all objects except CustomResourceDefinitions. @returns their keys */
+async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<string>> {
+  const addon = `addons/${file.name}`;
+  const objects = file.objects.filter((each) => !isDefinition(each));
+  const keys = new Set<string>();
+  for (const group of groupByRank(objects, dependencyRank))
+    for (const object of await applyGroup(run, addon, group)) keys.add(keyOf(object));
   // only at the end, because pods may depend on each other or on later objects
-  const keys = new Set(all.map(keyOf));
   const awaited = run.inventory.records.get(addon)?.awaited?.filter((each) => keys.has(keyOf(each)));
   await awaitReady(run, addon, awaited ?? []);
   await writeRecord(run, addon, undefined);
-  return all;
+  return keys;
 }
 
-/** Applies objects that do not depend on each other. */
-async function applyGroup(
-  run: AddonsRun,
-  addon: string,
-  group: readonly AddonObject[],
-): Promise<readonly ClusterObject[]> {
+/** Applies objects that do not depend on each other. @returns them as stored in the API */
+async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonObject[]) {
   const { api, retry, inventory, signal } = run;
   const find = openDiscovery(api);
   const found = await mapConcurrent(group, async (object) => {
@@ -124,16 +91,12 @@ async function applyGroup(
   // objects that existed before the addon are kept when its file is deleted
   const fresh = due.filter(({ before }) => !before).map(({ object }) => object);
   // record them first, so that an interrupted run leaves nothing that is never awaited or deleted; a recorded Job counts as done
-  await addToInventory(
-    run,
-    fresh.filter(({ kind }) => kind !== 'Job'),
+  const withoutJobs = fresh.filter(({ kind }) => kind !== 'Job');
+  await addToInventory(run, withoutJobs);
+  const expected = due.flatMap(({ target, before }) =>
+    !before || isPlanned(run, 'change', objectName(target)) ? [target] : [],
   );
-  const expected = due.filter(({ target, before }) => !before || run.changes.has(objectName(target)));
-  await addToAwaited(
-    run,
-    addon,
-    expected.map(({ target }) => target),
-  );
+  await addToAwaited(run, addon, expected);
   const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
     const { object: after, kept } = await applyOne(api, target, false, retry);
     run.onKept(kept);
@@ -180,12 +143,9 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
 export const isDone = (object: AddonObject, { objects }: Inventory): boolean =>
   object.kind === 'Job' && objects.has(lineOf(object));
 
-/** Sorts objects by their dependencies; unknown kinds come last. */
-function groupByDependencies(objects: readonly AddonObject[]): readonly (readonly AddonObject[])[] {
-  const rank = (object: AddonObject) => {
-    if (object.kind === 'Namespace') return 0;
-    const known = applyRank(object);
-    return known < 0 ? 1000 : 1 + known;
-  };
-  return groupByRank(objects, rank);
+/** Namespaces come first, and unknown kinds last. */
+function dependencyRank(object: AddonObject): number {
+  if (object.kind === 'Namespace') return 0;
+  const known = applyRank(object);
+  return known < 0 ? 1000 : 1 + known;
 }

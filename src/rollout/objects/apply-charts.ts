@@ -1,10 +1,10 @@
 import { deleteObject } from '../../clients/api-retry.ts';
-import { listRevisions, runHelm, type StoredRevision } from '../../clients/helm.ts';
+import { clientSide, listRevisions, runHelm, type StoredRevision } from '../../clients/helm.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/addons.ts';
 import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
-import { type AddonsRun, awaitReady, linesOf, withoutData, writeRecord } from './addon-run.ts';
-import { clientSide, formerReleases, previewRelease, releaseState, upgradeRelease } from './plan-charts.ts';
+import { type AddonsRun, awaitReady, isPlanned, linesOf, withoutData, writeRecord } from './addon-run.ts';
+import { formerReleases, previewRelease, releaseState, upgradeRelease } from './plan-charts.ts';
 
 const RETRY_HINT = 'fix its version or values, or run `bootstrap apply --retry`, if necessary with a longer --timeout';
 
@@ -19,13 +19,13 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
   const record = () => run.inventory.records.get(name);
   const update = (fields: AddonRecord) =>
     writeRecord(run, name, { ...record(), helm: { namespace, release }, isInstalledOnce, ...fields });
-  const before = record();
-  const { revisions, deployed, wasReady, isCurrent } = await releaseState(run.api, chart, before);
+  const awaitRecorded = () => awaitReady(run, name, record()?.awaited ?? []);
+  const { record: before, revisions, deployed, wasReady, isCurrent } = await releaseState(run, chart);
   const fallback = wasReady && deployed ? { revision: deployed.version, digest: before?.digest } : before?.fallback;
   if (!isCurrent && before?.rolledBack === chart.sourceDigest && !chart.isRetried)
     throw new BootstrapError('refused', `the same upgrade of ${name} has failed before`, { hint: RETRY_HINT });
   if (!isCurrent) await removeUnfinished(run, chart, revisions);
-  const preview = isCurrent ? undefined : await previewRelease(run.api, chart, deployed, run.inventory);
+  const preview = isCurrent ? undefined : await previewRelease(run, chart, deployed);
   try {
     if (preview) {
       const awaited = preview.objects.filter(workloadKind).map(withoutData);
@@ -42,7 +42,7 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
     }
     await update({ digest: chart.publicDigest });
     if (!fallback && !awaitsNew) return;
-    await awaitReady(run, name, record()?.awaited ?? []);
+    await awaitRecorded();
   } catch (error) {
     // with --timeout 0, the pods have had no time to fail
     if (!fallback || run.signal.aborted || !run.seconds || !(error instanceof BootstrapError)) throw error;
@@ -50,21 +50,16 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
     // nothing has changed then, and Helm cannot roll back from a revision that lacks one of the current objects
     const isUntouched = wasReady && error.message.includes('pre-upgrade hooks failed');
     if (!isUntouched) await rollBack(run, chart, fallback.revision, error);
-    await update({
-      isUnfinished: undefined,
-      fallback: undefined,
-      digest: fallback.digest,
-      rolledBack: chart.sourceDigest,
-    });
-    const isReady = await awaitReady(run, name, record()?.awaited ?? []).then(
+    const { digest } = fallback;
+    await update({ isUnfinished: undefined, fallback: undefined, digest, rolledBack: chart.sourceDigest });
+    const isReady = await awaitRecorded().then(
       () => true,
       () => false,
     );
     await update(isReady ? { awaited: undefined } : {});
     const outcome = isUntouched ? 'is unchanged' : `was rolled back to revision ${fallback.revision}`;
-    throw new BootstrapError('failed', `${error.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`, {
-      hint: RETRY_HINT,
-    });
+    const message = `${error.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
+    throw new BootstrapError('failed', message, { hint: RETRY_HINT });
   }
   await update({ awaited: undefined, fallback: undefined });
 }
@@ -75,11 +70,7 @@ const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(sec
  * Deletes Helm's records of a killed operation, which block all others, and of a failed installation, so that its hooks run again. No
  * object of the release is deleted.
  */
-async function removeUnfinished(
-  run: AddonsRun,
-  chart: LoadedChart,
-  revisions: readonly StoredRevision[],
-): Promise<void> {
+async function removeUnfinished(run: AddonsRun, chart: LoadedChart, revisions: readonly StoredRevision[]) {
   const name = releaseName(chart);
   const isPending = ({ status }: StoredRevision) => status.startsWith('pending-');
   if (!run.inventory.records.get(name)?.isUnfinished) {
@@ -97,31 +88,18 @@ async function rollBack(run: AddonsRun, chart: LoadedChart, revision: number, ca
   const { api, signal } = run;
   const { namespace, release, secrets } = chart;
   run.onPending(releaseName(chart), [`rolling back to revision ${revision}`]);
-  await removeUnfinished(run, chart, await listRevisions(api, namespace, release));
-  const args = [
-    'rollback',
-    release,
-    String(revision),
-    `--namespace=${namespace}`,
-    timeoutOf(run),
-    ...(await clientSide()),
-  ];
-  await runHelm(args, {
-    what: `${cause.message}\nthe rollback to revision ${revision} failed too`,
-    api,
-    secrets,
-    signal,
-  });
+  await removeUnfinished(run, chart, await listRevisions(api, chart));
+  const args = ['rollback', release, String(revision), `--namespace=${namespace}`, timeoutOf(run)];
+  const what = `${cause.message}\nthe rollback to revision ${revision} failed too`;
+  await runHelm([...args, ...(await clientSide())], { what, api, secrets, signal });
 }
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */
-export async function uninstallCharts(run: AddonsRun, charts: readonly LoadedChart[]): Promise<void> {
-  const { api, signal } = run;
-  if (!run.deletes.size) return;
-  for (const { name, namespace, release, obstacle } of (
-    await formerReleases(api, run.inventory, charts)
-  ).toReversed()) {
-    if (obstacle || !run.deletes.has(name)) continue;
+export async function uninstallCharts(run: AddonsRun): Promise<void> {
+  const { api, signal, charts, changes } = run;
+  if (!changes.some(({ kind }) => kind === 'delete')) return;
+  for (const { name, namespace, release, obstacle } of (await formerReleases(run, charts)).toReversed()) {
+    if (obstacle || !isPlanned(run, 'delete', name)) continue;
     await runHelm(['uninstall', release, `--namespace=${namespace}`, timeoutOf(run)], { what: name, api, signal });
     await writeRecord(run, name, undefined);
     run.onObject(name, 'deleted');

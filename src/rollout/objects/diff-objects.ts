@@ -23,6 +23,13 @@ import { applyOne, type KeptField } from './server-side-apply.ts';
  */
 export type OnHidden = (object: string) => void;
 
+export const creationOf = (object: string): ObjectChange => ({ kind: 'create', object, fields: [] });
+export const deletionOf = (object: string): ObjectChange => ({ kind: 'delete', object, fields: [] });
+
+/** Empty if no field changes. */
+export const changeOf = (object: string, fields: readonly string[]): readonly ObjectChange[] =>
+  fields.length ? [{ kind: 'change', object, fields }] : [];
+
 /**
  * Finds out what `applyObjects` would do: compares the result of a server-side dry run with the live objects. Nodes that have not
  * registered are left out.
@@ -37,7 +44,7 @@ export async function diffObjects(
   const objects = await mapConcurrent(wanted.objects, (object) => diffObject(api, object, retry, onHidden));
   const deletions = await mapConcurrent(wanted.unused ?? [], async (object): Promise<readonly ObjectChange[]> => {
     const live = await readLive(api, object, retry, onHidden);
-    return live && live !== 'hidden' ? [{ kind: 'delete', object: objectName(object), fields: [] }] : [];
+    return live && live !== 'hidden' ? [deletionOf(objectName(object))] : [];
   });
   const unregistered: string[] = [];
   const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
@@ -62,17 +69,16 @@ export async function diffObject(
   retry: RetryOptions,
   onHidden?: OnHidden,
 ): Promise<{ readonly changes: readonly ObjectChange[]; readonly kept: readonly KeptField[] }> {
+  const name = objectName(object);
   const live = await readLive(api, object, retry, onHidden);
   if (live === 'hidden') {
-    onHidden?.(objectName(object));
+    onHidden?.(name);
     return { changes: [], kept: [] };
   }
-  if (!live) return { changes: [{ kind: 'create', object: objectName(object), fields: [] }], kept: [] };
-  const change = (fields: readonly string[]): readonly ObjectChange[] =>
-    fields.length ? [{ kind: 'change', object: objectName(object), fields }] : [];
-  if (onHidden) return { changes: change(fieldsToChange(live, object)), kept: [] };
+  if (!live) return { changes: [creationOf(name)], kept: [] };
+  if (onHidden) return { changes: changeOf(name, fieldsToChange(live, object)), kept: [] };
   const { object: after, kept } = await applyOne(api, object, true, retry);
-  return { changes: change(differingFields(live, after)), kept };
+  return { changes: changeOf(name, differingFields(live, after)), kept };
 }
 
 /** Reads the live object. With read-only access (`onHidden`), Secrets are not requested and forbidden objects are `hidden`. */

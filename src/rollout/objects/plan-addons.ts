@@ -1,6 +1,6 @@
 import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
-import { type Inventory, readInventory, unreadyIn } from '../../health/addons.ts';
+import { readInventory, unreadyIn } from '../../health/addons.ts';
 import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
@@ -8,18 +8,11 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';
-import { keyOf, NEVER_DELETED, refIn } from './addon-run.ts';
+import { type InstalledAddons, keyOf, NEVER_DELETED, refIn } from './addon-run.ts';
 import { isDone } from './apply-addons.ts';
-import { diffObject, type OnHidden, readLive } from './diff-objects.ts';
+import { changeOf, creationOf, deletionOf, diffObject, type OnHidden, readLive } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
-import {
-  changeOf,
-  formerReleases,
-  previewRelease,
-  releaseChange,
-  releaseObjects,
-  releaseState,
-} from './plan-charts.ts';
+import { formerReleases, previewRelease, releaseChange, releaseObjects, releaseState } from './plan-charts.ts';
 
 /** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
 export interface OwnAddons {
@@ -58,13 +51,10 @@ export function rejectSharedObjects(
   }
   for (const [name, object] of ofFiles) {
     if (!releases.has(keyOf(object))) continue;
-    throw new BootstrapError(
-      'cluster-file',
-      `${name} and ${releases.get(keyOf(object))} both contain ${objectName(object)}`,
-      {
-        hint: 'remove it from the file: it then moves into the release, without being deleted',
-      },
-    );
+    const message = `${name} and ${releases.get(keyOf(object))} both contain ${objectName(object)}`;
+    throw new BootstrapError('cluster-file', message, {
+      hint: 'remove it from the file: it then moves into the release, without being deleted',
+    });
   }
 }
 
@@ -73,6 +63,8 @@ interface PlanOptions {
   /** With read-only access, Helm does not run, and charts are compared by their digests. */
   readonly onHidden?: OnHidden;
 }
+
+type Planning<Api = ReadingApi> = InstalledAddons<Api> & PlanOptions;
 
 /** Plans the changes of `applyAddons`, and warns about objects and releases that are in no file and are kept. */
 export async function planAddons(
@@ -86,25 +78,27 @@ export async function planAddons(
   const locked = lockedFiles(desired);
   for (const file of locked) onHidden?.(file);
   const inventory = await readInventory(api);
-  const changes = [...(await compareObjects(api, files?.flatMap(({ objects }) => objects) ?? [], inventory, onHidden))];
+  const planning = { ...options, api, inventory };
+  const admin = 'connect' in api ? { ...planning, api } : undefined;
+  const inFiles = files?.flatMap(({ objects }) => objects) ?? [];
+  const changes = await compareObjects(planning, inFiles);
   const awaited = async (name: string) => {
     const why = await unreadyIn(api, inventory.records.get(name));
     return changeOf(name, why.length ? ['is awaited, because it has not become ready'] : []);
   };
   for (const { name } of files ?? []) changes.push(...(await awaited(`addons/${name}`)));
-  const admin = 'connect' in api ? api : undefined;
+
   const rendered = admin ? await desired.renderCharts() : [];
   for (const chart of charts) {
     const name = releaseName(chart);
     const [record, full] = [inventory.records.get(name), rendered.find((each) => releaseName(each) === name)];
     const isSame = !record?.isUnfinished && (chart.isInstalledOnce || record?.digest === chart.publicDigest);
-    const byDigest = record
-      ? changeOf(name, isSame ? [] : ['chart or values'])
-      : [{ kind: 'create', object: name, fields: [] } as const];
-    const found = admin && full ? await planChart(admin, full, inventory, changes) : byDigest;
+    const byDigest = record ? changeOf(name, isSame ? [] : ['chart or values']) : [creationOf(name)];
+    const found = admin && full ? await planChart(admin, full, changes) : byDigest;
     const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
     changes.push(...(found.length ? found : isHandover ? changeOf(name, ['updates']) : await awaited(name)));
   }
+
   // otherwise, it is not known which objects are still desired
   if (locked.length || (onHidden && changes.some(({ object }) => charts.map(releaseName).includes(object))))
     return changes;
@@ -113,15 +107,12 @@ export async function planAddons(
   );
   const stay = new Set([...own, ...inCharts.flat()].map(keyOf));
   const listedByHelm = new Set(changes.map(({ object }) => object));
-  const leftovers = files ? await formerObjects(api, files, inventory, stay, onHidden) : [];
+  const leftovers = files ? await formerObjects(planning, inFiles, stay) : [];
   const left = leftovers.filter((object) => !listedByHelm.has(object));
   const kept = left.filter((object) => !desired.prunes(object));
   if (kept.length) options.warn(...keptWarning(kept));
-  const deleted = [
-    ...left.filter(desired.prunes),
-    ...(admin ? await planUninstalls(admin, desired, inventory, options) : []),
-  ];
-  return [...changes, ...deleted.map((object) => ({ kind: 'delete', object, fields: [] }) as const)];
+  const uninstalled = admin ? await planUninstalls(admin, desired) : [];
+  return [...changes, ...[...left.filter(desired.prunes), ...uninstalled].map(deletionOf)];
 }
 
 /** Encrypted files that were not decrypted. */
@@ -133,12 +124,7 @@ export const lockedFiles = ({ addons, charts }: OwnAddons): readonly string[] =>
 /** Timeout in seconds for comparing all objects: with a broken webhook, each request would reach it. */
 const COMPARE_SECONDS = 10;
 
-async function compareObjects(
-  api: ReadingApi,
-  objects: readonly AddonObject[],
-  inventory: Inventory,
-  onHidden?: OnHidden,
-): Promise<readonly ObjectChange[]> {
+async function compareObjects({ api, inventory, onHidden }: Planning, objects: readonly AddonObject[]) {
   const find = openDiscovery(api);
   const end = performance.now() + COMPARE_SECONDS * 1000;
   const due = objects.filter((object) => !isDone(object, inventory));
@@ -146,7 +132,7 @@ async function compareObjects(
     try {
       const found = await resolveObject(object, find);
       // its CustomResourceDefinition may be in another addon
-      if (!found) return [{ kind: 'create', object: objectName(object), fields: [] }];
+      if (!found) return [creationOf(objectName(object))];
       return (await diffObject(api, found, retryFor(Math.max(0, (end - performance.now()) / 1000)), onHidden)).changes;
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
@@ -160,43 +146,34 @@ async function compareObjects(
 const notCompared = ({ message }: BootstrapError): string => `not compared: ${oneLine(message)}`;
 
 /** @param earlier the changes of files and of the charts before it */
-async function planChart(
-  api: ApiClient,
-  chart: RenderedChart,
-  inventory: Inventory,
-  earlier: readonly ObjectChange[],
-): Promise<readonly ObjectChange[]> {
-  const record = inventory.records.get(releaseName(chart));
-  const { revisions, deployed, isCurrent } = await releaseState(api, chart, record);
+async function planChart(planning: Planning<ApiClient>, chart: RenderedChart, earlier: readonly ObjectChange[]) {
+  const { record, revisions, deployed, isCurrent } = await releaseState(planning, chart);
   if (isCurrent) return [];
-  const own = [releaseChange(chart, deployed, record), ...(await compareObjects(api, chart.definitions, inventory))];
+  const own = [releaseChange(chart, deployed, record), ...(await compareObjects(planning, chart.definitions))];
   // Helm would reject even a dry run
   if (revisions[0]?.status.startsWith('pending-')) return own;
   try {
-    return [...own, ...(await previewRelease(api, chart, deployed, inventory)).changes];
+    return [...own, ...(await previewRelease(planning, chart, deployed)).changes];
   } catch (error) {
     const addsKinds = earlier.some(
       ({ kind, object }) => kind === 'create' && isDefinition({ kind: object.split(' ')[0] }),
     );
     if (!(error instanceof BootstrapError) || error.code === 'refused' || (chart.failure && !addsKinds)) throw error;
     // Helm needs the kinds of all objects, which may be created by this very run
-    const objects = deployed ? [] : await releaseObjects(api, chart.namespace, chart.objects);
-    const created = objects.map((each) => ({ kind: 'create', object: objectName(each), fields: [] }) as const);
+    const objects = deployed ? [] : await releaseObjects(planning.api, chart.namespace, chart.objects);
+    const created = objects.map(objectName).map(creationOf);
     return [...own, ...(created.length ? created : changeOf(`objects of ${releaseName(chart)}`, [notCompared(error)]))];
   }
 }
 
 /** The names of existing objects that were created from a file, and are no longer in any. @param stay keys of other desired objects */
 async function formerObjects(
-  api: ReadingApi,
-  files: readonly Addon[],
-  inventory: Inventory,
+  { api, inventory, onHidden }: Planning,
+  inFiles: readonly AddonObject[],
   stay: Set<string>,
-  onHidden: OnHidden | undefined,
 ): Promise<readonly string[]> {
   const find = openDiscovery(api);
-  for (const object of files.flatMap(({ objects }) => objects))
-    stay.add(keyOf((await resolveObject(object, find).catch(() => undefined)) ?? object));
+  for (const object of inFiles) stay.add(keyOf((await resolveObject(object, find).catch(() => undefined)) ?? object));
   const found = await mapConcurrent([...inventory.objects], async (line): Promise<readonly string[]> => {
     const object = await resolveObject(refIn(line), find).catch(() => undefined);
     if (!object || NEVER_DELETED.has(object.kind) || stay.has(keyOf(object))) return [];
@@ -215,18 +192,13 @@ function keptWarning(objects: readonly string[]): readonly [what: string, hint: 
 }
 
 /** @returns the names of the releases to uninstall, and of their objects */
-async function planUninstalls(
-  api: ApiClient,
-  { charts, prunes }: OwnAddons,
-  inventory: Inventory,
-  { warn }: PlanOptions,
-) {
-  return (await formerReleases(api, inventory, charts())).flatMap(({ name, namespace, release, objects, obstacle }) => {
+async function planUninstalls(planning: Planning<ApiClient>, { charts, prunes }: OwnAddons) {
+  return (await formerReleases(planning, charts())).flatMap(({ name, namespace, release, objects, obstacle }) => {
     if (!obstacle && prunes(name)) return [name, ...objects];
     const hint = obstacle
       ? `${obstacle}, so only you can uninstall it: \`helm uninstall --namespace ${namespace} ${release}\``
       : 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
-    warn(`${name} is kept, although it is no longer in the cluster file`, hint);
+    planning.warn(`${name} is kept, although it is no longer in the cluster file`, hint);
     return [];
   });
 }

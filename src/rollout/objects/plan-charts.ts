@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
-import { listRevisions, type Release, readRelease, runHelm } from '../../clients/helm.ts';
-import { type AddonRecord, type Inventory, unreadyIn } from '../../health/addons.ts';
+import { clientSide, listRevisions, type Release, readRelease, runHelm } from '../../clients/helm.ts';
+import { type AddonRecord, unreadyIn } from '../../health/addons.ts';
 import type { ApiObject } from '../../kubernetes/objects.ts';
 import { type AddonObject, readAddon } from '../../render/cluster/addons.ts';
 import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
@@ -12,38 +12,33 @@ import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';
-import { keyOf, linesOf, NEVER_DELETED } from './addon-run.ts';
-import { differingFields } from './diff-objects.ts';
+import { type InstalledAddons, keyOf, linesOf, NEVER_DELETED } from './addon-run.ts';
+import { changeOf, creationOf, deletionOf, differingFields } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
 
 /** Helm stores this with the revision, and replaces it at each upgrade, also at one by hand. */
 const descriptionOf = ({ digest }: LoadedChart): string => `bootstrap ${digest.slice(0, 32)}`;
 
 /** The state of a chart's release in the cluster. `isCurrent`: Helm need not run. */
-export async function releaseState(api: ApiClient, chart: LoadedChart, record: AddonRecord | undefined) {
-  const revisions = await listRevisions(api, chart.namespace, chart.release);
-  const deployed = await readRelease(
-    api,
-    revisions.find(({ status }) => status === 'deployed'),
-  );
+export async function releaseState({ api, inventory }: InstalledAddons, chart: LoadedChart) {
+  const record = inventory.records.get(releaseName(chart));
+  const revisions = await listRevisions(api, chart);
+  const latestDeployed = revisions.find(({ status }) => status === 'deployed');
+  const deployed = await readRelease(api, latestDeployed);
   const descriptionIn = async (release: Release | undefined): Promise<string | undefined> => {
     const restored = Number(/^Rollback to (\d+)$/.exec(release?.info.description ?? '')?.[1]);
     if (!release || !(restored < release.version)) return release?.info.description;
-    return descriptionIn(
-      await readRelease(
-        api,
-        revisions.find(({ number }) => number === restored),
-      ),
-    );
+    const original = revisions.find(({ number }) => number === restored);
+    return descriptionIn(await readRelease(api, original));
   };
   const isSame = revisions[0]?.number === deployed?.version && (await descriptionIn(deployed)) === descriptionOf(chart);
   const wasReady = !record?.isUnfinished && !(await unreadyIn(api, record)).length;
   // the tool that has taken it over may have deleted the release
   const isHandedOver = chart.isInstalledOnce && wasReady && Boolean(deployed ?? record?.digest);
-  return { revisions, deployed, wasReady, isCurrent: isHandedOver || (isSame && !record?.isUnfinished) };
+  return { record, revisions, deployed, wasReady, isCurrent: isHandedOver || (isSame && !record?.isUnfinished) };
 }
 
-/** Runs `helm upgrade --install`. Helm 4 updates objects like Helm 3, so that fields of operators cause no conflicts. */
+/** Runs `helm upgrade --install`. */
 export async function upgradeRelease(
   api: ApiClient,
   chart: LoadedChart,
@@ -54,21 +49,8 @@ export async function upgradeRelease(
   const what = releaseName(chart);
   const always = ['--install', '--create-namespace', '--reset-values', '--take-ownership', '--output=json'];
   const args = ['upgrade', release, archive, `--namespace=${namespace}`, `--description=${descriptionOf(chart)}`];
-  const output = await runHelm([...args, ...always, ...(await clientSide()), ...options], {
-    what,
-    api,
-    values,
-    secrets,
-    signal,
-  });
-  return JSON.parse(output) as Release;
-}
-
-let helmVersion: Promise<string> | undefined;
-
-export async function clientSide(): Promise<readonly string[]> {
-  helmVersion ??= runHelm(['version', '--short'], { what: 'helm version' });
-  return /^v?3\./.test(await helmVersion) ? [] : ['--server-side=false'];
+  const all = [...args, ...always, ...(await clientSide()), ...options];
+  return JSON.parse(await runHelm(all, { what, api, values, secrets, signal })) as Release;
 }
 
 /** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
@@ -86,27 +68,21 @@ export async function releaseObjects(api: ObjectApi, namespace: string, from: st
  * @returns also all objects of the new revision, and its hooks
  * @throws BootstrapError `failed` with Helm's error; `refused` if the release would take objects of others
  */
-export async function previewRelease(
-  api: ApiClient,
-  chart: LoadedChart,
-  deployed: Release | undefined,
-  inventory: Inventory,
-) {
+export async function previewRelease({ api, inventory }: InstalledAddons, chart: LoadedChart, deployed?: Release) {
   const next = await upgradeRelease(api, chart, ['--dry-run=server']);
   const event = deployed ? /upgrade$/ : /install$/;
   const running = (next.hooks ?? []).filter(({ events = [] }) => events.some((each) => event.test(each)));
-  const hooks = await releaseObjects(api, chart.namespace, running.map(({ manifest }) => manifest).join('\n---\n'));
-  const objects = await releaseObjects(api, chart.namespace, next.manifest);
-  const before = new Map(
-    (await releaseObjects(api, chart.namespace, deployed?.manifest)).map((each) => [keyOf(each), each]),
-  );
+  const objectsIn = (manifest: string | undefined) => releaseObjects(api, chart.namespace, manifest);
+  const hooks = await objectsIn(running.map(({ manifest }) => manifest).join('\n---\n'));
+  const objects = await objectsIn(next.manifest);
+  const before = new Map((await objectsIn(deployed?.manifest)).map((each) => [keyOf(each), each]));
   const foreign: string[] = [];
   const changes = await mapConcurrent(objects, async (each): Promise<readonly ObjectChange[]> => {
     const [object, old] = [objectName(each), before.get(keyOf(each))];
     before.delete(keyOf(each));
     if (old) return changeOf(object, differingFields(old.data, each.data));
     const live = each.resource && (await readObject<ApiObject>(api, objectPath(each), object, retryFor(10)));
-    if (!live) return [{ kind: 'create', object, fields: [] }];
+    if (!live) return [creationOf(object)];
     const owner = ['namespace', 'name'].map((key) => live.metadata?.annotations?.[`meta.helm.sh/release-${key}`] ?? '');
     // an object without fields, such as a ServiceAccount, has no managers
     const isApplied =
@@ -116,41 +92,25 @@ export async function previewRelease(
     if (!isAddon && owner.join('/') !== `${chart.namespace}/${chart.release}`) foreign.push(object);
     return changeOf(object, ['moves into the release']);
   });
-  if (foreign.length)
-    throw new BootstrapError(
-      'refused',
-      `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.sort(), 5)}`,
-      {
-        hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
-      },
-    );
-  const removed = [...before.values()].filter((each) => !isKeptByHelm(each));
-  return {
-    objects,
-    hooks,
-    changes: [
-      ...changes.flat(),
-      ...removed.map((each) => ({ kind: 'delete', object: objectName(each), fields: [] }) as const),
-      ...hooks.map((each) => ({ kind: 'create', object: `${objectName(each)} (hook)`, fields: [] }) as const),
-    ],
-  };
+  if (foreign.length) {
+    const message = `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.sort(), 5)}`;
+    throw new BootstrapError('refused', message, {
+      hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
+    });
+  }
+  const removed = deletedByHelm([...before.values()]).map((each) => deletionOf(objectName(each)));
+  const started = hooks.map((each) => creationOf(`${objectName(each)} (hook)`));
+  return { objects, hooks, changes: [...changes.flat(), ...removed, ...started] };
 }
 
-export const changeOf = (object: string, fields: readonly string[]): readonly ObjectChange[] =>
-  fields.length ? [{ kind: 'change', object, fields }] : [];
-
-const isKeptByHelm = ({ data }: Pick<AddonObject, 'data'>) =>
-  textAt(data, 'metadata', 'annotations', 'helm.sh/resource-policy') === 'keep';
+const deletedByHelm = (objects: readonly ClusterObject[]) =>
+  objects.filter(({ data }) => textAt(data, 'metadata', 'annotations', 'helm.sh/resource-policy') !== 'keep');
 
 /** The line of a release in the plan, if Helm will run. */
-export function releaseChange(
-  chart: LoadedChart,
-  deployed: Release | undefined,
-  record: AddonRecord | undefined,
-): ObjectChange {
+export function releaseChange(chart: LoadedChart, deployed?: Release, record?: AddonRecord): ObjectChange {
   const object = releaseName(chart);
   const from = deployed?.chart.metadata.version.replace(/^v/, '');
-  if (from === undefined) return { kind: 'create', object, fields: [] };
+  if (from === undefined) return creationOf(object);
   const to = chart.version.replace(/^v/, '');
   const minor = (version: string) => Number(version.split('.')[1]);
   if (chart.isCilium && Math.abs(minor(to) - minor(from)) > 1)
@@ -162,14 +122,14 @@ export function releaseChange(
 }
 
 /** Releases that are no longer in the cluster file. `obstacle`: why uninstalling it is left to the user. */
-export async function formerReleases(api: ApiClient, { records }: Inventory, charts: readonly LoadedChart[]) {
-  const former = [...records].filter(
+export async function formerReleases({ api, inventory }: InstalledAddons, charts: readonly LoadedChart[]) {
+  const former = [...inventory.records].filter(
     ([name, { isInstalledOnce }]) => !isInstalledOnce && !charts.map(releaseName).includes(name),
   );
   const found = await mapConcurrent(former, async ([name, { helm }]) => {
-    const release = helm && (await readRelease(api, (await listRevisions(api, helm.namespace, helm.release))[0]));
+    const release = helm && (await readRelease(api, (await listRevisions(api, helm))[0]));
     if (!helm || !release || release.info.status === 'uninstalled') return [];
-    const objects = (await releaseObjects(api, helm.namespace, release.manifest)).filter((each) => !isKeptByHelm(each));
+    const objects = deletedByHelm(await releaseObjects(api, helm.namespace, release.manifest));
     const precious = objects.find(({ kind }) => NEVER_DELETED.has(kind));
     const isPlugin = objects.some((each) => each.apiVersion === 'apps/v1' && networkPluginOf(each.name));
     const obstacle = isPlugin ? 'it is the network plugin' : precious && `it contains ${objectName(precious)}`;

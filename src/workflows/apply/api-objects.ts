@@ -18,7 +18,7 @@ import {
   keptWarning,
   REGISTER_SECONDS,
 } from '../../rollout/objects/apply-objects.ts';
-import { diffObjects } from '../../rollout/objects/diff-objects.ts';
+import { deletionOf, diffObjects } from '../../rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
@@ -44,10 +44,7 @@ export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
 /** kube-vip needs these objects before it can take the address of the API. */
 export const kubeVipObjects: Task = (input) => {
   const desired = hasKubeVip(input.loaded.cluster) ? desiredObjects(input) : undefined;
-  if (!desired) return undefined;
-  const objects = kubeVipRights(desired.objects);
-  const run = (context: TaskContext) => deliver(context, input, { objects, nodes: [] });
-  return { step: 'API objects for kube-vip', when: areObjectsDue, run };
+  return desired && { step: 'API objects for kube-vip', ...delivery(input, kubeVipRights(desired.objects)) };
 };
 
 /**
@@ -57,7 +54,7 @@ export const kubeVipObjects: Task = (input) => {
 export const kubeVipServices: Task = (input) => {
   const all = input.api && input.loaded.cluster.loadBalancer.services ? desiredObjects(input)?.objects : undefined;
   const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
-  return objects && { when: areObjectsDue, run: (context) => deliver(context, input, { objects, nodes: [] }) };
+  return objects && delivery(input, objects);
 };
 
 /** Everything that the cluster needs in the API. */
@@ -96,10 +93,10 @@ export const formerKubeVip: Task = async ({ api, loaded: { cluster }, chosen, co
   if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
   const objects = await formerRights(api);
   if (!objects.length) return undefined;
-  const run = async ({ results, signal }: TaskContext) =>
-    results.objects.push(
-      ...(await removeFormerRights(await readyApi(connections), objects, retryFor(scaled(60), signal))),
-    );
+  const run = async ({ results, signal }: TaskContext) => {
+    const retry = retryFor(scaled(60), signal);
+    results.objects.push(...(await removeFormerRights(await readyApi(connections), objects, retry)));
+  };
   return { objects, run };
 };
 
@@ -115,8 +112,7 @@ async function isNewCluster({ controlPlane, connections }: TaskInput): Promise<b
 
 export const coreDns: Task = (input) => {
   const objects = desiredObjects(input)?.objects.filter((each) => waitsForWorkers(input, each)) ?? [];
-  if (!objects.length) return undefined;
-  return { step: 'CoreDNS', when: areObjectsDue, run: (context) => deliver(context, input, { objects, nodes: [] }) };
+  return objects.length ? { step: 'CoreDNS', ...delivery(input, objects) } : undefined;
 };
 
 /** With a load balancer on each machine, kube-proxy needs it there before its configuration changes. */
@@ -139,11 +135,12 @@ export function objectsOf(
   return { ...desired, objects: [...desired.objects, generationsObject(trust)] };
 }
 
-async function deliver(
-  { run, results }: TaskContext,
-  { connections }: TaskInput,
-  desired: ClusterObjects,
-): Promise<void> {
+const delivery = (input: TaskInput, objects: readonly ClusterObject[]): PlannedTask => ({
+  when: areObjectsDue,
+  run: (context) => deliver(context, input, { objects, nodes: [] }),
+});
+
+async function deliver({ run, results }: TaskContext, { connections }: TaskInput, desired: ClusterObjects) {
   const { changed, unregistered } = await deliverObjects(run, await readyApi(connections), desired);
   if (unregistered.length) throw notRegistered(unregistered, REGISTER_SECONDS);
   results.objects.push(...changed);
@@ -178,7 +175,7 @@ export async function formerRights(api: ObjectApi): Promise<readonly ObjectChang
   const binding = await readObject(api, PATH, BINDING, retryFor(10));
   // other installers create their own kube-vip objects
   const isOurs = binding?.subjects?.some(({ name }) => name?.startsWith(KUBE_VIP_USERS));
-  return isOurs ? [{ kind: 'delete', object: BINDING, fields: [] }] : [];
+  return isOurs ? [deletionOf(BINDING)] : [];
 }
 
 /** Deletes the RoleBinding if the plan says so. @returns what was deleted */

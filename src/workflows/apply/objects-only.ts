@@ -52,10 +52,9 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   // a dry run, so that the cluster directory does not change: machines may have been started with its current files
   const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
-  const { identities, trust } = rendered;
   const end = performance.now() + seconds * 1000;
   const api = await run.step('looking for an API', () =>
-    findApi(cluster, identities, retryFor(seconds, signal), request.waitingForApi),
+    findApi(cluster, rendered.identities, retryFor(seconds, signal), request.waitingForApi),
   );
   try {
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
@@ -64,7 +63,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       ...(await networkRejections(api, cluster.networking)),
       ...(cluster.loadBalancer.type === 'local' ? await balancerRejections(api, []) : []),
     ]);
-    const wanted = objectsOf(loaded, { identities, trust });
+    const wanted = objectsOf(loaded, rendered);
     const desired = await desiredAddons(loaded, wanted.objects);
     const { kept, ...planned } = await run.step('comparing the API objects', async () => {
       const found = await diffObjects(api, wanted, { retry: retryFor(30, signal) });
@@ -108,9 +107,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
         }),
       );
       objects.push(...applied.changed);
-      objects.push(
-        ...(await run.step('addons', () => deliverAddons(run, api, { desired, objects: changes }, seconds))),
-      );
+      objects.push(...(await run.step('addons', () => deliverAddons(run, api, { ...desired, changes }, seconds))));
       return applied.unregistered;
     };
     const unregistered = await record(deliver, { changes: () => ({ objects: objects.length }), onFailure });

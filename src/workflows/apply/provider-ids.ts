@@ -4,6 +4,7 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import { removeNodeObject } from '../../rollout/drain.ts';
+import { deletionOf } from '../../rollout/objects/diff-objects.ts';
 import { listed } from '../../util/text.ts';
 import type { Task } from './task.ts';
 
@@ -41,7 +42,7 @@ export const providerIds: Task = async ({ loaded: { cluster }, api, machines, su
   const warning = `${listed(lacking, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
   return {
     warnings: cluster.hasCloudProvider && lacking.length ? [warning] : [],
-    objects: replaced.map((name) => ({ kind: 'delete', object: `Node ${name}`, fields: [] })),
+    objects: replaced.map((name) => deletionOf(`Node ${name}`)),
     run: async () => {
       for (const name of replaced) await removeNodeObject(client, name, signal);
     },
