@@ -39,6 +39,8 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
     if ('release' in each) await applyChart(run, each, true);
     else for (const key of await applyFile(run, each)) stay.add(key);
   }
+  // resolving fails for objects whose API group is unavailable
+  if (!run.changes.some(({ kind }) => kind === 'delete')) return;
   const find = openDiscovery(run.api);
   for (const line of [...run.inventory.objects].toReversed()) {
     const object = await resolveObject(refIn(line), find);

@@ -96,8 +96,7 @@ async function rollBack(run: AddonsRun, chart: LoadedChart, revision: number, ca
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */
 export async function uninstallCharts(run: AddonsRun): Promise<void> {
-  const { api, signal, charts, changes } = run;
-  if (!changes.some(({ kind }) => kind === 'delete')) return;
+  const { api, signal, charts } = run;
   for (const { name, namespace, release, obstacle } of (await formerReleases(run, charts)).toReversed()) {
     if (obstacle || !isPlanned(run, 'delete', name)) continue;
     await runHelm(['uninstall', release, `--namespace=${namespace}`, timeoutOf(run)], { what: name, api, signal });
