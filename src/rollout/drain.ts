@@ -76,12 +76,7 @@ export async function drainNode(
     return pods;
   };
   const look = async (): Promise<CheckResult> => {
-    const object = await readObject(
-      api,
-      PATHS.nodes.named(node.toLowerCase()),
-      `the node ${node}`,
-      retryFor(30, signal),
-    );
+    const object = await readNodeObject(api, node, signal);
     if (!object) return { kind: 'good' };
     if (!object.spec?.unschedulable) {
       await podsToEvict(); // fails before the node is cordoned
@@ -161,8 +156,7 @@ export async function uncordonNode(
   signal: AbortSignal,
   always = false,
 ): Promise<boolean> {
-  const path = PATHS.nodes.named(node.toLowerCase());
-  const object = await readObject(api, path, `the node ${node}`, retryFor(30, signal));
+  const object = await readNodeObject(api, node, signal);
   if (!always && !isMarked(object)) return !object?.spec?.unschedulable;
   const body = { metadata: { annotations: { [TEMPORARY_CORDON]: null } }, spec: { unschedulable: null } };
   await patchNode(api, node, 'uncordon', body, signal);
@@ -176,6 +170,9 @@ export async function rejectUnknownNode(api: ApiClient, node: string, signal: Ab
   const hint = didYouMean(node, names) ?? '`bootstrap nodes list` shows all nodes';
   throw new BootstrapError('usage', `node ${JSON.stringify(node)} does not exist`, { hint });
 }
+
+const readNodeObject = (api: ApiClient, node: string, signal: AbortSignal) =>
+  readObject(api, PATHS.nodes.named(node.toLowerCase()), `the node ${node}`, retryFor(30, signal));
 
 async function patchNode(api: ApiClient, node: string, what: string, body: JsonMap, signal?: AbortSignal) {
   const answer = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30, signal));

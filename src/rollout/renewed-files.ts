@@ -15,6 +15,7 @@ import { emitYaml } from '../util/yaml-emit.ts';
 import { otherNode } from './changes/node.ts';
 import { RUNNING_PATHS, runningWith } from './changes/running.ts';
 import { stateOf } from './plan/file-changes.ts';
+import { unconfirmedIn } from './plan/has-changes.ts';
 
 /**
  * The current files of a node, with the certificates and keys of its desired file set. All other files are kept, whichever release or
@@ -38,11 +39,12 @@ export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<stri
  */
 export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
   const { agent, fileSet } = node;
-  const { current, files, transaction } = await agent.facts(factsRequest(node));
+  const facts = await agent.facts(factsRequest(node));
+  const { current, files } = facts;
   const revision = current === undefined ? undefined : await revisionFiles(agent, current);
   if (!revision) return undefined;
   // during a transaction the node has files of two revisions
-  const isSettled = !transaction || transaction.state === 'preparing';
+  const isSettled = !unconfirmedIn(facts);
   const open = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
   const contents = await agent.read([...new Set([...RUNNING_PATHS, ...open])]);
   const found = revision.files.map((file): NodeFile => {
@@ -69,10 +71,10 @@ export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undef
  * @param own files of the user, which are kept
  */
 export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: ReadonlySet<string> = new Set()): NodeFiles {
-  const desiredFile = (path: string) => desired.files.find((file) => file.path === path);
   const renewed = kept.files.flatMap((file) => {
     const { path, mode, owner } = file;
-    const next = isOfPki(path) && !own.has(path) ? (desiredFile(path) ?? desiredFile(originalOf(path))) : undefined;
+    if (!isOfPki(path) || own.has(path)) return [];
+    const next = fileAt(desired, path) ?? fileAt(desired, originalOf(path));
     return next && stateOf(next).sha256 !== stateOf(file).sha256 ? [{ ...next, path, mode, owner }] : [];
   });
   const files = kept.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
@@ -113,7 +115,7 @@ export function asDesired(
   desired: NodeFiles,
   essence = (pod: JsonMap) => pod,
 ): NodeFile | undefined {
-  const next = desired.files.find(({ path }) => path === manifest.path);
+  const next = fileAt(desired, manifest.path);
   if (!next) return undefined;
   const [pod, nextPod] = [readManifest(manifest.content), readManifest(next.content)];
   if (!pod || !nextPod) return undefined;
@@ -140,9 +142,10 @@ const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, '')
 
 /** Whether `apply` would change nothing on a node with these files. */
 export function hasSameFiles(found: NodeFiles, desired: NodeFiles): boolean {
-  const etcd = found.files.find(({ path }) => path === ETCD_MANIFEST);
-  const { files } = keepingFirstFlags(desired, etcd?.content);
+  const { files } = keepingFirstFlags(desired, fileAt(found, ETCD_MANIFEST)?.content);
   return isDeepStrictEqual(files.map(fileState), found.files.map(fileState));
 }
+
+export const fileAt = ({ files }: NodeFiles, wanted: string) => files.find(({ path }) => path === wanted);
 
 const fileState = (file: NodeFile) => ({ path: file.path, ...stateOf(file) });

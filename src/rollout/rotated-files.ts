@@ -11,7 +11,7 @@ import { isWithin } from '../render/view/common.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { stateOf } from './plan/file-changes.ts';
-import { asDesired, hasSameFiles, isOfPki, originalOf, withCertificates } from './renewed-files.ts';
+import { asDesired, fileAt, hasSameFiles, isOfPki, originalOf, withCertificates } from './renewed-files.ts';
 
 /** Files that a rotation can add to a node or remove from it, and the parts of the pod that uses them. */
 interface OptionalFiles {
@@ -67,8 +67,6 @@ export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
 
 const isTrust = (path: string): boolean =>
   path === ENCRYPTION_PROVIDERS || (isOfPki(path) && /[/-](ca|ca-bundle|sa)\.\w+$/.test(path));
-
-const fileAt = ({ files }: NodeFiles, wanted: string) => files.find(({ path }) => path === wanted);
 
 function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {
   const isOptional = ({ path }: NodeFile) => optional.paths.includes(originalOf(path));

@@ -2,7 +2,7 @@ import { imagesIn, readManifest, registryOf } from '../kubernetes/manifest.ts';
 import { runtimeWords } from '../machines/runtime-pods.ts';
 import type { CheckResult } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
-import { restartsRuntime } from './plan/has-changes.ts';
+import { restartsRuntime, startingPods } from './plan/has-changes.ts';
 import type { Step } from './step.ts';
 
 type NodeWithPlan = Pick<Step, 'node' | 'plan'>;
@@ -17,7 +17,7 @@ export const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no 
 
 /** The images of pods that will start. */
 export function startingImages({ node: { fileSet }, plan }: NodeWithPlan): readonly string[] {
-  const starting = new Set(plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod])));
+  const starting = new Set(startingPods(plan));
   const manifests = fileSet.files.filter(({ effect }) => effect.kind === 'manifest' && starting.has(effect.pod));
   return [...new Set(manifests.flatMap(({ content }) => imagesIn(readManifest(content))))];
 }

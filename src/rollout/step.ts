@@ -11,9 +11,11 @@ import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
 import { type Action, type NodeChange, NotReady } from './disrupt-node.ts';
 import type { OnEvent } from './events.ts';
+import { startingPods } from './plan/has-changes.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan/types.ts';
 import { changesRuntime, checkRuntime } from './runtime.ts';
+import type { PlannedNode } from './survey.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
@@ -147,7 +149,7 @@ const rollbackHint = (node: string, confirmSeconds: number): string =>
 /** Copies the revision to the node. A revision that an earlier run has activated is reused. */
 export async function stageStep<N extends ManagedNode>(
   { onEvent }: Pick<StepContext, 'onEvent'>,
-  { node, plan, facts }: { readonly node: N; readonly plan: NodePlan; readonly facts: NodeFacts },
+  { node, plan, facts }: PlannedNode<N>,
   deliver: (node: N) => Promise<number>,
 ): Promise<Omit<Step, 'hasBefore'>> {
   const revision = isInProgress(plan) && plan.unfinished ? plan.unfinished.revision : await deliver(node);
@@ -230,9 +232,9 @@ export function activation(
   const later = turn === 'pods';
   const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
   // the plan does not list what an earlier run has already activated
-  const begun = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
+
   const declared = fileSet.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
-  const changed = plan.unfinished ? declared : begun;
+  const changed = plan.unfinished ? declared : startingPods(plan);
   return {
     before: () => checks.begin({ stops, changed, heartbeat: !later && plan.kubelet !== 'none' }),
     run: async () => {
@@ -287,8 +289,7 @@ async function rollBackNode(
     const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';
     return [...words, `${name} has its previous files again, but ${restart}`];
   }
-  if (well) return [...words, `${name} was rolled back, and is healthy`];
-  return [...words, unhealthyAfterRollback(name, signal)];
+  return [...words, well ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)];
 }
 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
@@ -367,17 +368,22 @@ async function withRetries(node: string, act: () => Promise<void>): Promise<void
 
 /** The last log lines of the components listed in `pending`, except for those without any logs. */
 export async function lastLogLines(node: ManagedNode, pending: readonly string[]): Promise<string> {
-  const { agent, fileSet } = node;
-  const isBlamed = (pod: string) => pending.some((line) => line.startsWith(`${pod}:`));
-  const pods = desiredPods(fileSet).filter(({ component }) => isBlamed(component));
+  const { agent } = node;
+  const pods = blamedPods(node, pending);
   const runtime = pods.length ? await runtimeOf(node) : undefined;
   const blamed = [
-    ...(isBlamed('kubelet') ? ['kubelet'] : []),
+    ...(isBlamed('kubelet', pending) ? ['kubelet'] : []),
     ...pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component),
   ];
   const texts = await Promise.all(blamed.map(async (pod) => ({ pod, text: await agent.logs(pod, 5).catch(() => '') })));
   const shown = texts.filter(({ text }) => text).map(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)]);
   return shown.flat().join('\n');
 }
+
+const isBlamed = (component: string, pending: readonly string[]) =>
+  pending.some((line) => line.startsWith(`${component}:`));
+
+export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly string[]) =>
+  desiredPods(fileSet).filter(({ component }) => isBlamed(component, pending));
 
 const linesOf = (text: string) => text.split('\n').map((line) => `  ${line.slice(0, MAX_LINE)}`);

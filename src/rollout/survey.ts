@@ -8,11 +8,9 @@ import { CLOCK_LIMIT_MS, isUnprovisioned, MIN_FREE_BYTES } from '../health/prefl
 import { fileTexts } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
-import type { Running } from './changes/running.ts';
-import { RUNNING_PATHS, runningBy } from './changes/running.ts';
+import { RUNNING_PATHS, type Running, runningBy } from './changes/running.ts';
 import type { ClusterView, Observer } from './control-plane/observer.ts';
-import type { Expired } from './plan/expired.ts';
-import { expiredOn, NONE_EXPIRED } from './plan/expired.ts';
+import { type Expired, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { pathsToRead, planNode } from './plan/make-plan.ts';
 import type { NodeSituation, Situation } from './plan/order.ts';
 import type { NodePlan } from './plan/types.ts';
@@ -97,16 +95,22 @@ const UNSEEN: NodeSituation['facts'] = {
   restore: undefined,
 };
 
-/** Compares the current state of a control-plane node with the desired one, with the contents for the diffs. */
+/** A control-plane node or worker with its observed state, and what `apply` would do on it. */
+export interface PlannedNode<N extends ManagedNode = ManagedNode> extends SurveyedNode {
+  readonly node: N;
+  readonly plan: NodePlan;
+}
+
+/** Compares the current state of a node with the desired one, with the contents for the diffs. */
 export function planNodeChanges(
-  { fileSet }: Pick<ManagedNode, 'fileSet'>,
-  { facts, expired, contents: all }: Pick<SurveyedNode, 'facts' | 'expired' | 'contents'>,
+  { fileSet }: ManagedNode,
+  seen: SurveyedNode,
   now: number,
   diff: UnifiedDiff,
 ): NodePlan {
-  const shown = new Set(pathsToRead(fileSet, facts));
-  const contents = new Map([...all].filter(([path]) => shown.has(path)));
-  return planNode({ fileSet, facts, contents, now, diff, expired });
+  const shown = new Set(pathsToRead(fileSet, seen.facts));
+  const contents = new Map([...seen.contents].filter(([path]) => shown.has(path)));
+  return planNode({ ...seen, fileSet, contents, now, diff });
 }
 
 /**

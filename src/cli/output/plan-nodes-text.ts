@@ -29,8 +29,8 @@ export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, 
 function shownParts(plan: NodePlan, verbose = false): readonly unknown[] {
   const { changes, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished } = plan;
   // the content of new files that are only counted may differ: certificates contain the node name
-  const counted = countsNewFiles(plan, verbose) ? isNew : () => false;
-  const files = changes.map((change) => (counted(change) ? change.path : fileText(change, pods, verbose).key));
+  const counted = countedFiles(plan, verbose);
+  const files = changes.map((change) => (counted.includes(change) ? change.path : fileText(change, pods, verbose).key));
   return [files, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished];
 }
 
@@ -47,6 +47,8 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
   if (!plan) return [];
   const { color, columns } = io;
   const names = group.map(({ node }) => node).join(', ');
+  const counted = countedFiles(plan, io.verbose);
+  const listed = plan.changes.filter((change) => !counted.includes(change));
   const say = (text: string) => wrap(text, columns, '  ', 6);
   const warn = (text: string) =>
     wrap(text, columns, '  ! ').map((line) => line.replace('  !', `  ${color.yellow('!')}`));
@@ -55,7 +57,8 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
     ...unfinishedText(plan).flatMap(warn),
     ...plan.drift.flatMap(({ path, detail }) => warn(driftText(plan, path, detail))),
     ...strayTexts(plan).flatMap(warn),
-    ...fileLines(group, plan, shown, io),
+    ...newFileCountLines(counted, group.length > 1, io),
+    ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
     ...restartTexts(plan).flatMap(say),
   ];
 }
@@ -86,34 +89,22 @@ function strayTexts({ strays, clashes }: NodePlan): readonly string[] {
   });
 }
 
-function fileLines(group: readonly NodePlan[], plan: NodePlan, shown: Map<string, string>, io: TextOptions) {
-  const { changes } = plan;
-  const isFolded = countsNewFiles(plan, io.verbose);
-  const listed = isFolded ? changes.filter((change) => !isNew(change)) : changes;
-  return [
-    ...(isFolded ? newFileCountLines(changes.filter(isNew), group.length > 1, io.color) : []),
-    ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
-  ];
-}
-
 const isNew = ({ kind }: FileChange): boolean => kind === 'create';
 
-/** Whether new files are counted instead of listed. */
-const countsNewFiles = ({ changes }: NodePlan, verbose = false): boolean =>
-  !verbose && changes.filter(isNew).length > MAX_LISTED_FILES;
+/** The new files, if they are counted instead of listed. */
+function countedFiles({ changes }: NodePlan, verbose = false): readonly FileChange[] {
+  const created = changes.filter(isNew);
+  return !verbose && created.length > MAX_LISTED_FILES ? created : [];
+}
 
-function newFileCountLines(
-  changes: readonly FileChange[],
-  onEach: boolean,
-  color: TextOptions['color'],
-): readonly string[] {
-  const counts = new Map<string, number>();
-  for (const { path } of changes) counts.set(posix.dirname(path), (counts.get(posix.dirname(path)) ?? 0) + 1);
-  const rows = [...counts].sort(([a], [b]) => (a < b ? -1 : 1));
-  const width = Math.max(...rows.map(([, number]) => String(number).length));
+function newFileCountLines(changes: readonly FileChange[], onEach: boolean, { color }: TextOptions): readonly string[] {
+  if (!changes.length) return [];
+  const byDirectory = grouped(changes.map(({ path }) => [posix.dirname(path), path]));
+  const rows = [...byDirectory].sort(([a], [b]) => (a < b ? -1 : 1));
+  const width = Math.max(...rows.map(([, paths]) => String(paths.length).length));
   return [
     `  ${color.green('+')} ${count(changes.length, 'file')}${onEach ? ' on each' : ''}`,
-    ...rows.map(([directory, number]) => `      ${String(number).padStart(width)}  ${directory}`),
+    ...rows.map(([directory, paths]) => `      ${String(paths.length).padStart(width)}  ${directory}`),
   ];
 }
 

@@ -1,6 +1,6 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import { staleDirectoryHint, staleDirectoryLines } from '../../health/generations.ts';
-import { allPlans, nodeChanges, planChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
+import { allPlans, nodeChanges, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { count, grouped } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
@@ -17,25 +17,25 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
   const told = planChanges(plan)
     ? allPlans(plan)
     : allPlans(plan).filter(({ strays, drift }) => strays.length || drift.length);
-  const label = (name: string, text: string) => wrap(text, columns, name.padEnd(9));
+  const label = (name: string, texts: readonly string[]) =>
+    texts.flatMap((text) => wrap(text, columns, name.padEnd(9)));
   const managed = plan.workers.map(({ node }) => node);
   const endpoints = endpointLines(endpointsAfter(plan), managed, io);
   // if no API server responds and no control-plane node changes, the objects are not applied
   const waiting = plan.nodes.some(nodeChanges) ? ['objects  all are applied when the API server responds'] : [];
   const rows = planChanges(plan)
     ? [
-        ...expiredLines(plan).flatMap((text) => label('expired', text)),
-        ...[...orderText(plan), ...workerOrderText(plan)].flatMap((text) => label('order', text)),
-        ...[...memberLines(plan), ...quorumText(plan)].flatMap((text) => label('etcd', text)),
-        ...plan.parts.flatMap((part) => part.rows.flatMap((text) => label(part.label, text))),
-        ...plan.unknown.flatMap((text) => label('unknown', text)),
-        ...[...plan.warnings, ...noDowngradeWarnings(plan)].flatMap((text) => label('warning', text)),
+        ...label('expired', expiredLines(plan)),
+        ...label('order', [...orderText(plan), ...workerOrderText(plan)]),
+        ...label('etcd', [...memberLines(plan), ...quorumText(plan)]),
+        ...plan.parts.flatMap((part) => label(part.label, part.rows)),
+        ...label('unknown', plan.unknown),
+        ...label('warning', [...plan.warnings, ...noDowngradeWarnings(plan)]),
         ...(plan.objects ? objectLines(plan.objects, color) : waiting),
         ...endpoints,
       ]
     : endpoints;
-  const unchecked = (plan.unchecked ?? []).flatMap((text) => label('unknown', text));
-  const below = [...rows, ...unchecked];
+  const below = [...rows, ...label('unknown', plan.unchecked ?? [])];
   return [
     ...nodeSections(told, plan.unchecked !== undefined, io),
     ...(below.length ? [below.join('\n')] : []),
@@ -130,16 +130,14 @@ function quorumText(plan: Plan): readonly string[] {
   const { mode, nodes, quorum, members: changes } = plan;
   const { members, needed, before, during } = quorum;
   if (!members) return [];
+  const etcdPods = nodes.flatMap(({ pods }) => pods.filter(({ pod }) => pod === 'etcd'));
   // the membership changes contain the same numbers, unless other members restart
-  if (changes.length && !nodes.some(({ pods }) => pods.some(({ pod, kind }) => pod === 'etcd' && kind === 'restart')))
-    return [];
+  if (changes.length && !etcdPods.some(({ kind }) => kind === 'restart')) return [];
   const numbers = `${count(members, 'member')}, ${needed} needed`;
   if (mode === 'first-boot') return [members > 1 ? `${numbers}; they start in parallel` : 'one member starts'];
   if (mode === 'cold-start') return [`${numbers}, none healthy now`];
   if (mode === 'renewal') return [`${numbers}, ${before || 'none'} healthy now; none restarts`];
-  if (!nodes.some(({ pods }) => pods.some(({ pod }) => pod === 'etcd'))) {
-    return [`${numbers}, ${before} healthy, none restarts`];
-  }
+  if (!etcdPods.length) return [`${numbers}, ${before} healthy, none restarts`];
   if (members === 1) return ['one member: the API is unavailable while it restarts'];
   if (during >= needed) return [`${numbers}, always at least ${during} healthy`];
   return [`${numbers}, ${before} healthy now; with only ${during} during a restart, etcd would lose its quorum`];
@@ -167,11 +165,7 @@ function summary(plan: Plan): string {
 }
 
 function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
-  const found = nodes.flatMap(({ node, kubelet, pods, changes }) => [
-    ...(restartsRuntime({ changes }) ? [{ kind: 'restart', what: 'containerd', node }] : []),
-    ...(kubelet === 'none' ? [] : [{ kind: kubelet === 'start' ? 'start' : 'restart', what: 'kubelet', node }]),
-    ...pods.map(({ pod, kind }) => ({ kind, what: pod, node })),
-  ]);
+  const found = nodes.flatMap((plan) => processChanges(plan).map((change) => ({ ...change, node: plan.node })));
   const where = (names: readonly string[]) =>
     nodes.length > 1 && names.length === nodes.length ? 'on each' : `on ${names.join(', ')}`;
   const texts = (['start', 'restart', 'stop'] as const).flatMap((kind) => {
@@ -182,7 +176,7 @@ function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
   });
   if (!nodes.length) return [];
   if (found.some(({ kind }) => kind !== 'start')) return [...texts, 'nothing else stops'];
-  return [...texts, ...(texts.length ? ['nothing stops'] : ['nothing restarts'])];
+  return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];
 }
 
 /** API objects to create, change or delete, with the changed fields. */

@@ -9,12 +9,14 @@ import { ENCRYPTION_CONFIG, MANIFESTS } from '../../render/layout.ts';
 import type { NodePlan } from '../plan/types.ts';
 import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
+  apiServerFlag,
   behaviourOf,
   type MinorStep,
   minorSteps,
   nodesNotAbove,
   releasesOf,
   releaseText,
+  runsApiServer,
   sameSteps,
 } from './releases.ts';
 import type { Running } from './running.ts';
@@ -27,12 +29,11 @@ const FIELD = 'spec.etcd.local.imageTag';
  */
 export const etcdVersions: Rule<ProcessChange> = (change) => {
   const steps = minorSteps(change, 'etcd');
-  const [upgrades, downgrades] = [steps.filter(({ minors }) => minors > 0), steps.filter(({ minors }) => minors < 0)];
-  return [...up(change, upgrades), ...down(change, downgrades)];
+  return [...up(change, steps), ...down(change, steps)];
 };
 
 function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  return sameSteps(steps).flatMap(({ nodes, step: { from, to, minors } }) => {
+  return sameSteps(steps.filter(({ minors }) => minors > 0)).flatMap(({ nodes, step: { from, to, minors } }) => {
     const needed = etcdNeededBefore(to);
     const isLate = (release: Release) =>
       needed !== undefined && minorsBetween(release, needed) === 0 && isOlder(release, needed);
@@ -54,7 +55,8 @@ function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Reject
 
 /** A member older than the cluster version panics at startup (etcd, server/etcdserver/version/downgrade.go). */
 function down(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  return sameSteps(steps.filter((step) => !mayReturn(change, step))).map(({ nodes, step: { from, to } }) => {
+  const stranded = steps.filter((step) => step.minors < 0 && !mayReturn(change, step));
+  return sameSteps(stranded).map(({ nodes, step: { from, to } }) => {
     const earlier = minorText({ ...from, minor: from.minor - 1 });
     const what = `${nodes}: etcd would be downgraded from ${releaseText(from)} to ${releaseText(to)}, and would not start, because all members already run ${minorText(from)}`;
     const enable = `\`etcdctl downgrade validate ${earlier}\` and \`etcdctl downgrade enable ${earlier}\``;
@@ -141,14 +143,14 @@ export function ownEncryption(running: Pick<Running, 'processes'>): string | und
   return file === ENCRYPTION_CONFIG ? undefined : file;
 }
 
-const encryptionFile = ({ processes }: Pick<Running, 'processes'>): string | undefined =>
-  lastFlag(processes.get('kube-apiserver')?.flags ?? [], 'encryption-provider-config')?.value || undefined;
+const encryptionFile = (running: Pick<Running, 'processes'>): string | undefined =>
+  apiServerFlag(running, 'encryption-provider-config') || undefined;
 
 /** Detects from the flag alone that spec.encryption is being added or removed, when the encryption keys cannot be read. */
 export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
   controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const [before, after] = [now, wanted].map((each) => encryptionFile(each) === ENCRYPTION_CONFIG);
-    if (before === after || !now.processes.has('kube-apiserver')) return [];
+    if (before === after || !runsApiServer(now)) return [];
     const what = after ? 'does not encrypt its data yet' : 'could no longer read its encrypted data';
     return [{ field: 'spec.encryption', what: `${node}: kube-apiserver ${what}` }];
   });
@@ -224,7 +226,7 @@ function logDir(process: Process): string {
  * data is checked in etcd itself, because an etcd restore or a node rollback may have brought back old encryption keys.
  */
 export const encryption: AskingRule = async ({ encryption: wanted, running, retired, isStored }) => {
-  const living = [...running].filter(([, { processes }]) => processes.has('kube-apiserver'));
+  const living = [...running].filter(([, each]) => runsApiServer(each));
   const found: string[] = [];
   for (const [node, lists] of wanted) {
     for (const [other, { encryption: present }] of living) {

@@ -4,17 +4,16 @@ import type { Cluster } from '../../config/cluster.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
 import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
-import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
 import type { ApiPath, Node } from '../../kubernetes/objects.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { keptEndpoints, sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
-import type { JsonMap } from '../../util/json.ts';
-import { below, type Json } from '../../util/json.ts';
+import { below, type Json, type JsonMap } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
+import { apiServerFlag, runsApiServer } from './releases.ts';
 import type { HeldPlace, Running } from './running.ts';
 
 type Networking = Cluster['networking'];
@@ -26,10 +25,9 @@ export const networks: AskingRule = async (change) => {
   const client = await api();
   if (!client) {
     // a cluster that is down starts with its old addresses
-    const addresses = [...running.values()].map(({ processes }) => {
-      const ranges = lastFlag(processes.get('kube-apiserver')?.flags ?? [], 'service-cluster-ip-range')?.value;
-      return apiAddress(ranges?.split(',') ?? []);
-    });
+    const addresses = [...running.values()].map((each) =>
+      apiAddress(apiServerFlag(each, 'service-cluster-ip-range')?.split(',') ?? []),
+    );
     if (addresses.includes(apiAddress(networking.serviceSubnets))) return [];
     return serviceRejections(addresses.find(Boolean), networking);
   }
@@ -205,9 +203,8 @@ export async function balancerRejections(
 
 /** Clients connect through a load balancer with its own list of backends: at least one kube-apiserver must keep its port. */
 export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running, endpointAnswers }) => {
-  const serves = ({ processes }: Running) => processes.has('kube-apiserver');
-  const moved = controlPlane.filter(({ now, wanted }) => serves(now) && portOf(now) !== portOf(wanted));
-  const staying = [...running].filter(([name, now]) => serves(now) && !moved.some(({ node }) => node === name));
+  const moved = controlPlane.filter(({ now, wanted }) => runsApiServer(now) && portOf(now) !== portOf(wanted));
+  const staying = [...running].filter(([name, now]) => runsApiServer(now) && !moved.some(({ node }) => node === name));
   // if the endpoint does not respond anyway, there is nothing to lose, and this change may fix it
   if (!moved.length || staying.length || (endpointAnswers && !(await endpointAnswers()))) return [];
   const ports = moved.map(({ node, now, wanted }) => `${node} from port ${portOf(now)} to ${portOf(wanted)}`);
@@ -215,5 +212,4 @@ export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running
   return [{ field: 'spec.apiServer.bindPort', what }];
 };
 
-const portOf = ({ processes }: Running): string =>
-  lastFlag(processes.get('kube-apiserver')?.flags ?? [], 'secure-port')?.value ?? String(PORTS.apiServer);
+const portOf = (running: Running): string => apiServerFlag(running, 'secure-port') ?? String(PORTS.apiServer);

@@ -7,8 +7,7 @@ import type { Running } from './running.ts';
 
 /** The minor version whose APIs and storage format a kube-apiserver uses. Infinite if unknown. */
 export function behaviourOf(running: Pick<Running, 'processes'>): number {
-  const flags = running.processes.get(API_SERVER)?.flags ?? [];
-  const emulated = emulatedMinor(lastFlag(flags, 'emulated-version')?.value);
+  const emulated = emulatedMinor(apiServerFlag(running, 'emulated-version'));
   return Number(emulated ?? releaseIn(running, API_SERVER)?.minor ?? Number.POSITIVE_INFINITY);
 }
 
@@ -18,10 +17,10 @@ export function releasesOf(
   component: PodComponent,
   when: 'now' | 'then' = 'now',
 ): ReadonlyMap<string, Release> {
-  const wanted = new Map(when === 'then' ? change.controlPlane.map((node) => [node.node, node.wanted] as const) : []);
+  const changing = when === 'then' ? change.controlPlane : [];
   return new Map(
     [...change.running.keys()].flatMap((node) => {
-      const then = wanted.get(node);
+      const then = changing.find((each) => each.node === node)?.wanted;
       const release = then ? releaseIn(then, component) : releaseOn(change, node, component);
       return release ? [[node, release] as const] : [];
     }),
@@ -71,3 +70,9 @@ export function sameSteps(steps: readonly MinorStep[]) {
 export const releaseText = ({ major, minor, patch }: Release): string => `${major}.${minor}.${patch}`;
 
 export const API_SERVER = 'kube-apiserver';
+
+export const runsApiServer = ({ processes }: Running): boolean => processes.has(API_SERVER);
+
+/** The value that applies; undefined if the node has no kube-apiserver, or the flag is not set. */
+export const apiServerFlag = ({ processes }: Pick<Running, 'processes'>, name: string): string | undefined =>
+  lastFlag(processes.get(API_SERVER)?.flags ?? [], name)?.value;

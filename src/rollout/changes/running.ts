@@ -19,6 +19,7 @@ import {
 import { below, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { Observer } from '../control-plane/observer.ts';
 import type { RolloutRequest } from '../control-plane/plan.ts';
+import { unconfirmedIn } from '../plan/has-changes.ts';
 import { isFirstBootUnfinished } from '../plan/order.ts';
 import type { Survey } from '../survey.ts';
 import type { ClusterChange, ControlPlaneNodeChange } from './rejection.ts';
@@ -110,11 +111,11 @@ export async function clusterChange(
   const changes = controlPlane.flatMap(({ name: node, fileSet, digest }): readonly ControlPlaneNodeChange[] => {
     const [now, found] = [running.get(node), seen.get(node)?.facts];
     if (!now || !found || !chosen.has(node)) return [];
-    const { current, revisions, transaction, etcdData } = found;
+    const { current, revisions, etcdData } = found;
     // a new machine has nothing to lose
     if (!now.processes.size && !etcdData.length) return [];
-    const isUnconfirmed = transaction !== undefined && transaction.state !== 'preparing';
-    const isRollback = isUnconfirmed && revisions.some((each) => each.number === current && each.digest === digest);
+    const isCurrent = revisions.some((each) => each.number === current && each.digest === digest);
+    const isRollback = isCurrent && unconfirmedIn(found) !== undefined;
     return [{ node, now, wanted: runningWith(fileSet), isRollback, etcdData }];
   });
   const isNew = isFirstBootUnfinished(situation);

@@ -21,14 +21,17 @@ import {
   releaseOn,
   releasesOf,
   releaseText,
+  runsApiServer,
   sameSteps,
 } from './releases.ts';
 
 /** Versions that must not follow each other, or must not run at the same time. */
 export const versions: Rule<ProcessChange> = (change) => {
-  const refused = kubernetesSteps(change);
+  const steps = minorSteps(change, API_SERVER);
+  // upgrades must not skip a minor version, and downgrades are limited to those that Kubernetes supports
+  const refused = [...skipped(steps), ...leapt(change), ...back(change, steps), ...relapse(change)];
   // different Kubernetes steps also change the etcd image
-  return refused.length ? refused : [...kubernetesSkew(change), ...etcdVersions(change)];
+  return refused.length ? refused : [...kubernetesSkew(change, steps), ...etcdVersions(change)];
 };
 
 /** Whether the kubelet versions matter for this change. */
@@ -63,17 +66,12 @@ function unnamed(change: ProcessChange, component: PodComponent): readonly strin
 
 const FIELD = 'spec.kubernetesVersion';
 
-/** Upgrades must not skip a minor version. Downgrades are limited to those that Kubernetes supports. */
-const kubernetesSteps: Rule<ProcessChange> = (change) => {
-  const steps = minorSteps(change, API_SERVER);
-  return [...skipped(steps), ...leapt(change), ...back(change, steps), ...relapse(change)];
-};
-
 /** Version skew policy (kubernetes.io/releases/version-skew-policy). */
-const kubernetesSkew: Rule<ProcessChange> = (change) => {
-  const steps = minorSteps(change, API_SERVER);
-  return [...(steps.length ? [...apart(change), ...kubelets(change, steps)] : []), ...beside(change)];
-};
+function kubernetesSkew(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
+  const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(releasesOf(change, API_SERVER, 'then'))];
+  if (!steps.length || !before || !after) return beside(change);
+  return [...apart(change, before, after), ...kubelets(change, steps, before, after), ...beside(change)];
+}
 
 function skipped(steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
@@ -127,8 +125,7 @@ function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Reje
 /** Whether every kube-apiserver has stored only what that minor version understands. */
 function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): boolean {
   // a new machine, or one without a kube-apiserver manifest, has stored nothing
-  const there = [...running.values()].filter(({ processes }) => processes.has(API_SERVER));
-  return !unseen.length && there.every((each) => behaviourOf(each) <= minor);
+  return !unseen.length && [...running.values()].filter(runsApiServer).every((each) => behaviourOf(each) <= minor);
 }
 
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
@@ -138,28 +135,25 @@ function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[]
     const isLower = then < (releaseIn(wanted, API_SERVER)?.minor ?? 0) && then < behaviourOf(now);
     // while the cluster contains a kube-apiserver of the older version, everything stored must be readable for it anyway
     const isMixed = [...running.values()].some((each) => (releaseIn(each, API_SERVER)?.minor ?? then + 1) <= then);
-    return now.processes.has(API_SERVER) && isLower && !isRollback && !isMixed;
+    return runsApiServer(now) && isLower && !isRollback && !isMixed;
   });
   if (!nodes.length) return [];
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;
   return [{ field: 'spec.upgrade', what }];
 }
 
-/** The oldest and the newest version. */
-function ends(releases: ReadonlyMap<string, Release>): readonly [Release, Release] | undefined {
+type Ends = readonly [oldest: Release, newest: Release];
+
+function ends(releases: ReadonlyMap<string, Release>): Ends | undefined {
   const sorted = [...releases.values()].sort((a, b) => minorsBetween(b, a));
   const [oldest, newest] = [sorted[0], sorted.at(-1)];
   return oldest && newest && [oldest, newest];
 }
 
 /** Control-plane nodes that are not updated and would be too far behind the others. */
-function apart(change: ProcessChange): readonly Rejection[] {
+function apart(change: ProcessChange, before: Ends, [oldest, newest]: Ends): readonly Rejection[] {
+  if (minorsBetween(oldest, newest) <= Math.max(1, minorsBetween(...before))) return [];
   const then = releasesOf(change, API_SERVER, 'then');
-  const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(then)];
-  if (!before || !after) return [];
-  const [oldest, newest] = after;
-  const distance = minorsBetween(oldest, newest);
-  if (distance <= Math.max(1, minorsBetween(...before))) return [];
   const left = [...then].filter(([, release]) => minorsBetween(release, newest) > 1).map(([node]) => node);
   const what = `${listed(left)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
   const flags = left.map((node) => `--node ${node}`).join(' ');
@@ -167,9 +161,7 @@ function apart(change: ProcessChange): readonly Rejection[] {
   return [{ field: FIELD, what, way }];
 }
 
-function kubelets(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(releasesOf(change, API_SERVER, 'then'))];
-  if (!before || !after) return [];
+function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: Ends, after: Ends): readonly Rejection[] {
   const [oldest, newest] = after;
   const known = typeof change.kubelets === 'string' ? [] : (change.kubelets ?? []);
   const found = [...known].flatMap(([node, version]) => {
@@ -224,7 +216,7 @@ export type EmulationEnd = NonNullable<ReturnType<typeof findEmulationEnd>>;
 
 /** Undefined if the change does not end an emulation. */
 export function findEmulationEnd({ controlPlane, running }: ProcessChange) {
-  const there = [...running].filter(([, { processes }]) => processes.has(API_SERVER));
+  const there = [...running].filter(([, each]) => runsApiServer(each));
   const minor = Math.max(...there.map(([, each]) => behaviourOf(each)));
   const isLeft = controlPlane.some(
     ({ wanted }) => releaseIn(wanted, API_SERVER)?.minor === minor + 1 && behaviourOf(wanted) === minor + 1,

@@ -2,23 +2,24 @@ import { addLearner, promoteMember, removeMember, updateMember } from '../../cli
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
-import { desiredMembers, isAt, type PendingMember } from './members.ts';
+import { type CheckResult, checkResult } from '../../util/wait.ts';
+import { waitAtGate } from './gates.ts';
+import { movedMember, type PendingMember } from './members.ts';
 import type { ApplyContext, Observer } from './observer.ts';
 
 /** Adds the etcd member of a node as a learner. A learner does not count for the quorum. */
-export async function addMember(
-  { observer, onEvent, signal, gateSeconds }: ApplyContext,
-  { node, peerUrls }: PendingMember,
-): Promise<void> {
-  const { members } = (await observer.cluster()).etcd;
+export async function addMember(context: ApplyContext, { node, peerUrls }: PendingMember): Promise<void> {
+  const { observer, onEvent } = context;
   // added by an earlier run, or by a request whose response was lost
-  if (members.some((member) => member.peerUrls.some((url) => peerUrls.includes(url)))) return;
-  const add = () => tryChange(observer, (etcd) => addLearner(etcd, peerUrls));
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'gate', node, pending });
-  const pending = await waitFor(add, { seconds: gateSeconds, signal, onPending });
+  if (await memberAt(observer, peerUrls)) return;
+  const pending = await waitAtGate(context, node, () => tryChange(observer, (etcd) => addLearner(etcd, peerUrls)));
   if (pending.length) throw new BootstrapError('failed', `${node} cannot join etcd: ${pending.join('; ')}`);
   onEvent({ kind: 'member', node, state: 'learner' });
+}
+
+async function memberAt(observer: Observer, peerUrls: readonly string[]): Promise<EtcdMemberView | undefined> {
+  const { members } = (await observer.cluster()).etcd;
+  return members.find((member) => member.peerUrls.some((url) => peerUrls.includes(url)));
 }
 
 /** etcd rejects it until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval). */
@@ -33,16 +34,12 @@ async function tryChange(observer: Observer, change: Parameters<Observer['change
 }
 
 /** Promotes the learner of a node if it has caught up. Call it repeatedly until then. @returns whether it is a voter */
-export async function promoteWhenReady(
-  { observer, onEvent }: ApplyContext,
-  { node, peerUrls }: PendingMember,
-): Promise<boolean> {
-  const { members } = (await observer.cluster()).etcd;
-  const own = members.find((member) => member.peerUrls.some((url) => peerUrls.includes(url)));
+export async function promoteWhenReady({ observer, onEvent }: ApplyContext, joining: PendingMember): Promise<boolean> {
+  const own = await memberAt(observer, joining.peerUrls);
   if (!own?.learner || !own.healthy) return own?.voter === true;
   try {
     await observer.changeMembers((etcd) => promoteMember(etcd, own.id));
-    onEvent({ kind: 'member', node, state: 'voter' });
+    onEvent({ kind: 'member', node: joining.node, state: 'voter' });
     return true;
   } catch (error) {
     // the leader rejects it while the learner is behind; the readiness check reports that it is still a learner
@@ -56,18 +53,13 @@ export async function promoteWhenReady(
  * with data (etcd, op-guide/runtime-configuration).
  * @returns a function that reverts the update
  */
-export async function moveMember(
-  { observer }: Pick<ApplyContext, 'observer'>,
-  node: ManagedNode,
-): Promise<() => Promise<void>> {
-  const { members } = (await observer.cluster()).etcd;
-  const [own] = desiredMembers(node);
-  const member = own && members.find(({ name }) => name === own.name);
+export async function moveMember({ observer }: ApplyContext, node: ManagedNode): Promise<() => Promise<void>> {
+  const moved = movedMember(node, (await observer.cluster()).etcd.members);
+  if (!moved) return async () => {};
+  const { member, to } = moved;
   const tell = (peerUrls: readonly string[]) =>
-    observer.changeMembers((etcd) => updateMember(etcd, member?.id ?? '', peerUrls));
-  // a single member has no peers
-  if (!member || members.length < 2 || isAt(member, own.peerUrls)) return async () => {};
-  await tell(own.peerUrls);
+    observer.changeMembers((etcd) => updateMember(etcd, member.id, peerUrls));
+  await tell(to);
   return () => tell(member.peerUrls);
 }
 
@@ -87,11 +79,10 @@ export async function moveLeader({ observer, onEvent }: ApplyContext, node: stri
  */
 export async function removeEtcdMember(context: ApplyContext, member: EtcdMemberView): Promise<void> {
   const { id, name, peerUrls } = member;
-  const { observer, onEvent, signal, gateSeconds } = context;
+  const { observer, onEvent } = context;
   const node = name || peerUrls.join();
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'gate', node, pending });
   const look = async () => checkResult((await observer.cluster()).etcd.mayNotRemove(id));
-  const pending = await waitFor(look, { seconds: gateSeconds, signal, onPending });
+  const pending = await waitAtGate(context, node, look);
   if (pending.length)
     throw new BootstrapError(
       'refused',
@@ -104,8 +95,7 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
       hint: 'run the command again: it creates a new plan',
     });
   await moveLeader(context, node);
-  const remove = () => tryChange(observer, (etcd) => removeMember(etcd, id));
-  const [why] = await waitFor(remove, { seconds: gateSeconds, signal, onPending });
+  const [why] = await waitAtGate(context, node, () => tryChange(observer, (etcd) => removeMember(etcd, id)));
   if (why !== undefined) throw new BootstrapError('failed', why);
   onEvent({ kind: 'member', node, state: 'removed' });
 }

@@ -1,7 +1,8 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { checkResult, waitFor, withoutNodeName } from '../../util/wait.ts';
+import { type CheckResult, checkResult, waitFor, withoutNodeName } from '../../util/wait.ts';
+import { unconfirmedIn } from '../plan/has-changes.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext } from './observer.ts';
 import { checkReadiness } from './readiness.ts';
@@ -39,7 +40,7 @@ export async function passGates(
   node: string,
   { controlPlane, nodes, keepsMembers, startedTogether, joining }: Gates,
 ): Promise<void> {
-  const { observer, onEvent, signal, gateSeconds } = context;
+  const { observer } = context;
   const others = controlPlane.filter(({ name }) => name !== node);
   let leaderlessSince: number | undefined;
   const look = async () => {
@@ -61,11 +62,16 @@ export async function passGates(
       ...unrest.flat(),
     ]);
   };
-  const onPending = (pending: readonly string[]) => onEvent({ kind: 'gate', node, pending });
-  const pending = await waitFor(look, { seconds: gateSeconds, signal, onPending });
-  if (!pending.length) return;
-  throw unsafe(node, pending);
+  const pending = await waitAtGate(context, node, look);
+  if (pending.length) throw unsafe(node, pending);
 }
+
+/** Repeats a check for up to `gateSeconds`, and reports what delays the node. @returns what is still pending */
+export const waitAtGate = (
+  { onEvent, signal, gateSeconds }: ApplyContext,
+  node: string,
+  look: () => Promise<CheckResult>,
+) => waitFor(look, { seconds: gateSeconds, signal, onPending: (pending) => onEvent({ kind: 'gate', node, pending }) });
 
 /** The error for a node that cannot be updated safely now. */
 export function unsafe(node: string, pending: readonly string[]): BootstrapError {
@@ -77,9 +83,10 @@ export function unsafe(node: string, pending: readonly string[]): BootstrapError
 /** Unfinished changes on another node: a revision that is not confirmed yet, or a recent rollback. */
 async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: boolean): Promise<readonly string[]> {
   try {
-    const { transaction, reverted, clock } = await node.agent.facts(factsRequest(node));
-    if (transaction && transaction.state !== 'preparing' && !isOurs)
-      return [`revision ${transaction.to} on ${node.name} is not confirmed yet`];
+    const facts = await node.agent.facts(factsRequest(node));
+    const { reverted, clock } = facts;
+    const transaction = unconfirmedIn(facts);
+    if (transaction && !isOurs) return [`revision ${transaction.to} on ${node.name} is not confirmed yet`];
     // its old pods may still be running and look healthy
     if (!reverted || clock - Date.parse(reverted.at) > RECENTLY_MS) return [];
     const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));

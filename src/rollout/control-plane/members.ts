@@ -72,19 +72,25 @@ export function memberChanges(
     // members that were already added must be in the `--initial-cluster` of the others
     joining: [...joins].sort((a, b) => Number(b.member !== undefined) - Number(a.member !== undefined)),
     leaving: gone.filter(isWell),
-    misplaced: controlPlane.filter((node) => chosen.has(node.name) && isMisplaced(node, seen, etcd)).map(nameOf),
+    misplaced: controlPlane
+      .filter((node) => chosen.has(node.name) && isMisplaced(node, seen, etcd))
+      .map(({ name }) => name),
   };
 }
 
-const nameOf = ({ name }: ManagedNode) => name;
-
 function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Survey['view']['etcd']): boolean {
-  const [own] = desiredMembers(node);
-  const member = own && members.find(({ name }) => name === own.name);
+  const moved = movedMember(node, members);
   // if its manifest changes, that step also updates etcd
   const now = seen.get(node.name)?.running.processes.get('etcd');
-  if (!member || !now || members.length < 2) return false;
-  return samePlaces(peerUrlsOf(now), own.peerUrls) && !isAt(member, own.peerUrls);
+  return moved !== undefined && now !== undefined && samePlaces(peerUrlsOf(now), moved.to);
+}
+
+/** The member of a node and its desired peer URLs, if etcd lists other ones. */
+export function movedMember(node: ManagedNode, members: readonly EtcdMemberView[]) {
+  const [own] = desiredMembers(node);
+  const member = own && members.find(({ name }) => name === own.name);
+  // a single member has no peers
+  return member && members.length > 1 && !isAt(member, own.peerUrls) ? { member, to: own.peerUrls } : undefined;
 }
 
 type DesiredMember = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };

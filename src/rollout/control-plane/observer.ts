@@ -36,6 +36,7 @@ import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
+import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { Watch } from '../../util/wait.ts';
@@ -154,11 +155,8 @@ export function liveObserver(
     return recent.view;
   };
   const memories = new Map<string, Memory>();
-  const memoryOf = (name: string): Memory => {
-    const memory = memories.get(name) ?? { restarts: new Map(), stops: [], changed: new Set() };
-    memories.set(name, memory);
-    return memory;
-  };
+  const memoryOf = (name: string) =>
+    getOrCreate(memories, name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
   return {
     begin: async ({ name, agent }, { stops, changed, heartbeat }) => {
       memories.set(name, {
@@ -181,14 +179,9 @@ export function liveObserver(
       return { ...node, fileSet: makeNodeFiles(node.name, [], files) };
     },
     cluster: async () => {
-      const [view, ready] = await Promise.all([
-        etcd('certain'),
-        Promise.all(
-          [...nodeClients].map(async ([name, nodeClient]) =>
-            (await nodeClient.health('kube-apiserver')).ok ? [name] : [],
-          ),
-        ),
-      ]);
+      const ifReady = async ([name, client]: [string, NodeClient]) =>
+        (await client.health('kube-apiserver')).ok ? [name] : [];
+      const [view, ready] = await Promise.all([etcd('certain'), Promise.all([...nodeClients].map(ifReady))]);
       return clusterView(view, new Set(ready.flat()), hasOwnEtcd ? mayNotLose(view, nodes) : () => []);
     },
     kubelets: () => firstAnswer([...nodeClients.values()], kubeletsOf).catch(errorText),
@@ -290,17 +283,12 @@ async function readinessOf(
   const [apiServer, view] = await Promise.all([healthOf('kube-apiserver'), has('etcd') ? etcd() : undefined]);
   const isUp = apiServer === undefined;
   const asked = isUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
+  const names = [...pods.map(({ name }) => name), ...memory.stops];
+  const own = isUp ? { node: node.name, pods } : undefined;
   const [controllerManager, scheduler, mirrors] = await Promise.all([
     isUp ? healthOf('kube-controller-manager') : undefined,
     isUp ? healthOf('kube-scheduler') : undefined,
-    firstAnswer(asked, (api) =>
-      mirrorPods(
-        api,
-        [...pods.map(({ name }) => name), ...memory.stops],
-        isUp ? { node: node.name, pods } : undefined,
-        { seconds: 5 },
-      ),
-    ).catch(() => undefined),
+    firstAnswer(asked, (api) => mirrorPods(api, names, own, { seconds: 5 })).catch(() => undefined),
     // before the new kubelet renews it for the first time: the second time is ten seconds later
     memory.renewals?.size === 0 && readLease(node, asked, memory),
   ]);

@@ -11,7 +11,7 @@ import { nodeChanges } from '../plan/has-changes.ts';
 import { makePlan } from '../plan/make-plan.ts';
 import { hasOnlyBegun } from '../plan/order.ts';
 import type { Plan } from '../plan/types.ts';
-import { findBlockers, planNodeChanges, type Survey, type Surveyed, type SurveyedNode, survey } from '../survey.ts';
+import { findBlockers, type PlannedNode, planNodeChanges, type Survey, type Surveyed, survey } from '../survey.ts';
 import { type MemberChanges, memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
 import type { Observer } from './observer.ts';
 
@@ -46,6 +46,8 @@ export interface Planned {
   readonly survey: Survey;
   /** The request's control-plane nodes, with the startup flags of their etcd members. */
   readonly controlPlane: readonly ManagedNode[];
+  /** The chosen nodes, in the order of the plan. */
+  readonly nodes: readonly PlannedNode[];
   readonly members: MemberChanges;
   /** The change may damage the etcd data: a snapshot must be taken first. */
   readonly endangersData: boolean;
@@ -65,16 +67,20 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
   const leaves = findEmulationEnd(change);
   if (leaves) request.onEmulationEnd?.(leaves);
   if (!isOutdated) rejectAll(await rejectionsOf(change));
-  const nodes = controlPlane
+  const planned = controlPlane
     .filter(({ name }) => chosen.has(name))
-    .map((node) => planNodeChanges(node, surveyed(found, node), now(), diff));
+    .map((node): PlannedNode => {
+      const seen = found.nodes.get(node.name);
+      if (!seen) throw new Error(`${node.name} was not read`);
+      return { ...seen, node, plan: planNodeChanges(node, seen, now(), diff) };
+    });
   const apis = [...found.view.readyApis].map((node) => request.api({ ...found.view, readyApis: new Set([node]) }));
   const { warnings, unknown: untold } = await upgradeFindings(change, await Promise.all(apis));
   const unknown = [...unknownVersions(change), ...untold];
   const made = makePlan({
     cluster,
     situation,
-    nodes,
+    nodes: planned.map(({ plan }) => plan),
     objects: [],
     unknown,
     warnings,
@@ -93,27 +99,16 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
       throw new BootstrapError('refused', message, { hint });
     }
   }
+  const nodes = plan.nodes.flatMap((nodePlan) => planned.filter((each) => each.plan === nodePlan));
   return {
     plan,
     survey: found,
     controlPlane,
+    nodes,
     members,
     endangersData: plan.mode === 'rolling' && (plan.members.length > 0 || rewritesData(change, plan.nodes)),
-    obstacles: plan.nodes.filter(nodeChanges).flatMap(({ node: name }) => {
-      const node = named({ controlPlane }, name);
-      return findBlockers(surveyed(found, node).facts, node, now()).map((what) => `${name}: ${what}`);
-    }),
+    obstacles: nodes
+      .filter((each) => nodeChanges(each.plan))
+      .flatMap(({ node, facts }) => findBlockers(facts, node, now()).map((what) => `${node.name}: ${what}`)),
   };
-}
-
-export function named({ controlPlane }: Pick<RolloutRequest, 'controlPlane'>, name: string): ManagedNode {
-  const node = controlPlane.find((each) => each.name === name);
-  if (!node) throw new Error(`${name} is not connected`);
-  return node;
-}
-
-export function surveyed({ nodes }: Survey, { name }: ManagedNode): SurveyedNode {
-  const found = nodes.get(name);
-  if (!found) throw new Error(`${name} was not read`);
-  return found;
 }

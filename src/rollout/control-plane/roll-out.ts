@@ -2,7 +2,6 @@ import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/mana
 import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
-import type { NodeFacts } from '../../machines/node-facts.ts';
 import { revisionFiles } from '../../machines/revisions.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
@@ -11,11 +10,11 @@ import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
 import { type Disruption, disruptNode, type NodeChange, runAction } from '../disrupt-node.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
-import { nodeChanges } from '../plan/has-changes.ts';
+import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
 import { modeOf } from '../plan/order.ts';
 import { observedDigest } from '../plan/plan-document.ts';
-import type { FileChange, Mode, NodePlan, Plan } from '../plan/types.ts';
+import type { FileChange, Mode, Plan } from '../plan/types.ts';
 import {
   activation,
   commitStep,
@@ -33,13 +32,13 @@ import {
   stageStep,
   unhealthyAfterRollback,
 } from '../step.ts';
-import { type Survey, survey } from '../survey.ts';
+import { type PlannedNode, type Survey, survey } from '../survey.ts';
 import { interrupted, type NodeStep, takeSteps } from '../take-steps.ts';
 import { addMember, moveMember, promoteWhenReady, removeEtcdMember } from './change-members.ts';
 import { type Gates, passGates } from './gates.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext, ClusterView, Observer } from './observer.ts';
-import { named, type Planned, planAll, type RolloutRequest, surveyed } from './plan.ts';
+import { type Planned, planAll, type RolloutRequest } from './plan.ts';
 import { checkReadiness } from './readiness.ts';
 
 /**
@@ -53,7 +52,7 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
   const planned = back ? await planAll(asked, context.observer) : made;
   const request = { ...asked, controlPlane: planned.controlPlane };
   const { plan, members } = planned;
-  for (const node of members.misplaced) await moveMember(context, named(request, node));
+  for (const node of planned.controlPlane) if (members.misplaced.includes(node.name)) await moveMember(context, node);
   for (const member of members.dead) await removeEtcdMember(context, member);
   const steps = await stageRevisions(context, request, planned);
   if (plan.mode === 'rolling') await takeSteps(rollingSteps(context, request, steps), context.signal);
@@ -62,30 +61,28 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
     await startAllAtOnce(context, steps, plan.mode);
   }
   // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
-  if (back) await checkRolledBack(context, request, plan, back, began);
+  if (back) await checkRolledBack(context, planned, back, began);
 }
 
 /** Copies the revisions to the nodes that change. */
 async function stageRevisions(
   context: ApplyContext,
   request: RolloutRequest,
-  { plan, survey, members }: Planned,
+  { plan, survey, nodes, members }: Planned,
 ): Promise<readonly ControlPlaneStep[]> {
-  const wanted = plan.nodes.filter(nodeChanges);
+  const wanted = nodes.filter((each) => nodeChanges(each.plan));
   if (!wanted.length) return [];
-  const next = ({ fileSet }: ManagedNode) => runningWith(fileSet);
-  const minorUpgrades = await etcdMinorUpgrades(request.controlPlane, survey.running, wanted, next);
+  const minorUpgrades = await etcdMinorUpgrades(survey, wanted, ({ node }) => runningWith(node.fileSet));
   const steps = await Promise.all(
-    wanted.map(async (nodePlan): Promise<ControlPlaneStep> => {
-      const node = named(request, nodePlan.node);
-      const { facts } = surveyed(survey, node);
-      const staged = await stageStep(context, { node, plan: nodePlan, facts }, request.deliver);
+    wanted.map(async (planned): Promise<ControlPlaneStep> => {
+      const { name } = planned.node;
+      const staged = await stageStep(context, planned, request.deliver);
       const hasBefore =
         (await replacesExistingFiles(staged, 'manifest')) &&
-        !onlyReplacesExpired(nodePlan, survey) &&
-        !onlyRestoresFiles(nodePlan);
-      const joining = members.joining.find((each) => each.node === node.name);
-      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(node.name), joining };
+        !onlyReplacesExpired(planned) &&
+        !onlyRestoresFiles(planned);
+      const joining = members.joining.find(({ node }) => node === name);
+      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(name), joining };
     }),
   );
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
@@ -93,21 +90,24 @@ async function stageRevisions(
 }
 
 /** A step that only replaces expired certificates. Rolling it back would not help. */
-const onlyReplacesExpired = (plan: NodePlan, { nodes }: Survey): boolean =>
-  Boolean(nodes.get(plan.node)?.expired.certificates.length) && !changesBesidesRenewal(plan).length;
+const onlyReplacesExpired = ({ plan, expired }: PlannedNode): boolean =>
+  expired.certificates.length > 0 && !changesBesidesRenewal(plan).length;
 
 /** A step that only restores missing files. Rolling it back would not help. */
-function onlyRestoresFiles({ changes, drift }: NodePlan): boolean {
+function onlyRestoresFiles({ plan: { changes, drift } }: PlannedNode): boolean {
   const isMissing = (path: string) => drift.some((each) => each.path === path && each.what === 'missing');
   return changes.length > 0 && changes.every(({ kind, path }) => kind === 'create' && isMissing(path));
 }
 
 /** Whether the revision that a rollback would restore contains certificates that have expired. */
-async function hadExpired({ agent }: ManagedNode, { currentRevision }: NodePlan, facts: NodeFacts): Promise<boolean> {
-  const fileSet = currentRevision === undefined ? undefined : await revisionFiles(agent, currentRevision);
+async function hadExpired(planned: PlannedNode): Promise<boolean> {
+  const fileSet = await currentRevisionFiles(planned);
   if (!fileSet) return false;
-  return expiredOn({ fileSet, facts, contents: new Map(), kubeletIdentity: '' }).wanted.length > 0;
+  return expiredOn({ fileSet, facts: planned.facts, contents: new Map(), kubeletIdentity: '' }).wanted.length > 0;
 }
+
+const currentRevisionFiles = async ({ node, plan: { currentRevision } }: PlannedNode) =>
+  currentRevision === undefined ? undefined : revisionFiles(node.agent, currentRevision);
 
 /**
  * Before all control-plane nodes are updated at once, checks again that no member or kube-apiserver has started since the plan
@@ -132,16 +132,15 @@ async function rejectIfRunning(context: ApplyContext, request: RolloutRequest, p
 /** Checks nodes that were rolled back to the desired revision, because no later step checks them. @param began `performance.now()` */
 async function checkRolledBack(
   { observer, signal, onEvent }: ApplyContext,
-  request: RolloutRequest,
-  { nodes }: Plan,
+  { nodes }: Planned,
   back: ReadonlyMap<string, boolean | undefined>,
   began: number,
 ): Promise<void> {
-  const returned = nodes.filter((each) => back.has(each.node) && !nodeChanges(each));
-  const isWell = async ({ node }: NodePlan) =>
-    back.get(node) || (await isHealthyAfterRollback(controlPlaneChecks(observer, named(request, node), false), signal));
+  const returned = nodes.filter(({ plan }) => back.has(plan.node) && !nodeChanges(plan));
+  const isWell = async ({ node }: PlannedNode) =>
+    back.get(node.name) || (await isHealthyAfterRollback(controlPlaneChecks(observer, node, false), signal));
   // in parallel: etcd members may need each other
-  const seen = await Promise.all(returned.map(async (plan) => ({ ...plan, well: await isWell(plan) })));
+  const seen = await Promise.all(returned.map(async (each) => ({ ...each.plan, well: await isWell(each) })));
   const unhealthy = seen.filter(({ well }) => !well);
   if (unhealthy.length)
     throw new BootstrapError('failed', unhealthy.map(({ node }) => unhealthyAfterRollback(node, signal)).join('\n'));
@@ -155,21 +154,16 @@ async function checkRolledBack(
  * @returns undefined if there were none; otherwise the nodes that were rolled back, and whether they are healthy again (undefined
  *   if not checked)
  */
-async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { plan, survey }: Planned) {
+async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { plan, survey, nodes }: Planned) {
   const { observer, signal, onEvent } = context;
-  const others = plan.nodes.flatMap((nodePlan) => {
-    const node = named(request, nodePlan.node);
-    const { transaction } = surveyed(survey, node).facts;
-    return transaction && isInProgress(nodePlan) && transaction.digest !== node.digest
-      ? [{ node, revision: transaction.to, plan: nodePlan }]
-      : [];
+  const others = nodes.flatMap((each) => {
+    const transaction = unconfirmedIn(each.facts);
+    return transaction && transaction.digest !== each.node.digest ? [{ ...each, revision: transaction.to }] : [];
   });
   if (!others.length) return undefined;
   const back = new Map<string, boolean | undefined>();
   const isRolling = plan.mode === 'rolling';
-  const placed = others.map((other) => other.plan);
-  const present = ({ name }: ManagedNode) => survey.running.get(name);
-  const minorUpgrades = await etcdMinorUpgrades(request.controlPlane, survey.running, placed, present);
+  const minorUpgrades = await etcdMinorUpgrades(survey, others, ({ running }) => running);
   for (const [done, other] of others.entries()) {
     const { node, revision } = other;
     const { name } = node;
@@ -183,7 +177,7 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     }
     // without it the node would have no control plane, or an unreachable one, and the others might need its etcd member
     const isFirst = isRolling && !(await replacesExistingFiles(other, 'manifest'));
-    const isBetter = isFirst || (isRolling && (await hadExpired(node, other.plan, surveyed(survey, node).facts)));
+    const isBetter = isFirst || (isRolling && (await hadExpired(other)));
     if (isBetter && (await finished(context, other))) continue;
     if (isFirst) {
       // the desired revision follows in the normal order: not before all pending members have joined etcd
@@ -245,11 +239,7 @@ export interface ControlPlaneStep extends Step {
 }
 
 /** @param heartbeat after a rollback, the kubelet must connect to the API again */
-export function controlPlaneChecks(
-  observer: Observer,
-  node: ManagedNode,
-  heartbeat: boolean,
-): Pick<NodeChecks, 'begin' | 'isReady' | 'isReadyAsBefore' | 'watch'> {
+export function controlPlaneChecks(observer: Observer, node: ManagedNode, heartbeat: boolean): NodeChecks {
   let found: ManagedNode | undefined;
   return {
     begin: (step) => observer.begin(node, step),
@@ -417,42 +407,33 @@ interface EtcdMinorUpgrade {
 
 /**
  * Finds the nodes whose etcd is upgraded to a newer minor version, compared with the revision that a rollback would restore.
- * @param running what each control-plane node runs now
- * @param plans in the order of the rollout
+ * @param nodes in the order of the rollout
  * @param wanted the desired configuration of a node
  */
 async function etcdMinorUpgrades(
-  controlPlane: readonly ManagedNode[],
-  running: ReadonlyMap<string, Running>,
-  plans: readonly NodePlan[],
-  wanted: (node: ManagedNode) => Running | undefined,
+  { running }: Survey,
+  nodes: readonly PlannedNode[],
+  wanted: (node: PlannedNode) => Running,
 ): Promise<ReadonlyMap<string, EtcdMinorUpgrade>> {
   const minorUpgrades = await Promise.all(
-    plans.map(async (plan, i) => {
-      const node = controlPlane.find(({ name }) => name === plan.node);
-      const before = node && (await rollbackTarget(node, plan, running));
-      const [from, to] = [before, node && wanted(node)].map((of) => of && releaseIn(of, 'etcd'));
+    nodes.map(async (planned, i) => {
+      const [from, to] = [await rollbackTarget(planned), wanted(planned)].map((each) => releaseIn(each, 'etcd'));
       if (!from || !to || minorsBetween(from, to) < 1) return [];
-      const done = new Set(plans.slice(0, i + 1).map(({ node }) => node));
+      const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));
       const isLast = ![...running].some(([other, its]) => {
         const release = releaseIn(its, 'etcd');
         return !done.has(other) && release !== undefined && minorsBetween(release, from) >= 0;
       });
-      return [[plan.node, { from, isLast }] as const];
+      return [[planned.node.name, { from, isLast }] as const];
     }),
   );
   return new Map(minorUpgrades.flat());
 }
 
 /** A revision that was never confirmed is rolled back to the current revision. */
-async function rollbackTarget(
-  { name, agent }: ManagedNode,
-  plan: NodePlan,
-  running: ReadonlyMap<string, Running>,
-): Promise<Running | undefined> {
-  const revision = isInProgress(plan) ? plan.currentRevision : undefined;
-  const fileSet = revision === undefined ? undefined : await revisionFiles(agent, revision);
-  return fileSet ? runningWith(fileSet) : running.get(name);
+async function rollbackTarget(planned: PlannedNode): Promise<Running> {
+  const fileSet = isInProgress(planned.plan) ? await currentRevisionFiles(planned) : undefined;
+  return fileSet ? runningWith(fileSet) : planned.running;
 }
 
 /** Whether the previous version of a node's member could still start in the current etcd cluster. */

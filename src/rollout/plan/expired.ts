@@ -30,6 +30,9 @@ const PEERS = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
 const certificateFiles = ({ files }: NodeFiles): readonly NodeFile[] =>
   files.filter(({ path, sensitive }) => path.endsWith('.crt') && !sensitive);
 
+const authoritiesIn = (files: readonly NodeFile[]): readonly Certificate[] =>
+  files.flatMap(({ content }) => certificatesIn(content.toString())).filter(({ x509 }) => x509.ca);
+
 export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: ExpiredInput) {
   const files = certificateFiles(fileSet);
   const over = expiry(files, facts.clock);
@@ -68,9 +71,7 @@ export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefi
   const wanted = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const [own, delivered] = [text, wanted?.content].map((each) => certificatesIn(each?.toString() ?? '')[0]);
   if (!own || !delivered) return false;
-  const authorities = certificateFiles(fileSet)
-    .flatMap(({ content }) => certificatesIn(content.toString()))
-    .filter(({ x509 }) => x509.ca);
+  const authorities = authoritiesIn(certificateFiles(fileSet));
   const issuer = authorities.find((ca) => isIssuedBy(delivered, ca));
   if (!issuer || isIssuedBy(own, issuer)) return false;
   return own.issuer.equals(issuer.subject) || authorities.some((ca) => isIssuedBy(own, ca));
@@ -86,9 +87,7 @@ function expiry(files: readonly NodeFile[], now: number): (text: Buffer | string
     const [leaf] = certificatesIn(text.toString());
     if (!leaf || lifeState(leaf, now) !== 'expired' || leaf.x509.ca) return undefined;
     // parsed on first use, because OpenSSL is slow
-    authorities ??= files
-      .flatMap(({ content }) => certificatesIn(content.toString()))
-      .filter((each) => ['ok', 'ending'].includes(lifeState(each, now)) && each.x509.ca);
+    authorities ??= authoritiesIn(files).filter((each) => ['ok', 'ending'].includes(lifeState(each, now)));
     return authorities.some((ca) => isIssuedBy(leaf, ca)) ? leaf.notAfter : undefined;
   };
 }

@@ -1,3 +1,4 @@
+import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodePlan, Plan } from './types.ts';
 
 /** Whether `apply` would do anything on this node. */
@@ -17,3 +18,18 @@ export const allPlans = ({ nodes, workers }: Pick<Plan, 'nodes' | 'workers'>): r
   ...nodes,
   ...workers,
 ];
+
+/** The pods that start or restart. */
+export const startingPods = ({ pods }: NodePlan): readonly string[] =>
+  pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
+
+/** What starts, restarts or stops on a node: containerd, the kubelet and pods. */
+export const processChanges = (plan: NodePlan) => [
+  ...(restartsRuntime(plan) ? [{ kind: 'restart', what: 'containerd' }] : []),
+  ...(plan.kubelet === 'none' ? [] : [{ kind: plan.kubelet === 'start' ? 'start' : 'restart', what: 'kubelet' }]),
+  ...plan.pods.map(({ pod, kind }) => ({ kind, what: pod })),
+];
+
+/** The transaction of a revision that was activated, at least partly, but not confirmed. */
+export const unconfirmedIn = ({ transaction }: Pick<NodeFacts, 'transaction'>): NodeFacts['transaction'] =>
+  transaction?.state === 'preparing' ? undefined : transaction;

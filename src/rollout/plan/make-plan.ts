@@ -38,9 +38,9 @@ export const expiredIn = (nodes: readonly Pick<NodeSituation, 'node' | 'expired'
  * Creates the plan of `apply` from the observed state of the cluster.
  * @throws BootstrapError `refused` if a node of a running cluster is new or has lost its etcd data
  */
-export function makePlan({ cluster, situation, nodes, objects, unknown, ...input }: PlanInput): Plan {
-  const { isOutdated = false, joining, members = [], createsNewEtcd = false, warnings = [] } = input;
-  const mode = isOutdated ? 'rolling' : modeOf(situation, nodes, { joining, createsNewEtcd });
+export function makePlan(input: PlanInput): Plan {
+  const { cluster, situation, nodes, objects, unknown, joining, members = [], warnings = [] } = input;
+  const mode = input.isOutdated ? 'rolling' : modeOf(situation, nodes, input);
   const order = orderNodes(mode, situation);
   const ordered = order.nodes.flatMap((name) => nodes.filter(({ node }) => node === name));
   return {
@@ -142,10 +142,7 @@ function podChanges(
     if (path === facts.shutOut?.path) return [{ path, pod: 'etcd', kind: 'restart', why: ['it gets its data'] }];
     if (effect.kind !== 'manifest' || !change.rewritten) return [];
     const [file, old] = [wanted.get(path), contents.get(path)];
-    if (!file) {
-      const pod = podIn(old) ?? effect.pod;
-      return [{ path, pod, kind: 'stop', why: ['its manifest is removed'] }];
-    }
+    if (!file) return [{ path, pod: podIn(old) ?? effect.pod, kind: 'stop', why: ['its manifest is removed'] }];
     const written = writtenPod(effect.pod, change, file, old, changes);
     return written ? [{ path, ...written }] : [];
   });

@@ -5,6 +5,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
 import { changesBesidesRenewal, type Expired, renewCertificatesFirst, stillExpired } from './expired.ts';
+import { unconfirmedIn } from './has-changes.ts';
 import type { PlanInput } from './make-plan.ts';
 import type { Mode, NodePlan, Plan } from './types.ts';
 
@@ -45,10 +46,7 @@ export const hasOnlyBegun = (nodes: Situation['nodes']): boolean =>
 export function modeOf(
   { nodes, etcd, readyApis }: Situation,
   plans: readonly NodePlan[],
-  {
-    joining,
-    createsNewEtcd = false,
-  }: { readonly joining?: PlanInput['joining']; readonly createsNewEtcd?: boolean | undefined } = {},
+  { joining, createsNewEtcd }: Pick<PlanInput, 'joining' | 'createsNewEtcd'> = {},
 ): Mode {
   const committed = nodes.filter(({ facts }) => facts.current !== undefined).length;
   const hasData = ({ facts }: NodeSituation) => facts.etcdData.length > 0;
@@ -163,8 +161,8 @@ export function orderNodes(
       return fault === undefined ? [] : [[each.node, fault] as const];
     }),
   );
-  const rank = ({ node, facts: { transaction } }: NodeSituation) => {
-    if (transaction && transaction.state !== 'preparing') return 0;
+  const rank = ({ node, facts }: NodeSituation) => {
+    if (unconfirmedIn(facts)) return 0;
     // healthy members may only be restarted when all others are running
     if (etcd && !etcd.healthy.has(node)) return 1;
     if (faults.has(node)) return 2;

@@ -7,13 +7,10 @@ import { type Running, runningWith } from '../changes/running.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import type { NodePlan } from '../plan/types.ts';
 import { isInProgress } from '../step.ts';
-import type { SurveyedNode } from '../survey.ts';
-import { findBlockers, planNodeChanges, surveyNode } from '../survey.ts';
+import { findBlockers, type PlannedNode, planNodeChanges, surveyNode } from '../survey.ts';
 
 /** What `apply` would do on one worker. */
-export interface WorkerPlan extends SurveyedNode {
-  readonly node: WorkerNode;
-  readonly plan: NodePlan;
+export interface WorkerPlan extends PlannedNode<WorkerNode> {
   /** Changes that its running kubelet does not support. */
   readonly kubeletObstacles: readonly string[];
 }
@@ -41,10 +38,8 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
 }
 
 /** Plans the changes of a single worker. @throws BootstrapError if it cannot be read */
-export async function planWorker(
-  node: WorkerNode,
-  { diff, now, alone = false }: WorkerPlanOptions,
-): Promise<WorkerPlan> {
+export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): Promise<WorkerPlan> {
+  const { diff, now, alone = false } = options;
   const seen = await surveyNode(node);
   const { facts, running } = seen;
   const plan = planNodeChanges(node, seen, now(), diff);

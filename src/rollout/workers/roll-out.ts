@@ -1,5 +1,4 @@
 import { factsRequest, type WorkerNode } from '../../health/managed-node.ts';
-import { desiredPods } from '../../health/pods/desired.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { sameEndpoint } from '../../pki/endpoints.ts';
@@ -9,8 +8,9 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_TROUBLE, troubleOn } from '../control-plane/observer.ts';
 import { disruptNode, type NodeChange } from '../disrupt-node.ts';
-import { nodeChanges, restartsRuntime } from '../plan/has-changes.ts';
+import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
+  blamedPods,
   isHealthyAfterRollback,
   isInProgress,
   rejectChangedNode,
@@ -91,15 +91,14 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   const { node } = planned;
   const facts = await node.agent.facts(factsRequest(node));
   rejectChangedNode(planned, facts);
-  const { transaction } = facts;
-  if (!transaction || transaction.state === 'preparing' || transaction.digest === node.digest) return planned;
+  const transaction = unconfirmedIn(facts);
+  if (!transaction || transaction.digest === node.digest) return planned;
   const why = `revision ${transaction.to} was never confirmed and is no longer desired`;
   context.onEvent({ kind: 'reverting', node: node.name, why: [why] });
   const began = performance.now();
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
-  const changed = planned.plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
-  await checks.begin({ stops: [], changed, heartbeat: planned.plan.kubelet !== 'none' });
+  await checks.begin({ stops: [], changed: startingPods(planned.plan), heartbeat: planned.plan.kubelet !== 'none' });
   await rollBackStep(node, 'a different revision is desired');
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
@@ -138,9 +137,7 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
  * no container log, and there may be no API that reports them.
  */
 async function whyNotRunning(node: WorkerNode, pending: readonly string[]): Promise<string> {
-  const blamed = desiredPods(node.fileSet).filter(({ component }) =>
-    pending.some((line) => line.startsWith(`${component}:`)),
-  );
+  const blamed = blamedPods(node, pending);
   if (!blamed.length) return '';
   const { runtime, trouble } = await troubleOn(node, blamed).catch(() => NO_TROUBLE);
   return [

@@ -3,10 +3,8 @@ import { openHttp } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
-import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import type { Node } from '../../kubernetes/objects.ts';
-import { nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
+import { type Node, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { anyApi, type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -16,6 +14,7 @@ import type { Pki } from '../../pki/pki.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
+import { apiServerFlag, runsApiServer } from '../../rollout/changes/releases.ts';
 import { type Running, runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { approve, type KubeletRequest, kubeletRequests, requestName } from '../../rollout/objects/kubelet-requests.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
@@ -27,7 +26,7 @@ import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import type { DesiredState } from './endpoints.ts';
 import { podImages } from './images.ts';
 import { controlPlaneNodes } from './node-tasks.ts';
-import { always, type PlannedTask, type Task, type TaskInput } from './task.ts';
+import { always, type PlannedTask, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** By node: why a kube-apiserver that verifies kubelet certificates could not connect to its kubelet. */
 export type MissingServingCertificates = ReadonlyMap<string, string>;
@@ -43,13 +42,12 @@ export async function withoutEarlyChecks(
   signal: AbortSignal,
 ): Promise<DesiredState> {
   const { connections, rendered } = resolved;
-  const begins =
-    cluster.checksKubelets && connections.controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet)));
-  const running = begins ? await Promise.all(connections.controlPlane.map(({ agent }) => runningOn(agent))) : [];
-  const isNew = running.some(({ processes }) => processes.has('kube-apiserver')) && !running.some(checksKubelets);
-  const uncertified = isNew
-    ? await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal)
-    : new Map();
+  const { controlPlane } = connections;
+  if (!cluster.checksKubelets || !controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet))))
+    return resolved;
+  const running = await Promise.all(controlPlane.map(({ agent }) => runningOn(agent)));
+  if (!running.some(runsApiServer) || running.some(checksKubelets)) return resolved;
+  const uncertified = await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal);
   if (!uncertified.size) return resolved;
   const { fileSets } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
   return {
@@ -60,8 +58,7 @@ export async function withoutEarlyChecks(
   };
 }
 
-const checksKubelets = ({ processes }: Running): boolean =>
-  lastFlag(processes.get('kube-apiserver')?.flags ?? [], 'kubelet-certificate-authority') !== undefined;
+const checksKubelets = (running: Running) => apiServerFlag(running, 'kubelet-certificate-authority') !== undefined;
 
 const trustedIn = (pki: Pki): string => authorityOf(pki, 'kubernetes').bundle;
 
@@ -116,7 +113,8 @@ async function tlsProblem(way: () => Promise<Reach>, ca: string, { host }: HostP
 }
 
 /** Lets the API servers verify the certificates of kubelets, once all nodes have one. */
-export const verifyKubelets: Task = ({ unverified, connections, rendered }) => {
+export const verifyKubelets: Task = (input) => {
+  const { unverified } = input;
   if (!unverified) return undefined;
   const what =
     'kube-apiserver will restart again to verify kubelet certificates, once all nodes have one from the cluster CA';
@@ -125,7 +123,7 @@ export const verifyKubelets: Task = ({ unverified, connections, rendered }) => {
     when: always,
     run: async ({ run, plan, results, runMore }) => {
       const due = new Set([...results.revisions.keys(), ...results.approved]);
-      const wait = () => awaitCertified(run, connections, rendered.identities, due);
+      const wait = () => awaitCertified(run, input, due);
       // without a confirmed change, the next plan shows that kube-apiservers can start to verify them
       results.uncertified = planChanges(plan)
         ? await run.step('checking the certificates of kubelets', wait)
@@ -153,16 +151,13 @@ export const awaitedCertificates = (api: ApiClient, cluster: Cluster, pki: Pki):
   kubeletRequests(api, pkiInventory(cluster, pki.endpoints));
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */
-export function approveRenewals({ loaded: { cluster }, connections, rendered }: TaskInput): PlannedTask | undefined {
-  if (!connections.controlPlane.length) return undefined;
+export function approveRenewals(input: TaskInput): PlannedTask | undefined {
+  const { cluster } = input.loaded;
+  if (!input.connections.controlPlane.length) return undefined;
   return {
     step: 'approving certificates of kubelets',
     when: ({ objects = [] }) => cluster.common.kubelet.serverCertificates || objects.some((each) => each.isApproval),
-    run: async ({ run, results }) => {
-      const approved = await approveCertificates(run, cluster, connections, rendered.identities);
-      results.objects.push(...approved.map(requestName));
-      results.approved.push(...approved.map(({ node }) => node));
-    },
+    run: (context) => approveCertificates(context, input),
   };
 }
 
@@ -183,18 +178,15 @@ export const approveKubelets: Task = async (input) => {
   return { ...approveRenewals(input), objects };
 };
 
-/** Approves valid certificate requests of kubelets and warns about the others. @returns the approved requests */
-async function approveCertificates(
-  { onEvent, signal, warn }: Run,
-  cluster: Cluster,
-  connections: Connections,
-  pki: Pki,
-): Promise<readonly KubeletRequest[]> {
+/** Approves valid certificate requests of kubelets and warns about the others. */
+async function approveCertificates({ run, results }: TaskContext, { loaded, connections, rendered }: TaskInput) {
+  const { onEvent, signal, warn } = run;
   const api = await anyApi(connections);
-  const requests = api ? await awaitedCertificates(api, cluster, pki) : [];
+  if (!api) return;
+  const requests = await awaitedCertificates(api, loaded.cluster, rendered.identities);
   const approved = requests.filter(({ problem }) => problem === undefined);
   for (const request of approved) {
-    if (api) await approve(api, request, { signal });
+    await approve(api, request, { signal });
     onEvent({ kind: 'object', object: requestName(request), what: 'approved' });
   }
   for (const { user, object, problem } of requests)
@@ -203,7 +195,8 @@ async function approveCertificates(
         `CertificateSigningRequest ${nameOf(object)} of ${user} is not approved: ${problem}`,
         `\`kubectl describe csr ${nameOf(object)}\` shows it; \`kubectl certificate approve\` or \`deny\` decides`,
       );
-  return approved;
+  results.objects.push(...approved.map(requestName));
+  results.approved.push(...approved.map(({ node }) => node));
 }
 
 /** Timeout in seconds for a kubelet to serve a new certificate. */
@@ -212,13 +205,12 @@ const SHOWN_SECONDS = scaled(30);
 /** @param due nodes that have just received a certificate, or are about to. @returns nodes without one */
 async function awaitCertified(
   { signal, waiting }: Run,
-  connections: Connections,
-  pki: Pki,
+  { connections, rendered }: TaskInput,
   due: ReadonlySet<string>,
-): Promise<MissingServingCertificates> {
+) {
   let left: MissingServingCertificates = new Map();
   const look = async (): Promise<CheckResult> => {
-    left = await findMissingServingCertificates(connections, trustedIn(pki), signal);
+    left = await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal);
     const pending = [...left].map(([node, why]) => `${node}: ${why}`);
     return [...left.keys()].every((node) => due.has(node)) ? checkResult(pending) : { kind: 'failed', pending };
   };

@@ -43,13 +43,13 @@ export const upgradedPackages: Task = async (input) => {
     step: 'kubelets and container runtimes',
     run: async (context) => {
       await upgradePackages(context, input, changes);
-      await deleteCopies(machinesOf(input.connections, changes));
+      await deleteCopies(changes);
     },
   };
 };
 
-const deleteCopies = (machines: readonly Machine[]) =>
-  mapConcurrent(machines, async ({ node, change }) => change.files.length && node.packages?.clear());
+const deleteCopies = (changes: readonly PackageChange[]) =>
+  mapConcurrent(changes, async ({ machine, files }) => files.length && machine.packages?.clear());
 
 /** Compares the installed packages with the cluster file. `runtimes`: the desired containerd version by node, '' if unknown */
 const packageChanges = shared(async ({ connections, machines, signal, loaded: { cluster } }) => {
@@ -76,7 +76,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     if (!programs.length && !isCordoned) return [];
     const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
     if (usesContainerd(machine.node)) runtimes.set(node, runtime);
-    return [{ node, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
+    return [{ node, machine, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
   return { changes: all.flat(), settings, obstacles, runtimes, api };
 });
@@ -88,7 +88,7 @@ async function planDownloads(
   const found = await packageChanges(input);
   if (!found) return undefined;
   const { settings, obstacles, runtimes, api } = found;
-  const { connections, force, signal } = input;
+  const { force, signal } = input;
   const { cluster } = input.loaded;
   const changes = found.changes.filter(isDue);
   if (!changes.length) return obstacles.length ? { obstacles } : undefined;
@@ -118,21 +118,18 @@ async function planDownloads(
       summary: [`packages on ${count(changes.length, 'node')}`],
       done: `packages installed on ${changes.map(({ node }) => node).join(', ')}`,
       data: {
-        packages: changes.map(({ programs, files: _, ...each }) => ({
-          ...each,
-          programs: programs.map((one) => ({ ...one })),
-        })),
+        packages: changes.map(({ node, drains, isCordoned, programs }) => ({ node, drains, isCordoned, programs })),
       },
     },
     newMachines: changes.filter(lacksKubeletOrRuntime).map(({ node }) => node),
     onlyPrepares: true,
     run: async ({ run }) => {
-      await preparePackages(run, cluster, settings, changes, connections);
+      await preparePackages(run, input, settings, changes);
       // the plan could not know which version the repositories of these machines have
-      const unknown = machinesOf(connections, changes).filter(({ node }) => runtimes.get(node.name) === '');
-      const versions = await mapConcurrent(unknown, async ({ node }) => {
-        const installed = await node.packages?.installed();
-        return [node.name, installed?.versions.containerd ?? ''] as const;
+      const unknown = changes.filter(({ node }) => runtimes.get(node) === '');
+      const versions = await mapConcurrent(unknown, async ({ node, machine }) => {
+        const installed = await machine.packages?.installed();
+        return [node, installed?.versions.containerd ?? ''] as const;
       });
       for (const warning of containerdWarnings(cluster, versions)) run.warn(warning);
     },
@@ -166,20 +163,18 @@ function changeText({ programs, drains, isCordoned }: PackageChange): string {
  */
 async function preparePackages(
   run: Run,
-  cluster: Cluster,
+  { loaded, connections }: TaskInput,
   packages: PackageSettings,
   changes: readonly PackageChange[],
-  connections: Connections,
 ): Promise<void> {
-  const nodes = machinesOf(connections, changes);
-  const bare = nodes.filter(({ change }) => lacksKubeletOrRuntime(change));
+  const bare = changes.filter(lacksKubeletOrRuntime);
   // if control-plane nodes change too, they are upgraded first
   if (bare.length && !connections.controlPlane.length) {
     const [held] = await heldBack(await readyApi(connections), bare);
     if (held)
       throw new BootstrapError('refused', `${held[0]}: ${held[1]}`, { hint: 'first `bootstrap apply` without --node' });
   }
-  await mapConcurrent(nodes, async ({ node, change: { programs, files } }) => {
+  await mapConcurrent(changes, async ({ machine: node, programs, files }) => {
     // containerd is the larger part
     const needed = files.filter(
       ({ path }) =>
@@ -194,16 +189,16 @@ async function preparePackages(
       await node.packages?.prepare(program, to, files.length ? { kind: 'bundle', name } : origin);
     }
   });
-  const isOwn = ({ node }: { readonly node: ManagedNode }) => connections.controlPlane.includes(node);
+
   // the control-plane nodes are already locked
-  const hosts = bare.filter((each) => !isOwn(each)).map(({ node }) => node);
+  const hosts = bare.map(({ machine }) => machine).filter((machine) => !connections.controlPlane.includes(machine));
   await withNodeLocks(hosts, run.who, () =>
-    mapConcurrent(bare, async ({ node, change }) => {
-      for (const { program } of change.programs) {
+    mapConcurrent(bare, async ({ machine: node, programs }) => {
+      for (const { program } of programs) {
         run.waiting(`installing ${program} on ${node.name}`);
-        await node.packages?.install(program, prepareArguments(cluster, node.node, refusesSwap(node.node)));
+        await node.packages?.install(program, prepareArguments(loaded.cluster, node.node, refusesSwap(node.node)));
       }
-      run.note(`has ${change.programs.map(({ program }) => program).join(' and ')} now`, node.name);
+      run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),
   );
   await deleteCopies(bare);
@@ -222,14 +217,15 @@ async function upgradePackages(
   const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
   // with the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
-  const due = machinesOf(connections, changes);
-  const held = await heldBack(await readyApi(connections), due);
+  const held = await heldBack(await readyApi(connections), changes);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
   const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);
   const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, lastHeard };
-  const ready = due.filter(({ node }) => !held.has(node.name));
-  const steps = ready.map(({ node, change }) => {
-    const isOwn = connections.controlPlane.some(({ name }) => name === node.name);
+  const ready = changes.filter(({ node }) => !held.has(node));
+  const steps = ready.map((change) => {
+    const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
+    const isOwn = asStarted !== undefined;
+    const node = asStarted ?? change.machine;
     const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
     const upgrade = { node, change, checks, force, seconds: times.readySeconds, connections };
     // a kubelet of another minor version restarts all static pods, because their hashes change
@@ -242,25 +238,13 @@ async function upgradePackages(
   await takeSteps(own, run.signal);
   const workers = steps.filter(({ isOwn }) => !isOwn);
   // evicted pods need other nodes to run on
-  const drains = due.some(({ change }) => change.drains) && !times.maxUnavailable;
+  const drains = changes.some((change) => change.drains) && !times.maxUnavailable;
   const most = drains ? Math.max(1, Math.floor(workers.length / 10)) : atOnce(workers.length, times.maxUnavailable);
   if (workers.length) await takeSteps(workers, run.signal, most);
 }
 
-interface Machine {
-  readonly node: ManagedNode;
-  readonly change: PackageChange;
-}
-
-function machinesOf({ controlPlane, workers }: Connections, changes: readonly PackageChange[]): readonly Machine[] {
-  return [...controlPlane, ...workers].flatMap((node) => {
-    const change = changes.find((each) => each.node === node.name);
-    return change ? [{ node, change }] : [];
-  });
-}
-
 /** A kubelet must not be newer than any kube-apiserver. @returns the nodes that must wait, with the reason */
-async function heldBack(api: ApiClient, due: readonly Machine[]): Promise<ReadonlyMap<string, string>> {
+async function heldBack(api: ApiClient, changes: readonly PackageChange[]): Promise<ReadonlyMap<string, string>> {
   const query = { labelSelector: 'component=kube-apiserver' };
   const apis = (await api.list(PATHS.pods.in('kube-system'), { query })).flatMap((pod) => {
     const process = processOf(jsonText(pod), 'kube-apiserver');
@@ -269,16 +253,18 @@ async function heldBack(api: ApiClient, due: readonly Machine[]): Promise<Readon
     return [{ node: nodeNameOf(pod), minor }];
   });
   const held = new Map<string, string>();
-  for (const { node, change } of due) {
-    const to = change.programs.find(({ program }) => program === 'kubelet')?.to ?? '';
+  for (const { node, programs } of changes) {
+    const to = programs.find(({ program }) => program === 'kubelet')?.to ?? '';
     const older = apis.find(({ minor }) => minor < (releaseOf(to)?.minor ?? 0));
     const why = `${to} would be newer than the apiserver of ${older?.node}, which behaves as 1.${older?.minor}`;
-    if (older) held.set(node.name, why);
+    if (older) held.set(node, why);
   }
   return held;
 }
 
-interface NodeUpgrade extends Machine {
+interface NodeUpgrade {
+  readonly node: ManagedNode;
+  readonly change: PackageChange;
   readonly checks: Pick<NodeChecks, 'begin' | 'isReady' | 'watch'>;
   readonly force: boolean;
   readonly seconds: number;
@@ -383,6 +369,7 @@ type ProgramChange = ReturnType<typeof programChanges>[number];
 /** Changes of the kubelet and container runtime on a node (spec.packages). */
 interface PackageChange {
   readonly node: string;
+  readonly machine: ManagedNode;
   readonly programs: readonly ProgramChange[];
   /** Its pods are evicted before the change. */
   readonly drains: boolean;

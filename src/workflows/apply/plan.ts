@@ -8,7 +8,7 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
-import type { ChangingNode, ClusterInput, NodePlans, PlannedTask, TaskInput, TaskList } from './task.ts';
+import type { ClusterInput, NodePlans, PlannedTask, TaskInput, TaskList } from './task.ts';
 
 /** A plan, and the tasks that carry it out. */
 export interface PlannedTasks {
@@ -70,16 +70,13 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
 
 function taskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
-  const own = (controlPlane?.plan.nodes ?? []).flatMap((plan): readonly ChangingNode[] => {
-    const node = controlPlane?.controlPlane.find(({ name }) => name === plan.node);
-    return node ? [{ node, plan }] : [];
-  });
+  const planned = [...(controlPlane?.nodes ?? []), ...workers];
   const connected = [...connections.controlPlane, ...connections.workers];
   return {
     ...cluster,
     ...{ controlPlane, api, workers, unreached },
     machines: connected.filter(({ name }) => chosen.has(name) && !unreached.has(name)),
-    changing: [...own, ...workers].filter(({ plan }) => nodeChanges(plan)),
+    changing: planned.filter(({ plan }) => nodeChanges(plan)),
     surveyed: new Map([
       ...(controlPlane?.survey.nodes ?? []),
       ...workers.map((each) => [each.node.name, each] as const),

@@ -5,8 +5,7 @@ import { etcdSetting, processOf } from '../../health/process.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import type { Node } from '../../kubernetes/objects.ts';
-import { nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
+import { type Node, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { openAgent } from '../../machines/open-agent.ts';
@@ -90,27 +89,24 @@ async function removeMember(context: TaskContext, input: TaskInput & Removal, me
   if (!node) return removeEtcdMember(context, member);
   const { name } = node;
   const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
-  await withTransports(
-    run,
-    { cluster, machines: new Set([name]), needed: new Set() },
-    async (transports, unreachable) => {
-      const transport = unreachable.has(name) ? undefined : transports.get(name);
-      const agent = transport && openAgent(transport, { packageDir: input.space.packageDir, signal: run.signal });
-      if (!agent || !(await runsMember(agent, member))) {
-        const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
-        run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
-        return removeEtcdMember(context, member);
-      }
-      await withNodeLocks([{ agent }], run.who, async () => {
-        await agent.apiServer('stop');
-        run.note('its API server was stopped', name);
-        await removeEtcdMember(context, member).catch(async (error: unknown) => {
-          await agent.apiServer('start');
-          throw error;
-        });
+  const wanted = { cluster, machines: new Set([name]), needed: new Set<string>() };
+  await withTransports(run, wanted, async (transports, unreachable) => {
+    const transport = unreachable.has(name) ? undefined : transports.get(name);
+    const agent = transport && openAgent(transport, { packageDir: input.space.packageDir, signal: run.signal });
+    if (!agent || !(await runsMember(agent, member))) {
+      const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
+      run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
+      return removeEtcdMember(context, member);
+    }
+    await withNodeLocks([{ agent }], run.who, async () => {
+      await agent.apiServer('stop');
+      run.note('its API server was stopped', name);
+      await removeEtcdMember(context, member).catch(async (error: unknown) => {
+        await agent.apiServer('start');
+        throw error;
       });
-    },
-  );
+    });
+  });
 }
 
 /** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */

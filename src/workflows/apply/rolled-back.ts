@@ -12,13 +12,9 @@ export const notRolledBack: Task = ({ changing, surveyed }) => ({
       const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
       const isSame = revisions.some(({ number, digest }) => number === reverted?.revision && digest === node.digest);
       if (!reverted || !isSame || INTERRUPTED.test(reverted.why)) continue;
-      throw new BootstrapError(
-        'refused',
-        `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`,
-        {
-          hint: 'correct the cluster file. If you have fixed the cause elsewhere, add --retry',
-        },
-      );
+      const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
+      const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
+      throw new BootstrapError('refused', message, { hint });
     }
   },
 });

@@ -2,7 +2,7 @@ import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Change } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
-import { allPlans, planChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
+import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from './endpoints.ts';
@@ -58,13 +58,8 @@ export async function runTasks(
     confirmSeconds: times.confirmSeconds,
     runMore: async (next, more) => {
       const { space, loaded, chosen, show } = request;
-      const later = await runTasks(
-        run,
-        { space, loaded, chosen, times, show, confirm: async () => {} },
-        change,
-        next,
-        more,
-      );
+      const unasked = { space, loaded, chosen, times, show, confirm: async () => {} };
+      const later = await runTasks(run, unasked, change, next, more);
       for (const [node, revision] of later.revisions) results.revisions.set(node, revision);
     },
   };
@@ -93,12 +88,8 @@ export async function runTasks(
 }
 
 function restartedBy(plan: Plan): readonly string[] {
-  const all = allPlans(plan).flatMap(({ kubelet, pods, changes }) => [
-    ...(restartsRuntime({ changes }) ? ['containerd'] : []),
-    ...(kubelet === 'none' || kubelet === 'start' ? [] : ['kubelet']),
-    ...pods.flatMap(({ pod, kind }) => (kind === 'restart' ? [pod] : [])),
-  ]);
-  return [...new Set(all)];
+  const all = allPlans(plan).flatMap(processChanges);
+  return [...new Set(all.filter(({ kind }) => kind === 'restart').map(({ what }) => what))];
 }
 
 /** @throws BootstrapError `refused` with everything that prevents the change, and the errors of `request` */
