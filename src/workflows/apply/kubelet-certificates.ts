@@ -3,6 +3,7 @@ import { openHttp } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
+import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { type Node, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { Reach } from '../../machines/transport.ts';
@@ -14,7 +15,7 @@ import type { Pki } from '../../pki/pki.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
-import { apiServerFlag, runsApiServer } from '../../rollout/changes/releases.ts';
+import { runsApiServer } from '../../rollout/changes/releases.ts';
 import { type Running, runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { approve, type KubeletRequest, kubeletRequests, requestName } from '../../rollout/objects/kubelet-requests.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
@@ -58,7 +59,8 @@ export async function withoutEarlyChecks(
   };
 }
 
-const checksKubelets = (running: Running) => apiServerFlag(running, 'kubelet-certificate-authority') !== undefined;
+const checksKubelets = ({ processes }: Running): boolean =>
+  lastFlag(processes.get('kube-apiserver')?.flags ?? [], 'kubelet-certificate-authority') !== undefined;
 
 const trustedIn = (pki: Pki): string => authorityOf(pki, 'kubernetes').bundle;
 

@@ -231,7 +231,9 @@ test('if several etcd members are rolled back one at a time, the first one may b
 
 test('an active revision is finished with its existing number', async () => {
   const { rolloutRequest, observer, context, facts, instead, changes } = site();
-  facts.set('cp3', { transaction: { state: 'placed', to: 7, digest: 'd', from: 1 } });
+  const digest =
+    (await planAll(rolloutRequest, observer)).nodes.find(({ node }) => node.name === 'cp3')?.node.digest ?? '';
+  facts.set('cp3', { transaction: { state: 'placed', to: 7, digest, from: 1 } });
   instead.set('cp3 commit', async () => void facts.delete('cp3'));
   const planned = await planAll(rolloutRequest, observer);
   expect(await failure(rollOutPlan(context, rolloutRequest, planned))).toBe('done');
@@ -326,10 +328,7 @@ test('if one of three nodes fails with its new certificate, it is not rolled bac
   instead.set('cp3 activate', async () => {
     throw new Error('no space left');
   });
-  const steps = {
-    ...planned,
-    plan: { ...planned.plan, nodes: planned.plan.nodes.filter(({ node }) => node === 'cp3') },
-  };
+  const steps = { ...planned, nodes: planned.nodes.filter(({ node }) => node.name === 'cp3') };
   expect(await failure(rollOutPlan(context, rolloutRequest, steps))).toContain(
     'cp3 was not rolled back, because it has no working revision',
   );
