@@ -25,6 +25,7 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
 import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { checkResult, withoutNodeName } from '../../util/wait.ts';
 import { drain } from './removed-nodes.ts';
 import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
@@ -345,7 +346,7 @@ const replacesPods = ({ program, from, to }: ProgramChange): boolean =>
   program === 'kubelet' && (from === to || releaseOf(from)?.minor !== releaseOf(to)?.minor);
 
 /** Timeout in seconds for a node to become healthy with its previous version. */
-const ROLLBACK_SECONDS = 120;
+const ROLLBACK_SECONDS = scaled(120);
 
 /** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text */
 async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {

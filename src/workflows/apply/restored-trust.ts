@@ -2,6 +2,7 @@ import type { Workload } from '../../health/workload-rollout.ts';
 import { decodeBase64 } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { restartWorkloads } from '../rotation/restart-workloads.ts';
 import { waitForRootCas } from '../rotation/wait-for-trust.ts';
 import { CLUSTER_INFO_PATH, desiredObjects, objectChanges } from './api-objects.ts';
@@ -24,7 +25,7 @@ export const restoredTrust: Task = async (input) => {
     kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
   );
   const run = async ({ run, signal }: TaskContext) => {
-    const [ready, options] = [await readyApi(connections), { seconds: 120, signal }];
+    const [ready, options] = [await readyApi(connections), { seconds: scaled(120), signal }];
     await waitForRootCas(ready, bundle, options);
     await restartWorkloads(ready, workloads, { ...options, since: Date.now() });
     run.warn(
