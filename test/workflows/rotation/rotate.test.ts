@@ -19,7 +19,8 @@ const seen = vi.hoisted(() => {
 afterAll(() => void vi.resetModules());
 
 vi.mock(import('../../../src/operation/cluster-directory.ts'), () => ({
-  renderClusterDirectory: async () => ({ warnings: [], identities: { nodes: new Map() } }) as never,
+  renderClusterDirectory: async () => ({ fileSets: [], warnings: [], identities: { nodes: new Map() } }) as never,
+  renderIfPossible: async () => ({}) as never,
 }));
 vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
   settingsDigest: () => '',
