@@ -89,7 +89,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('`reset --all` adds an entry to the history in the data that it keeps', () => {
       const { cluster, changes } = JSON.parse(history());
       ok(`reset --all --confirm ${cluster} --keep-data`);
-      ok('apply --yes');
+      ok('apply --yes --node cp1');
       expect(JSON.parse(history()).changes.slice(changes.length)).toContainEqual(
         expect.objectContaining({ command: 'reset', ended: expect.any(String) }),
       );
