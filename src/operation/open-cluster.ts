@@ -63,7 +63,7 @@ export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'n
 export interface ConnectedCluster extends RenderedCluster {
   readonly cluster: Cluster;
   readonly connections: Connections;
-  /** Renders again, with what the nodes know and this copy of the cluster directory lacks. */
+  /** Renders again, with endpoints or certificates that were read from the nodes. */
   readonly renderWith: (known: RenderDirectoryOptions) => Promise<RenderedDirectory>;
 }
 

@@ -118,7 +118,10 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
   });
 }
 
-/** Plans what `apply` would do, without changing anything. @returns also `isComplete`: the directory has all that the nodes know */
+/**
+ * Plans what `apply` would do, without changing anything.
+ * @returns also `isComplete`: false if the plan needs endpoints or certificates that are only on the nodes
+ */
 export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlannedTasks & { isComplete: boolean }> {
   const { warn } = run;
   const rendering = { dryRun: true, renewal: request.renewal };
