@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Creates the images that the conformance tests of Kubernetes 1.36 run, for the rig's registry.
+"""Creates the images that the conformance tests of Kubernetes 1.34 run, for the rig's registry.
 
   RIG=/var/lib/rig test/e2e/programs/conformance-images.py DIR
 
@@ -49,19 +49,21 @@ AGNHOST = TOOLS | porter_certificate() | {
     "uploads": directory(),
     "etc/passwd": file(BUSYBOX["etc/passwd"][2] + b"user-defined-in-image:x:1000:1000::/home:/bin/sh\n"),
     "etc/group": file(BUSYBOX["etc/group"][2] + b"user-defined-in-image:x:1000:\ngroup-defined-in-image:x:50000:user-defined-in-image\n"),
-    # the ImageVolume test recognizes the mounted image by the words "Alpine Linux" in this file
-    "etc/os-release": file(b'NAME="Replacement of the rig for an image based on Alpine Linux"\n'),
 }
 NGINX = BUSYBOX | {"usr/sbin/nginx": copy(f"{RIG}/bin/static-web"), "usr/share/nginx/html/index.html": file(WELCOME)}
+# StatefulSet tests move this file to make a pod unready
+HTTPD = BUSYBOX | {"usr/local/apache2/htdocs/index.html": file(b"<html><body><h1>It works!</h1></body></html>\n")}
 
 image("busybox", "1.37.0-1", BUSYBOX, Cmd=["sh"])
-image("glibc-dns-testing", "2.0.0", TOOLS, Cmd=["bash"])
-image("nonewprivs", "1.4", BUSYBOX | {"usr/local/bin/nnp": copy(f"{DIR}/nnp", 0o6755)}, Cmd=["nnp"])
+image("jessie-dnsutils", "1.7", TOOLS, Cmd=["bash"])
+image("nonewprivs", "1.3", BUSYBOX | {"usr/local/bin/nnp": copy(f"{DIR}/nnp", 0o6755)}, Cmd=["nnp"])
 image("sample-apiserver", "1.29.2", BUSYBOX | {"sample-apiserver": copy(f"{DIR}/sample-apiserver")}, Entrypoint=["/sample-apiserver"])
-for tag in ("1.15-4", "1.27-0"):
+image("agnhost", "2.56", AGNHOST, Entrypoint=["/agnhost"], Cmd=["pause"])
+for tag in ("1.14-4", "1.15-4"):
     image("nginx", tag, NGINX, Cmd=["nginx"])
-for tag in ("2.55", "2.63.0"):
-    image("agnhost", tag, AGNHOST, Entrypoint=["/agnhost"], Cmd=["pause"])
+for tag in ("2.4.38-4", "2.4.39-4"):
+    # as PID 1, httpd would ignore SIGTERM
+    image("httpd", tag, HTTPD, Cmd=["sh", "-c", "trap exit TERM; httpd -f -h /usr/local/apache2/htdocs & wait"])
 for name in ("kitten", "nautilus"):
     data = file(json.dumps({"image": f"{name}.jpg"}).encode())
-    image(name, "1.8", AGNHOST | {"data.json": data}, Entrypoint=["/agnhost"], Cmd=["test-webserver"])
+    image(name, "1.7", AGNHOST | {"data.json": data}, Entrypoint=["/agnhost"], Cmd=["test-webserver"])

@@ -8,7 +8,7 @@ const CONFORMANCE_BIN = resolve(process.env['CONFORMANCE_BIN'] || '/opt/kube-con
 /** Directory with the logs and reports of the last run. Unlike the logs of other scenarios, they are also kept after a success. */
 export const REPORTS = join(RIG, 'conformance');
 /** The image that `conformance-images.py` creates last. */
-const LAST_IMAGE = 'conformance-nautilus-1.8';
+const LAST_IMAGE = 'conformance-nautilus-1.7';
 
 const OUTCOMES = ['passed', 'failed', 'unfinished', 'excluded'] as const;
 
