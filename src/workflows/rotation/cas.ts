@@ -5,7 +5,6 @@ import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { isRollback, type Journal, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
 import { sidesOf } from '../../pki/rotation/overlay.ts';
-import type { Phase } from '../../pki/rotation/phases.ts';
 import { argValue } from '../../render/flag-use.ts';
 import type { Pem } from '../../util/secret.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -20,14 +19,14 @@ import { forgetOldAuthentication, waitForAuthentication, waitForRootCas } from '
 
 /** Ensures that all clients trust the new CA before servers use it. */
 export function checkBeforeIssue(context: RotationContext): Promise<void> {
-  return checkClients(context, 'issue', surveyBeforeIssue);
+  return checkClients(context, surveyBeforeIssue);
 }
 
 /** Also ensures that no client still has a certificate of the old CA. */
 export function checkBeforeDistrust(context: RotationContext): Promise<void> {
   const { run, connections, journal } = context;
   const { cluster } = run.loaded;
-  return checkClients(context, isRollback(journal) ? 'prepare' : 'distrust', async (input) => {
+  return checkClients(context, async (input) => {
     const identities = await Promise.all(
       connections.controlPlane.map(async ({ name, agent }) => [name, await agent.kubeletIdentity()] as const),
     );
@@ -55,16 +54,16 @@ const POD_RELOAD_MS = POD_UPDATE_MS + 5 * 60_000;
  * Waits until all processes have had enough time to reload the last changed files.
  * @throws BootstrapError `refused` with every client that would lose access in the next phase
  */
-async function checkClients(context: RotationContext, next: Phase, survey: Survey): Promise<void> {
+async function checkClients(context: RotationContext, survey: Survey): Promise<void> {
   const { run, journal } = context;
   const trustedSince = bothTrustedSince(journal);
   const look = () => surveyUntilStable(context, survey);
   // report blockers before the wait, not after it
-  const accepted = await resolveFindings(context, next, look, trustedSince + POD_UPDATE_MS);
+  const accepted = await resolveFindings(context, look, trustedSince + POD_UPDATE_MS);
   await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
   if (accepted.some(({ kind }) => kind === 'pods'))
     await waitUntil(run, trustedSince + POD_RELOAD_MS, 'pods reload the CA if they can');
-  rejectBlocking(context, next, await look());
+  rejectBlocking(context, await look());
 }
 
 /** Objects that the control plane updates automatically after a CA change. */

@@ -2,7 +2,7 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import type { Workload } from '../../health/workload-rollout.ts';
 import type { ApiPath } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
-import type { Phase } from '../../pki/rotation/phases.ts';
+import { nextPhase } from '../../pki/rotation/journal.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
@@ -74,7 +74,7 @@ export function workloadsOf(findings: readonly RotationFinding[]): readonly Work
  */
 export async function resolveFindings(
   context: RotationContext,
-  next: Phase,
+
   look: () => Promise<readonly RotationFinding[]>,
   since: number,
 ) {
@@ -101,16 +101,18 @@ export async function resolveFindings(
   }
   for (const finding of findings)
     if (settings.acceptLosses || !isBlocking(finding)) run.warn(findingText(finding), finding.hint);
-  rejectBlocking(context, next, findings);
+  rejectBlocking(context, findings);
   return findings.filter(isBlocking);
 }
 
-export function rejectBlocking({ run }: RotationContext, next: Phase, findings: readonly RotationFinding[]): void {
+export function rejectBlocking({ run, journal }: RotationContext, findings: readonly RotationFinding[]): void {
   const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
   const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
   const restart = workloadsOf(blocking).length ? '; --restart-workloads restarts the pods' : '';
-  const message = [`phase ${next} was not started, because these would lose access:`, ...lines].join('\n');
+  const message = [`phase ${nextPhase(journal)} was not started, because these would lose access:`, ...lines].join(
+    '\n',
+  );
   const hint = `fix this and run the same command again${restart}; --accept-losses continues anyway`;
   throw new BootstrapError('refused', message, { hint });
 }

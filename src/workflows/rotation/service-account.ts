@@ -36,7 +36,7 @@ export async function checkOldTokens(context: RotationContext): Promise<void> {
   if (!oldKey) return;
   const api = await readyApi(connections);
   const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
-  await resolveFindings(context, 'distrust', look, since);
+  await resolveFindings(context, look, since);
 }
 
 /** Verifies that every kube-apiserver accepts new tokens of all others. */
