@@ -34,7 +34,7 @@ function parseGoDecimal(text: string): number | undefined {
 /** strconv.ParseFloat, without hexadecimal numbers. */
 export function parseGoFloat(text: string): number | undefined {
   const decimal = parseGoDecimal(text);
-  if (decimal !== undefined) return decimal;
+  if (decimal !== undefined) return Number.isFinite(decimal) ? decimal : undefined;
   if (/^[+-]?inf(inity)?$/i.test(text)) return text.startsWith('-') ? -Infinity : Infinity;
   return undefined;
 }

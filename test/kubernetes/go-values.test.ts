@@ -32,7 +32,7 @@ describe('values parsed like in Go', () => {
 
   it('numbers can have a fraction and an exponent', () => {
     expect(['0.02', '1e3', '-.5', 'Inf'].map(parseGoFloat)).toEqual([0.02, 1000, -0.5, Infinity]);
-    expect(['', '.', '1,5', '0.1.2', 'x'].map(parseGoFloat)).toEqual(Array(5).fill(undefined));
+    expect(['', '.', '1,5', '0.1.2', 'x', '1e400'].map(parseGoFloat)).toEqual(Array(6).fill(undefined));
   });
 
   it('comma-separated lists use the quoting of CSV', () => {
