@@ -1,8 +1,10 @@
 import type { ReadingApi } from '../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, readObject, retryFor } from '../clients/api-retry.ts';
 import type { ReleaseRef } from '../clients/helm.ts';
+import type { Cluster } from '../config/cluster.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
 import { type ConfigMap, conditionOf, type Node, PATHS } from '../kubernetes/objects.ts';
+import { releaseName } from '../render/cluster/charts.ts';
 import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -93,10 +95,11 @@ function unlessRejected(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }
 
-/** Addons and charts that never became ready. */
-export async function addonProblems(api: ReadingApi): Promise<readonly ClusterProblem[]> {
+/** Addons and charts that never became ready. Releases that are no longer in the cluster file are left to their owner. */
+export async function addonProblems(api: ReadingApi, { charts }: Cluster): Promise<readonly ClusterProblem[]> {
   const records = (await readInventory(api).catch(unlessRejected))?.records ?? [];
   const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly ClusterProblem[]> => {
+    if (record.helm && !charts.map(releaseName).includes(name)) return [];
     const why = record.isUnfinished ? ['Helm did not finish'] : await unreadyIn(api, record);
     const what = oneLine(`${name} has not become ready: ${listed(why)}`, 500);
     const hint = '`bootstrap apply` resumes it, or shows why it fails';

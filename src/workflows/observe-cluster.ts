@@ -53,7 +53,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
       api && probesOf(cluster, connections, rendered, signal),
       api && observePodNetwork({ cluster, api, signal }, reached).catch(networkUnchecked),
-      api && addonProblems(api),
+      api && addonProblems(api, cluster),
       api && missingCertificates(cluster, connections, rendered.identities, signal).catch(() => undefined),
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal).catch(() => undefined),
       readNodes(
@@ -130,7 +130,7 @@ export function observeThroughApi(
           : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(networkUnchecked),
-      addons: await addonProblems(api),
+      addons: await addonProblems(api, cluster),
       unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',

@@ -73,6 +73,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver') && needTool('helm'
       expect(text).toMatch(/is not ready: .*Pod shop-abc: Failed to pull image .*was rolled back to revision 2 /);
       expect(await imageOf(SHOP)).toBe('example.com/shop:2.0.0');
       const revisions = history('shop', 'shop');
+      expect(await plan(2)).toMatch(/shop\/shop has failed before, so the rollout will stop at it.*--retry/);
       expect(await apply(76)).toContain('the same upgrade of Helm release shop/shop has failed before');
       expect(history('shop', 'shop')).toEqual(revisions);
       expect(await apply(1, '--retry', '--timeout=3s')).toContain('was rolled back');
@@ -86,6 +87,10 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver') && needTool('helm'
       await eventually('the hook runs', async () => (await imageOf(HOOK)) === ENDLESS, 120);
       await killed.kill();
       expect(history('shop', 'shop').at(-1)).toBe('pending-upgrade');
+      const status = () => run(2, 'status', '--kubeconfig', 'super-admin.conf');
+      expect(await status()).toContain('Helm did not finish');
+      setSpec({});
+      expect(await status()).not.toContain('Helm did not finish');
       const { uid } = (await get(SHOP)).metadata;
       setShop({ image: 'example.com/shop:3' });
       expect(await apply()).toContain('chart or values (resumed)');

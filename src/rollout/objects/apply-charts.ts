@@ -4,9 +4,7 @@ import { type AddonRecord, warningEvents, workloadKind } from '../../health/addo
 import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { type AddonsRun, awaitReady, isPlanned, linesOf, withoutData, writeRecord } from './addon-run.ts';
-import { formerReleases, previewRelease, releaseState, upgradeRelease } from './plan-charts.ts';
-
-const RETRY_HINT = 'fix its version or values, or run `bootstrap apply --retry`, if necessary with a longer --timeout';
+import { formerReleases, previewRelease, RETRY_HINT, releaseState, upgradeRelease } from './plan-charts.ts';
 
 /**
  * Installs or upgrades a chart and waits until it is ready. Each step is recorded in the cluster first, so that the next run resumes.
@@ -20,10 +18,9 @@ export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: 
   const update = (fields: AddonRecord) =>
     writeRecord(run, name, { ...record(), helm: { namespace, release }, isInstalledOnce, ...fields });
   const awaitRecorded = () => awaitReady(run, name, record()?.awaited ?? []);
-  const { record: before, revisions, deployed, wasReady, isCurrent } = await releaseState(run, chart);
+  const { record: before, revisions, deployed, wasReady, isCurrent, rejection } = await releaseState(run, chart);
   const fallback = wasReady && deployed ? { revision: deployed.version, digest: before?.digest } : before?.fallback;
-  if (!isCurrent && before?.rolledBack === chart.sourceDigest && !chart.isRetried)
-    throw new BootstrapError('refused', `the same upgrade of ${name} has failed before`, { hint: RETRY_HINT });
+  if (rejection) throw new BootstrapError('refused', rejection, { hint: RETRY_HINT });
   if (!isCurrent) await removeUnfinished(run, chart, revisions);
   const preview = isCurrent ? undefined : await previewRelease(run, chart, deployed);
   try {

@@ -12,7 +12,14 @@ import { type InstalledAddons, keyOf, NEVER_DELETED, refIn } from './addon-run.t
 import { isDone } from './apply-addons.ts';
 import { changeOf, creationOf, deletionOf, diffObject, type OnHidden, readLive } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
-import { formerReleases, previewRelease, releaseChange, releaseObjects, releaseState } from './plan-charts.ts';
+import {
+  formerReleases,
+  previewRelease,
+  RETRY_HINT,
+  releaseChange,
+  releaseObjects,
+  releaseState,
+} from './plan-charts.ts';
 
 /** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
 export interface OwnAddons {
@@ -147,8 +154,9 @@ const notCompared = ({ message }: BootstrapError): string => `not compared: ${on
 
 /** @param earlier the changes of files and of the charts before it */
 async function planChart(planning: Planning<ApiClient>, chart: RenderedChart, earlier: readonly ObjectChange[]) {
-  const { record, revisions, deployed, isCurrent } = await releaseState(planning, chart);
+  const { record, revisions, deployed, isCurrent, rejection } = await releaseState(planning, chart);
   if (isCurrent) return [];
+  if (rejection) planning.warn(`${rejection}, so the rollout will stop at it`, RETRY_HINT);
   const own = [releaseChange(chart, deployed, record), ...(await compareObjects(planning, chart.definitions))];
   // Helm would reject even a dry run
   if (revisions[0]?.status.startsWith('pending-')) return own;

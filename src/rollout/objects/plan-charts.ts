@@ -19,7 +19,10 @@ import { openDiscovery, resolveObject } from './discovery.ts';
 /** Helm stores this with the revision, and replaces it at each upgrade, also at one by hand. */
 const descriptionOf = ({ digest }: LoadedChart): string => `bootstrap ${digest.slice(0, 32)}`;
 
-/** The state of a chart's release in the cluster. `isCurrent`: Helm need not run. */
+export const RETRY_HINT =
+  'fix its version or values, or run `bootstrap apply --retry`, if necessary with a longer --timeout';
+
+/** The state of a chart's release in the cluster. `isCurrent`: Helm need not run. `rejection`: why it must not. */
 export async function releaseState({ api, inventory }: InstalledAddons, chart: LoadedChart) {
   const record = inventory.records.get(releaseName(chart));
   const revisions = await listRevisions(api, chart);
@@ -35,7 +38,10 @@ export async function releaseState({ api, inventory }: InstalledAddons, chart: L
   const wasReady = !record?.isUnfinished && !(await unreadyIn(api, record)).length;
   // the tool that has taken it over may have deleted the release
   const isHandedOver = chart.isInstalledOnce && wasReady && Boolean(deployed ?? record?.digest);
-  return { record, revisions, deployed, wasReady, isCurrent: isHandedOver || (isSame && !record?.isUnfinished) };
+  const isCurrent = isHandedOver || (isSame && !record?.isUnfinished);
+  const isRepeat = !isCurrent && record?.rolledBack === chart.sourceDigest && !chart.isRetried;
+  const rejection = isRepeat ? `the same upgrade of ${releaseName(chart)} has failed before` : undefined;
+  return { record, revisions, deployed, wasReady, isCurrent, rejection };
 }
 
 /** Runs `helm upgrade --install`. */
