@@ -41,7 +41,7 @@ BUSYBOX = busybox(f"{DIR}/busybox") | {
     **{path: directory() for path in ("home", "root", "var")},
     "tmp": directory(0o1777),
 }
-# The shell of Debian's static busybox prefers its own applets to programs in PATH, but the tests need the options of OpenBSD's nc.
+# The shell of busybox can prefer its own applets to programs in PATH, but the tests need the options of OpenBSD's nc.
 TOOLS = BUSYBOX | from_hosts(*(f"/usr/bin/{name}" for name in "bash curl dig getent nc ss".split())) | {f"bin/{name}": link("/usr/bin/bash") for name in ("sh", "bash")}
 AGNHOST = TOOLS | porter_certificate() | {
     "agnhost": copy(f"{DIR}/agnhost"),
