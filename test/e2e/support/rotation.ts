@@ -77,6 +77,6 @@ export function expectNoClientErrors(scenario: string, { written, followed, watc
   // the watch cannot report writes that failed
   expect(followed.skipped, followed.ends.join('\n')).toBeLessThanOrEqual(written.failed);
   expect(followed.last).toBeGreaterThanOrEqual(written.acknowledged);
-  expect(watched.fewestMembers).toBeGreaterThanOrEqual(2);
+  expect(watched.fewestMembers, JSON.stringify(watched.changes)).toBeGreaterThanOrEqual(2);
   expect(watched.mostBroken, JSON.stringify(watched.changes)).toBeLessThanOrEqual(1);
 }
