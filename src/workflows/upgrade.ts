@@ -73,7 +73,7 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, keepsWa
   const parsed = parseVersion(to);
   const isNewMinor = !('error' in parsed) && parsed.minor > version.minor;
   const from = isNewMinor ? (keepsWayBack ? version : undefined) : upgradedFrom;
-  const said = version.text === to ? `Kubernetes stays ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
+  const said = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
   return {
     ...changed({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
     ...(!keepsWayBack && { leavesMinor: 'for good' as const }),
