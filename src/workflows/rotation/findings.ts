@@ -110,9 +110,8 @@ export function rejectBlocking({ run, journal }: RotationContext, findings: read
   if (!blocking.length || run.settings.acceptLosses) return;
   const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
   const restart = workloadsOf(blocking).length ? '; --restart-workloads restarts the pods' : '';
-  const message = [`phase ${nextPhase(journal)} was not started, because these would lose access:`, ...lines].join(
-    '\n',
-  );
+  const next = nextPhase(journal);
+  const message = [`phase ${next} was not started, because these would lose access:`, ...lines].join('\n');
   const hint = `fix this and run the same command again${restart}; --accept-losses continues anyway`;
   throw new BootstrapError('refused', message, { hint });
 }
