@@ -28,7 +28,7 @@ ${Object.entries({ ...NODE_ADDRESSES, ...more })
 /**
  * Starts a load balancer like those of clouds: it checks `/readyz` every few seconds, stops using a server after two failed checks, and does
  * not retry connections. It uses the HAProxy of the rig's hosts.
- * @param more addresses of future nodes by name. They get connections until their first check
+ * @param more addresses of future nodes by name
  * @returns a kubeconfig that connects through it
  */
 export async function cloudBalancer(
@@ -48,8 +48,10 @@ export async function cloudBalancer(
   const child = startRig(['admin', 'sh', '-c', start, 'sh', dir, join(RIG, 'rootfs-base')]);
   await until('the load balancer connects to the API', async () => {
     if (child.exitCode !== null) throw new Error(`haproxy: status ${child.exitCode}`);
-    const { status } = await tryRig('admin', 'curl', '-skf', '-m2', `https://${ADDRESS}:${PORT}/readyz`);
-    return status === 0 || undefined;
+    // one connection for each server, because future nodes get connections until their first check has failed
+    for (const _ of Object.keys({ ...NODE_ADDRESSES, ...more }))
+      if ((await tryRig('admin', 'curl', '-skf', '-m2', `https://${BALANCER}/readyz`)).status !== 0) return undefined;
+    return true;
   });
   return { kubeconfig, stop: () => void child.kill() };
 }
