@@ -95,7 +95,7 @@ function unlessRejected(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }
 
-/** Addons and charts that never became ready. Releases that are no longer in the cluster file are left to their owner. */
+/** Addons and charts that never became ready. Skips releases that are no longer in the cluster file. */
 export async function addonProblems(api: ReadingApi, { charts }: Cluster): Promise<readonly ClusterProblem[]> {
   const records = (await readInventory(api).catch(unlessRejected))?.records ?? [];
   const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly ClusterProblem[]> => {

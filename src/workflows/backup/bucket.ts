@@ -36,7 +36,7 @@ const NAME = /^(snapshots|directories)\/[\w.-]+-([0-9a-f]{8})-[\dT-]{17}Z\.(?:db
 /**
  * Lists the backups below a prefix, newest first.
  * @param url `s3://BUCKET/PREFIX`, or the URL of a snapshot. Default: the place in the cluster file
- * @param directory undefined if there is no cluster file yet
+ * @param directory undefined during a recovery, until the cluster file is downloaded
  * @returns `chosen`: the snapshot that the URL names; `backups`: only of its cluster, or else of the own one
  */
 export async function listBackups(run: Run, directory: ClusterDirectory | undefined, url?: string) {

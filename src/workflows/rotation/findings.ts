@@ -74,7 +74,6 @@ export function workloadsOf(findings: readonly RotationFinding[]): readonly Work
  */
 export async function resolveFindings(
   context: RotationContext,
-
   look: () => Promise<readonly RotationFinding[]>,
   since: number,
 ) {

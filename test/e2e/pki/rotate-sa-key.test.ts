@@ -57,7 +57,6 @@ describe('the key that signs service-account tokens is rotated', { timeout: 60 *
         const refused = await bootstrap(...COMMAND, '--tokens-last', '0s');
         expect(refused.status, refused.stderr).toBe(76);
         // a pod blocks the phase until it has terminated, so kubectl must wait for that
-
         for (const app of ['kube-dns', 'kube-proxy'])
           await kubectl('delete', 'pods', '-n', 'kube-system', '-l', `k8s-app=${app}`, '--now');
         const [restart = ''] = commandsFor('Deployment default/inside', refused.stderr);
