@@ -1,7 +1,9 @@
 import { existsSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/contents.ts';
+import type { ClusterDirectory } from '../operation/cluster-directory.ts';
 import { checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -54,13 +56,19 @@ export function workspace({
 }
 
 /** What nearly every command needs: output, paths, and a validated cluster. */
-export type OpenedCluster = Awaited<ReturnType<typeof openCluster>>;
+export interface OpenedCluster extends ClusterDirectory {
+  readonly io: Io;
+  readonly cluster: Cluster;
+}
 
 /**
  * @param use `keep` for commands that install no settings, which must also work if a running cluster has errors in them
  * @throws BootstrapError with all errors in the cluster file, or if encrypted keys cannot be decrypted
  */
-export async function openCluster(options: Omit<ReaderOptions, 'node'>, use: 'install' | 'keep' = 'install') {
+export async function openCluster(
+  options: Omit<ReaderOptions, 'node'>,
+  use: 'install' | 'keep' = 'install',
+): Promise<OpenedCluster> {
   const io = processIo(options);
   const space = workspace(options);
   const loaded = await loadChecked(space, options, undefined, use);

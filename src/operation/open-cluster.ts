@@ -1,5 +1,7 @@
 import type { ApiClient } from '../clients/api-client.ts';
+import { retryFor } from '../clients/api-retry.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import { findApi, type SeenApi } from '../health/find-api.ts';
 import {
   findStaleDirectory,
   type GenerationRecords,
@@ -10,7 +12,10 @@ import {
 } from '../health/generations.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
-import { makeNodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFiles } from '../node-files/node-files.ts';
+import type { Pki } from '../pki/pki.ts';
+import type { RenderContext } from '../render/context.ts';
+import { renderCluster } from '../render/render.ts';
 import type { BootstrapError } from '../util/errors.ts';
 import type {
   ClusterDirectory,
@@ -54,6 +59,8 @@ export interface Change {
 export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'needed' | 'machines'> {
   /** Default: in memory only. To write the directory, the caller must hold its lock. */
   readonly rendering?: RenderDirectoryOptions;
+  /** From `renderInMemory`, if the command has needed the files earlier. They are not rendered again. */
+  readonly rendered?: RenderedDirectory;
   /** Called before any machine is connected. @throws to stop the command */
   readonly onRendered?: ((rendered: RenderedDirectory) => void) | undefined;
   /** Machines that are no longer in the cluster file. They are connected like workers without files. */
@@ -65,6 +72,19 @@ export interface ConnectedCluster extends RenderedCluster {
   readonly connections: Connections;
   /** Renders again, with endpoints or certificates that were read from the nodes. */
   readonly renderWith: (known: RenderDirectoryOptions) => Promise<RenderedDirectory>;
+}
+
+export interface StoredCertificates extends Pick<ConnectionsInput, 'space' | 'cluster'> {
+  readonly context: RenderContext;
+  /** May be incomplete. */
+  readonly identities: Pki;
+}
+
+interface DirectApiRequest extends RenderedCluster {
+  /** Seconds for an API server to become ready. Default: check only once. */
+  readonly seconds?: number;
+  /** @throws to stop waiting */
+  readonly waitingForApi?: (seen: readonly SeenApi[], secondsLeft: number) => void;
 }
 
 interface Guards {
@@ -92,13 +112,25 @@ export async function withCluster<T>(
   const { cluster } = loaded;
   const renderWith = (known: RenderDirectoryOptions) =>
     renderClusterDirectory(space, loaded, { ...rendering, ...known });
-  const rendered = await run.step('rendering the cluster directory', () => renderWith({}));
+  const rendered = request.rendered ?? (await run.step('rendering the cluster directory', () => renderWith({})));
   request.onRendered?.(rendered);
   const fileSets = [...rendered.fileSets, ...removed.map(({ name }) => makeNodeFiles(name, [], []))];
   const workers = [...cluster.workers, ...removed];
   const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
   return withConnections(run, input, (connections) =>
     work({ space, loaded, cluster, rendered, connections, renderWith }),
+  );
+}
+
+/** Like `withCluster`, but with the certificates as they are stored: none is issued, even if it is missing or has expired. */
+export function withStoredCertificates<T>(
+  run: Run,
+  { context, identities, ...input }: StoredCertificates & Pick<ConnectionsInput, 'machines'>,
+  work: (connections: Connections, fileSets: readonly NodeFiles[]) => Promise<T>,
+): Promise<T> {
+  const { fileSets } = renderCluster(input.cluster, identities, context);
+  return withConnections(run, { ...input, rendered: { fileSets, identities } }, (connections) =>
+    work(connections, fileSets),
   );
 }
 
@@ -124,6 +156,23 @@ export function withApi<T>(
     await refreshAll(opened.connections);
     return work(await readyApi(opened.connections), opened);
   });
+}
+
+/** Like `withChange`, without SSH: connects to the API at its endpoint, or at a control-plane node. */
+export async function withDirectApiChange<T>(
+  run: Run,
+  request: DirectApiRequest,
+  work: (api: ApiClient, record: RecordChange) => Promise<T>,
+): Promise<T> {
+  const { loaded, rendered, seconds = 0, waitingForApi = () => {} } = request;
+  const api = await run.step('looking for an API', () =>
+    findApi(loaded.cluster, rendered.identities, retryFor(seconds, run.signal), waitingForApi),
+  );
+  try {
+    return await work(api, await beginApiChange(api, request));
+  } finally {
+    api.close();
+  }
 }
 
 /** Like `withChange`, for a cluster that is already connected. */

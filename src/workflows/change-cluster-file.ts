@@ -6,7 +6,14 @@ import type { ClusterFileText } from '../config/edit-lists.ts';
 import { readTextFile } from '../config/read-file.ts';
 import { asList, asText, at } from '../config/tree.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
-import { type ClusterOptions, load, loadChecked, type Workspace, withHint } from '../operation/load-cluster.ts';
+import {
+  type CheckedCluster,
+  type ClusterOptions,
+  load,
+  loadChecked,
+  type Workspace,
+  withHint,
+} from '../operation/load-cluster.ts';
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
@@ -56,7 +63,15 @@ export interface Change {
 }
 
 /** A valid change that is not written yet. */
-export type CheckedChange = Awaited<ReturnType<typeof checkChange>>;
+export interface CheckedChange extends Change {
+  readonly current: CurrentFile;
+  /** The cluster after the change. */
+  readonly loaded: CheckedCluster;
+  readonly options: ClusterOptions;
+  readonly isEdit: boolean;
+  /** The caller must hold the directory's lock. @throws BootstrapError if the file has changed since it was read */
+  readonly write: () => Promise<void>;
+}
 
 /**
  * Decides on a change of the cluster file and checks the resulting cluster.
@@ -66,7 +81,7 @@ export async function checkChange(
   space: Workspace,
   options: ClusterOptions & { readonly node?: readonly string[] },
   decide: (input: ChangeInput) => Change | Promise<Change>,
-) {
+): Promise<CheckedChange> {
   const current = readCurrent(space);
   const { cluster } = await loadChecked(space, options, { text: asRead(current.text) });
   chosenNodes(cluster, options.node);
@@ -80,7 +95,6 @@ export async function checkChange(
   });
   const { text, files = [], sources, explained } = change;
   const isEdit = text !== current.text;
-  /** The caller must hold the directory's lock. @throws BootstrapError if the file has changed since it was read */
   const write = async () => {
     if (isEdit) await writeCurrent(space, current, text, files);
   };

@@ -1,14 +1,12 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { retryFor } from '../../clients/api-retry.ts';
 import { allNodes, s3Of } from '../../config/cluster.ts';
-import { findApi } from '../../health/find-api.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
-import { beginApiChange } from '../../operation/open-cluster.ts';
+import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
@@ -114,20 +112,15 @@ function withGroup(options: UserDataOptions, group: string): UserDataOptions {
 function tokenFor(
   group: string,
   { ttl = '7d' }: UserDataOptions,
-  { io, space, cluster }: OpenedCluster,
+  { io, space, loaded }: OpenedCluster,
   rendered: RenderedDirectory,
 ): Promise<CreatedToken> {
   const options = { ttl: parseTime('--ttl', ttl) / 1000, now: new Date(), random: randomBytes };
-  return withRun(io, { command: 'bootstrap user-data' }, async ({ signal }) => {
-    // without SSH: at the endpoint, or at a control-plane node
-    const api = await findApi(cluster, rendered.identities, retryFor(0, signal), () => undefined);
-    try {
-      const record = await beginApiChange(api, { space, rendered });
-      return await record(() => extendToken(api, `workers ${group}`, options));
-    } finally {
-      api.close();
-    }
-  });
+  return withRun(io, { command: 'bootstrap user-data' }, (run) =>
+    withDirectApiChange(run, { space, loaded, rendered }, (api, record) =>
+      record(() => extendToken(api, `workers ${group}`, options)),
+    ),
+  );
 }
 
 /** What the user-data does not do, and the alternative. */

@@ -212,10 +212,15 @@ export function targetMinor({ controlPlane }: ProcessChange): number | undefined
 }
 
 /** An upgrade to a minor version without emulation, after which a downgrade is impossible. */
-export type EmulationEnd = NonNullable<ReturnType<typeof findEmulationEnd>>;
+export interface EmulationEnd {
+  /** The newest known release of the minor version that all kube-apiservers have emulated or run so far. */
+  readonly from: string;
+  /** Control-plane nodes that do not run the new version yet. */
+  readonly untried: readonly string[];
+}
 
 /** Undefined if the change does not end an emulation. */
-export function findEmulationEnd({ controlPlane, running }: ProcessChange) {
+export function findEmulationEnd({ controlPlane, running }: ProcessChange): EmulationEnd | undefined {
   const there = [...running].filter(([, each]) => runsApiServer(each));
   const minor = Math.max(...there.map(([, each]) => behaviourOf(each)));
   const isLeft = controlPlane.some(
@@ -227,10 +232,5 @@ export function findEmulationEnd({ controlPlane, running }: ProcessChange) {
     return release?.minor === minor ? [{ node, release }] : [];
   });
   const [newest] = old.map(({ release }) => release).sort((a, b) => b.patch - a.patch);
-  return {
-    /** The newest known release of the minor version that all kube-apiservers have emulated or run so far. */
-    from: newest ? `v${releaseText(newest)}` : patchOf(minor),
-    /** Control-plane nodes that do not run the new version yet. */
-    untried: old.map(({ node }) => node),
-  };
+  return { from: newest ? `v${releaseText(newest)}` : patchOf(minor), untried: old.map(({ node }) => node) };
 }

@@ -1,10 +1,10 @@
 import { retryFor } from '../../clients/api-retry.ts';
 import { hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from '../../health/endpoints/clients.ts';
-import { findApi, rejectUnknownEndpoint, type SeenApi } from '../../health/find-api.ts';
+import { rejectUnknownEndpoint, type SeenApi } from '../../health/find-api.ts';
 import { type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
 import type { FailureReport } from '../../operation/connections.ts';
-import { beginApiChange } from '../../operation/open-cluster.ts';
+import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
@@ -53,12 +53,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
   const end = performance.now() + seconds * 1000;
-  const api = await run.step('looking for an API', () =>
-    findApi(cluster, rendered.identities, retryFor(seconds, signal), request.waitingForApi),
-  );
-  try {
+  return withDirectApiChange(run, { ...request, rendered }, async (api, record) => {
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
-    const record = await beginApiChange(api, { space, rendered });
     rejectAll([
       ...(await networkRejections(api, cluster.networking)),
       ...(cluster.loadBalancer.type === 'local' ? await balancerRejections(api, []) : []),
@@ -114,9 +110,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     // the command prints its result first, and then fails
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };
-  } finally {
-    api.close();
-  }
+  });
 }
 
 export const objectsChange = ({ changes, unregistered }: PlannedObjects): boolean =>

@@ -1,4 +1,3 @@
-import type { Cluster } from '../../config/cluster.ts';
 import type { CertificateInventory } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
 import { allServed } from '../../health/certificates/served.ts';
@@ -7,46 +6,38 @@ import type { NodeClient } from '../../health/node-client.ts';
 import { type NodeState, readNode, readNodes } from '../../health/node-state.ts';
 import { fileTexts } from '../../health/process.ts';
 import { nodeThroughApi, servedThroughApi } from '../../health/through-api.ts';
-import { withConnections } from '../../operation/connections.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { type StoredCertificates, withStoredCertificates } from '../../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
-import type { Pki } from '../../pki/pki.ts';
-import type { RenderContext } from '../../render/context.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { kubeletListeners } from '../../render/listeners.ts';
-import { renderCluster } from '../../render/render.ts';
 import { sha256 } from '../../util/sha256.ts';
 
-interface LiveLook extends Pick<CertificateInventory, 'plans' | 'placement'> {
-  readonly space: Workspace;
-  readonly cluster: Cluster;
-  readonly context: RenderContext;
-  /** May be incomplete. */
-  readonly identities: Pki;
+interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'plans' | 'placement'> {
   readonly nodes: readonly string[];
 }
 
 type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests'>;
 
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
-export async function inspectCertificates(run: Run, look: LiveLook): Promise<SeenOnNodes> {
-  const { space, cluster, context, identities, nodes: names } = look;
-  const { fileSets } = renderCluster(cluster, identities, context);
-  const digests = new Map(
-    fileSets.map(({ node, files }) => [
-      node,
-      new Map(files.filter(({ path }) => path.endsWith('.conf')).map(({ path, content }) => [path, sha256(content)])),
-    ]),
+export function inspectCertificates(run: Run, request: CertificatesRequest): Promise<SeenOnNodes> {
+  return withStoredCertificates(
+    run,
+    { ...request, machines: new Set(request.nodes) },
+    async (connections, fileSets) => {
+      const { controlPlane, workers, nodeClients, unreachable } = connections;
+      const reached = [...controlPlane, ...workers];
+      const nodes = await readNodes(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
+        readCertificatesOn(node, nodeClients.get(node.name), request),
+      );
+      return { nodes, digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])) };
+    },
   );
-  const input = { space, cluster, rendered: { fileSets, identities }, machines: new Set(names) };
-  const nodes = await withConnections(run, input, ({ controlPlane, workers, nodeClients, unreachable }) =>
-    readNodes(names, { reached: [...controlPlane, ...workers], unreachable, signal: run.signal }, (node) =>
-      readCertificatesOn(node, nodeClients.get(node.name), look),
-    ),
-  );
-  return { nodes, digests };
 }
+
+const kubeconfigDigests = ({ files }: NodeFiles) =>
+  new Map(files.filter(({ path }) => path.endsWith('.conf')).map(({ path, content }) => [path, sha256(content)]));
 
 /** Checks certificates through the API only: those that kube-apiservers serve at the address in a kubeconfig. */
 export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly string[]): Promise<SeenOnNodes> {
@@ -73,7 +64,7 @@ export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly 
 async function readCertificatesOn(
   node: ManagedNode,
   nodeClient: NodeClient | undefined,
-  { plans, placement }: LiveLook,
+  { plans, placement }: CertificatesRequest,
 ): Promise<NodeState> {
   const places = [...(placement.get(node.name)?.values() ?? [])].flat();
   const open = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);

@@ -7,9 +7,9 @@ import { declaredPods, type ObservedPods, type ObservePodsInput, observePods } f
 import type { DesiredPods } from '../../health/pods/state.ts';
 import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll, withConnections } from '../../operation/connections.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
+import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { INDEX, listFile, parseIndex } from '../../publish/serve/published.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
@@ -20,34 +20,30 @@ import { withoutNodeName } from '../../util/wait.ts';
 import { findPod, podOfName } from './entries.ts';
 
 /** The cluster, the desired files and the selected nodes. */
-export interface PodsContext {
-  readonly space: Workspace;
+export interface PodsContext extends RenderedCluster {
   readonly cluster: Cluster;
-  readonly rendered: RenderedDirectory;
   readonly wanted: DesiredPods;
   /** In the order of the cluster file. */
   readonly nodes: readonly string[];
 }
 
-export function podsContext(
-  { space, cluster, rendered }: Omit<PodsContext, 'wanted' | 'nodes'>,
-  chosen: ReadonlySet<string>,
-): PodsContext {
+export function podsContext({ space, loaded, rendered }: RenderedCluster, chosen: ReadonlySet<string>): PodsContext {
+  const { cluster } = loaded;
   const declared = declaredPods(cluster, rendered.fileSets, rendered.served);
   const manifests = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, podsByPath(fileSet)]));
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
-  return { space, cluster, rendered, wanted: { declared, manifests }, nodes };
+  return { space, loaded, cluster, rendered, wanted: { declared, manifests }, nodes };
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
 export function observeStaticPods(run: Run, context: PodsContext): Promise<ObservedPods> {
-  const { space, cluster, rendered, wanted, nodes } = context;
+  const { space, cluster, wanted, nodes } = context;
   const published = readPublished(space.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
-  return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
+  return withCluster(run, { ...context, machines }, async ({ connections }) => {
     const { controlPlane, workers, unreachable } = connections;
     const reached = [...controlPlane, ...workers];
     const api = await apiOf(connections, cluster);
@@ -118,14 +114,14 @@ const POLL_MS = 1000;
 
 /** Reads the logs of a static pod on its nodes, without the API. @returns whether any of the nodes was reachable */
 export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequest): Promise<boolean> {
-  const { space, cluster, rendered, wanted, nodes } = context;
+  const { wanted, nodes } = context;
   const { name, follow, show, isNodeChosen, ...read } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
   const meant = isNodeChosen ? undefined : findPod(name, declared, nodes);
   const assigned = nodes.filter((node) => wanted.declared.some((pod) => pod.podName === meant && pod.node === node));
   // all selected nodes, unless it is known which of them should run the pod
   const machines = new Set(assigned.length ? assigned : nodes);
-  return withConnections(run, { space, cluster, rendered, machines }, async (connections) => {
+  return withCluster(run, { ...context, machines }, async ({ connections }) => {
     const { controlPlane, workers, unreachable } = connections;
     for (const [node, error] of unreachable) run.warn(`${node} cannot be reached: ${withoutNodeName(node, error)}`);
     const reached = [...controlPlane, ...workers];

@@ -180,7 +180,7 @@ export async function openPods(options: CommonOptions): Promise<PodsContext & { 
   const { io, space, loaded, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
   const chosen = chosenNodes(cluster, options.node);
   reportFaults([...loaded.warnings, ...rendered.warnings], io);
-  return { io, ...podsContext({ space, cluster, rendered }, chosen) };
+  return { io, ...podsContext({ space, loaded, rendered }, chosen) };
 }
 
 /** The current state of the user's pods on the chosen nodes. */
