@@ -69,7 +69,7 @@ test('only src/operation connects to machines, rejects an outdated directory and
     sources
       .filter(({ file }) => new RegExp(`(?<!function )\\b${name}\\(`).test(readFileSync(join(ROOT, file), 'utf8')))
       .map(({ file }) => folderOf(file));
-  for (const name of ['openTransport', 'withConnections', 'findApi', 'rejectStaleDirectory', 'recordInHistory'])
+  for (const name of ['openTransport', 'withConnections', 'findApi', 'rejectOutdatedDirectory', 'recordInHistory'])
     expect([name, ...new Set(callers(name))]).toEqual([name, 'operation']);
   expect(callers('withChange')).not.toContain('cli');
 });

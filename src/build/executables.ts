@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 
 import { join, relative } from 'node:path';
 import { build } from 'esbuild';
 import { options } from './build.ts';
-import { signed, withoutSignature } from './mach-o.ts';
+import { signProgram, withoutSignature } from './mach-o.ts';
 
 /**
  * Platform → the npm package with its Node.js, and the package's checksum. Of the long-term support releases on npm, the newest that needs
@@ -116,7 +116,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
     const fuse = ['--sentinel-fuse', SENTINEL, '--macho-segment-name', 'NODE_SEA'];
     const postject = join(root, 'node_modules/postject/dist/cli.js');
     execFileSync(process.execPath, [postject, path, 'NODE_SEA_BLOB', blobFor(platform), ...fuse], { stdio: 'pipe' });
-    if (isForMac) writeFileSync(path, signed(readFileSync(path), 'bootstrap'));
+    if (isForMac) writeFileSync(path, signProgram(readFileSync(path), 'bootstrap'));
   }
   return paths;
 }

@@ -53,7 +53,7 @@ export function withoutSignature(signed: Buffer): Buffer {
 }
 
 /** @returns the program with a signature that contains a hash of each page */
-export function signed(unsigned: Buffer, identifier: string): Buffer {
+export function signProgram(unsigned: Buffer, identifier: string): Buffer {
   const size = Math.ceil(unsigned.length / 16) * 16;
   const program = Buffer.concat([unsigned], size);
   const { text, link, end } = loadCommands(program);

@@ -9,7 +9,7 @@ import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
 import { checkTimeoutFactor, withSlowHint } from '../util/timeouts.ts';
 import { atMostEvery, type Io, onSignal, outlivingStreams } from './io.ts';
-import { Interrupted, reportFaults } from './output/format.ts';
+import { Interrupted, reportDiagnostics } from './output/format.ts';
 import { packageVersion, VERSION_FILE } from './workspace.ts';
 
 interface RunOptions {
@@ -122,9 +122,9 @@ function showProgress(io: Io): Run['onEvent'] {
         if (hint) io.err(`  ${hint}`);
         return;
       }
-      case 'faults':
+      case 'diagnostics':
         io.progress('');
-        return reportFaults(event.faults, io);
+        return reportDiagnostics(event.diagnostics, io);
       case 'phase':
         return say(`${event.isVerified ? `${green('✓')} ${event.phase}` : bold(event.phase)}: ${event.text}`);
       case 'object':
@@ -157,14 +157,14 @@ function showProgress(io: Io): Run['onEvent'] {
         return;
       case 'committed':
         return line(event.node, `${green('✓')} revision ${event.revision} is healthy (${event.seconds.toFixed(1)} s)`);
-      case 'reverting':
+      case 'rolling-back':
         return line(event.node, `${red('✗')} ${event.why.join('; ')}: rolling back`);
       case 'kept': {
         const why = 'not rolled back, because the previous revision would not work either';
         return line(event.node, `${red('✗')} ${event.why.join('; ')}: ${why}`);
       }
-      case 'reverted':
-        return line(event.node, event.well ? 'rolled back, and healthy' : 'rolled back, but not healthy yet');
+      case 'rolled-back':
+        return line(event.node, event.healthy ? 'rolled back, and healthy' : 'rolled back, but not healthy yet');
     }
   };
 }

@@ -8,7 +8,7 @@ import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/ke
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
 import type { Io } from './io.ts';
-import { Interrupted, reportFaults } from './output/format.ts';
+import { Interrupted, reportDiagnostics } from './output/format.ts';
 
 /**
  * Decrypts the keys of a cluster if they are encrypted.
@@ -59,7 +59,7 @@ async function warnOfPlainSnapshots(io: Io, { dir, show }: Pick<Workspace, 'dir'
   warned.add(dir);
   const what = more.length ? `${show(first)} and ${more.length} more are` : `${show(first)} is`;
   const message = `${what} not encrypted, although the keys are`;
-  reportFaults([warningAt(undefined, message, '`bootstrap pki encrypt` encrypts snapshots too')], io);
+  reportDiagnostics([warningAt(undefined, message, '`bootstrap pki encrypt` encrypts snapshots too')], io);
 }
 
 /** Decrypts encrypted keys elsewhere, such as copies of `certs export`. @param paths files, or directories with such files */

@@ -16,7 +16,7 @@ import { type CertificateFacts, factsOf } from '../pki/facts.ts';
 import { PemError } from '../pki/pem-blocks.ts';
 import { newCache } from '../util/cache.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { logged } from '../util/log.ts';
+import { logAction } from '../util/log.ts';
 import type { SecretPem } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -90,7 +90,7 @@ export function openHttp(target: HttpTarget): HttpClient & Connectable {
   return {
     what: target.what,
     request: (request) =>
-      logged(
+      logAction(
         `${target.what}: ${request.path.includes('watch=true') ? 'WATCH' : request.method} ${request.path}`,
         () => send(request),
         ({ status }) => String(status),

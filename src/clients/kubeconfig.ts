@@ -3,7 +3,7 @@ import { readTextFile } from '../config/read-file.ts';
 import { readKubernetesYaml } from '../config/read-yaml.ts';
 import { toJson } from '../config/tree.ts';
 import { contains, type HostPort, isAddress, parseCidr } from '../kubernetes/addresses.ts';
-import { BootstrapError, describeFault } from '../util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../util/errors.ts';
 import { type Json, listAt, textAt } from '../util/json.ts';
 import { SecretPem } from '../util/secret.ts';
 import type { ApiOptions } from './api-client.ts';
@@ -23,8 +23,8 @@ export function readKubeconfig(
 ): Omit<ApiOptions, 'what' | 'reach'> & { readonly server: string; readonly reach: HostPort } {
   const fail = (what: string) => new BootstrapError('usage', `${shown}: ${what}`, { hint });
   const read = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) });
-  const [fault] = read.faults;
-  if (fault) throw new BootstrapError('usage', describeFault(fault), { hint });
+  const [diagnostic] = read.diagnostics;
+  if (diagnostic) throw new BootstrapError('usage', describeDiagnostic(diagnostic), { hint });
   const config = read.documents[0] && toJson(read.documents[0]);
   const named = (list: string, name: string): Json | undefined =>
     listAt(config, list).find((entry) => textAt(entry, 'name') === name);

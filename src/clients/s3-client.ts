@@ -4,7 +4,7 @@ import { request as requestHttps } from 'node:https';
 import { text } from 'node:stream/consumers';
 import aws4 from 'aws4';
 import { BootstrapError, errorText } from '../util/errors.ts';
-import { logged } from '../util/log.ts';
+import { logAction } from '../util/log.ts';
 import type { SecretText } from '../util/secret.ts';
 import { oneLine } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
@@ -67,7 +67,7 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     const message = `${method} ${url.origin}${url.pathname}: ${why}`;
     throw new BootstrapError('failed', message, status === 403 ? { hint } : {});
   };
-  return logged(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
+  return logAction(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
     signal.throwIfAborted();
     if (cause instanceof BootstrapError) throw cause;
     const hint =

@@ -48,15 +48,15 @@ export function referencedPath(name: Tree, { base, dir = base, trusted }: Source
 export function readContents(
   spec: Tree,
   { base, dir = base, trusted = false, given = new Map() }: Sources,
-): SpecContents & { readonly faults: readonly Diagnostic[] } {
-  const faults: Diagnostic[] = [];
+): SpecContents & { readonly diagnostics: readonly Diagnostic[] } {
+  const diagnostics: Diagnostic[] = [];
   /** Leaves out a value that cannot be read, and reports it. */
   const attempt = <T>(tree: Tree, read: () => T): T[] => {
     try {
       return [read()];
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      faults.push(...(error.faults.length ? error.faults : [errorAt(tree, error.message, error.hint)]));
+      diagnostics.push(...(error.diagnostics.length ? error.diagnostics : [errorAt(tree, error.message, error.hint)]));
       return [];
     }
   };
@@ -153,7 +153,7 @@ export function readContents(
       if (text === NOTHING) return [text, ''] as const;
       const path = placeOf(name);
       const config = readTextFile(path, text);
-      faults.push(...sshConfigFaults(config, text, name.path));
+      diagnostics.push(...sshConfigProblems(config, text, name.path));
       return [path, config] as const;
     });
   });
@@ -183,7 +183,7 @@ export function readContents(
     patches,
     files,
     staticPods,
-    faults,
+    diagnostics,
     sshConfigs: new Map(sshConfigs),
     packages: { key: keyRead, files: new Map(packages) },
     cas: readNamed(caFiles, readCaFile),
@@ -199,7 +199,8 @@ function nodesOf(tree: Tree): readonly string[] | undefined {
 
 function readPatch(path: string, shown: string): Tree {
   const read = readYaml({ file: shown, text: readTextFile(path, shown) });
-  if (read.faults.length) throw new BootstrapError('cluster-file', `${shown} is invalid`, { faults: read.faults });
+  if (read.diagnostics.length)
+    throw new BootstrapError('cluster-file', `${shown} is invalid`, { diagnostics: read.diagnostics });
   const [tree, second] = read.documents;
   if (second) throw placedError(second, 'contains more than one document');
   if (!tree) throw placedError({ path: '', origin: { kind: 'option', text: shown } }, 'is empty');
@@ -328,7 +329,7 @@ const MAX_LINE = 1000;
  * @param file its name in messages
  * @param path the field of the cluster file that refers to it
  */
-function sshConfigFaults(text: string, file: string, path: string): readonly Diagnostic[] {
+function sshConfigProblems(text: string, file: string, path: string): readonly Diagnostic[] {
   return text.split('\n').flatMap((line, i) => {
     const problem = problemOf(line);
     if (problem === undefined) return [];

@@ -147,7 +147,7 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
   const place = { file: shown, line: text.slice(0, key?.start).split('\n').length, column: (key?.column ?? 0) + 1 };
   const why = 'it uses aliases, or comments within brackets, which bootstrap cannot edit safely';
   throw new BootstrapError('cluster-file', `${shown} cannot be edited automatically here`, {
-    faults: [errorAt({ path: `spec.${field}`, origin: { kind: 'file', place } }, why)],
+    diagnostics: [errorAt({ path: `spec.${field}`, origin: { kind: 'file', place } }, why)],
     hint: `${byHand}, then run \`bootstrap apply\``,
   });
 }

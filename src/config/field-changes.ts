@@ -367,7 +367,7 @@ export const FIELD_CHANGES = {
 
 type Fields = typeof FIELD_CHANGES;
 /** Fields with changes that are rejected. */
-export type RefusedField = {
+export type RejectedField = {
   [Field in keyof Fields]: Fields[Field] extends { refused: object } ? Field : never;
 }[keyof Fields];
 

@@ -1,5 +1,12 @@
 import { dirname } from 'node:path';
-import { BootstrapError, type Diagnostic, errorAt, type Located, type Origin, uniqueFaults } from '../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  errorAt,
+  type Located,
+  type Origin,
+  uniqueDiagnostics,
+} from '../util/errors.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkCertificateLinks } from './ca-directories.ts';
 import { checkCharts } from './charts.ts';
@@ -55,44 +62,45 @@ export interface LoadedCluster {
   readonly warnings: readonly Diagnostic[];
 }
 
-/** The faults of a cluster file, and the cluster built from its valid parts. */
+/** The problems of a cluster file, and the cluster built from its valid parts. */
 export interface InspectedCluster {
   /** Undefined if no node is valid. If there are errors, use it only for further checks. */
   readonly cluster: Cluster | undefined;
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
   /** Paths of the values that the cluster lacks, because they do not match the schema. */
   readonly omitted: readonly string[];
 }
 
 /**
  * Reads the cluster file, merges it with its profiles and defaults and checks everything.
- * @throws BootstrapError `cluster-file` with all faults; `usage` for invalid options or a missing file
+ * @throws BootstrapError `cluster-file` with all problems; `usage` for invalid options or a missing file
  */
 export function loadCluster(options: LoadOptions): LoadedCluster {
-  const { cluster, faults } = inspectCluster(options);
-  if (!cluster || faults.some((fault) => fault.severity === 'error')) throw clusterFileError(options.shown, faults);
-  return { cluster, warnings: faults };
+  const { cluster, diagnostics } = inspectCluster(options);
+  if (!cluster || diagnostics.some((diagnostic) => diagnostic.severity === 'error'))
+    throw clusterFileError(options.shown, diagnostics);
+  return { cluster, warnings: diagnostics };
 }
 
 /**
- * Like `loadCluster`, but returns the faults, so that the caller can check the valid parts further.
+ * Like `loadCluster`, but returns the problems, so that the caller can check the valid parts further.
  * @throws BootstrapError `cluster-file` if the file is not a YAML map; `usage` for invalid options or a missing file
  */
 export function inspectCluster(options: LoadOptions): InspectedCluster {
   const document = readClusterFile(options);
   const structure = validateDocument(document, 'Cluster');
-  const { profiles, faults: profileFaults } = resolveProfiles(
+  const { profiles, diagnostics: profileProblems } = resolveProfiles(
     chosenProfiles(document, options.profiles),
     options.profileFolders,
   );
   const spec = withDefaults(mergedSpec(profiles, document));
-  const sound = structure.length ? withDefaults(mergedSpec(profiles, withoutFaulty(document, structure))) : spec;
+  const sound = structure.length ? withDefaults(mergedSpec(profiles, withoutInvalid(document, structure))) : spec;
   const { dir, trusted, sources: given } = options;
   const contents = readContents(sound, { base: dirname(options.file), dir, trusted, given });
   // the schema reports values of the wrong type; the other checks ignore them
-  const faults = [
+  const diagnostics = [
     ...structure,
-    ...profileFaults,
+    ...profileProblems,
     ...checkNodes(spec),
     ...checkNetworking(spec),
     ...checkSettings(spec),
@@ -101,23 +109,26 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkCharts(spec),
     ...checkRequires(spec, profiles),
     ...checkCertificateLinks(sound, contents),
-    ...contents.faults,
+    ...contents.diagnostics,
   ];
   const names = profiles.map((profile) => profile.name);
   return {
     cluster: asList(at(sound, ['nodes'])).some(isNode)
       ? buildCluster(withName(at(document, ['metadata'])), names, sound, contents, dirname(options.file))
       : undefined,
-    faults: uniqueFaults(faults.map((fault) => placed(fault, spec))),
-    omitted: [...structure.map((fault) => fault.at?.path ?? ''), ...(profileFaults.length ? ['spec.profiles'] : [])],
+    diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => placed(diagnostic, spec))),
+    omitted: [
+      ...structure.map((diagnostic) => diagnostic.at?.path ?? ''),
+      ...(profileProblems.length ? ['spec.profiles'] : []),
+    ],
   };
 }
 
 const isNode = (node: Tree) => asText(at(node, ['name'])) !== undefined && asList(at(node, ['addresses'])).length > 0;
 
 /** Removes the values that have an error, and nodes that are then incomplete. */
-function withoutFaulty(tree: Tree, faults: readonly Diagnostic[]): Tree {
-  const paths = new Set(faults.map((fault) => fault.at?.path));
+function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
+  const paths = new Set(diagnostics.map((diagnostic) => diagnostic.at?.path));
   const prune = (value: Tree): Tree | undefined => (paths.has(value.path) ? undefined : mapValues(value, prune));
   const pruned = mapValues(tree, prune);
   const nodes = at(pruned, ['spec', 'nodes']);
@@ -125,31 +136,33 @@ function withoutFaulty(tree: Tree, faults: readonly Diagnostic[]): Tree {
   return setAt(pruned, ['spec', 'nodes'], { ...nodes, items: nodes.items.filter(isNode) });
 }
 
-/** The error for a cluster file with these faults, including warnings. */
-export function clusterFileError(shown: string, faults: readonly Diagnostic[]): BootstrapError {
-  const errors = faults.filter((fault) => fault.severity === 'error').length;
-  return new BootstrapError('cluster-file', `${shown} has ${errors} error${errors === 1 ? '' : 's'}`, { faults });
+/** The error for a cluster file with these problems, including warnings. */
+export function clusterFileError(shown: string, diagnostics: readonly Diagnostic[]): BootstrapError {
+  const errors = diagnostics.filter((diagnostic) => diagnostic.severity === 'error').length;
+  return new BootstrapError('cluster-file', `${shown} has ${errors} error${errors === 1 ? '' : 's'}`, { diagnostics });
 }
 
-/** A fault in a default value has no place in the file, so it is reported at "spec". */
-function placed(fault: Diagnostic, spec: MapTree): Diagnostic {
-  return fault.at?.origin.kind === 'default' ? { ...fault, at: { path: fault.at.path, origin: spec.origin } } : fault;
+/** A problem in a default value has no place in the file, so it is reported at "spec". */
+function placed(diagnostic: Diagnostic, spec: MapTree): Diagnostic {
+  return diagnostic.at?.origin.kind === 'default'
+    ? { ...diagnostic, at: { path: diagnostic.at.path, origin: spec.origin } }
+    : diagnostic;
 }
 
 /**
- * Changes the place of a fault from a cluster file that is not written yet to the source of the value.
+ * Changes the place of a problem from a cluster file that is not written yet to the source of the value.
  * @param tree the content of the new cluster file
  */
-export function atSource(fault: Diagnostic, clusterFile: string, tree: Tree): Diagnostic {
-  const { at: place } = fault;
+export function atSource(diagnostic: Diagnostic, clusterFile: string, tree: Tree): Diagnostic {
+  const { at: place } = diagnostic;
   const isThere = place?.origin.kind === 'file' && place.origin.place.file === clusterFile;
-  return isThere ? { ...fault, at: locate(tree, parsePath(place.path)) } : fault;
+  return isThere ? { ...diagnostic, at: locate(tree, parsePath(place.path)) } : diagnostic;
 }
 
 function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
   if (text !== undefined) checkNewClusterFile(text, shown);
-  const { documents, faults } = readYaml({ file: shown, text: text ?? readTextFile(file, shown) });
-  if (faults.length) throw clusterFileError(shown, faults);
+  const { documents, diagnostics } = readYaml({ file: shown, text: text ?? readTextFile(file, shown) });
+  if (diagnostics.length) throw clusterFileError(shown, diagnostics);
   const start: Origin = { kind: 'file', place: { file: shown, line: 1, column: 1 } };
   const [document = fromJson(null, '', start), second] = documents;
   const mistaken =

@@ -29,7 +29,7 @@ export function show(value: Tree | undefined): string {
 }
 
 /** Replaces secrets by `[secret]`. */
-export function masked(tree: Tree): Tree {
+export function maskSecrets(tree: Tree): Tree {
   const secrets = new Set([...secretsIn(tree)].map(({ scalar }) => scalar));
   const mask = (value: Tree): Tree =>
     value.kind === 'scalar' && secrets.has(value) ? fromJson(HIDDEN, value.path, value.origin) : mapValues(value, mask);
@@ -38,7 +38,7 @@ export function masked(tree: Tree): Tree {
 
 /** Replaces secrets in plain data, such as a Pod. */
 export function maskedJson(value: Json): Json {
-  return toJson(masked(fromJson(value, '', { kind: 'default', rule: '' })));
+  return toJson(maskSecrets(fromJson(value, '', { kind: 'default', rule: '' })));
 }
 
 /**
@@ -89,8 +89,8 @@ const SUSPICIOUS = /\b(?:env|extraEnvs|sensitive)\b|PRIVATE KEY/;
 
 function secretsOf(text: string): readonly Secret[] | undefined {
   if (!SUSPICIOUS.test(text)) return [];
-  const { documents, faults } = readYaml({ file: '', text });
-  return faults.length ? undefined : documents.flatMap((document) => [...secretsIn(document)]);
+  const { documents, diagnostics } = readYaml({ file: '', text });
+  return diagnostics.length ? undefined : documents.flatMap((document) => [...secretsIn(document)]);
 }
 
 function without(text: string, secrets: readonly Secret[], word: (secret: Secret) => string): string {

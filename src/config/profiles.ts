@@ -46,7 +46,7 @@ export function profileNames(folders: readonly ProfileFolder[]): readonly string
 
 /**
  * Reads one profile.
- * @throws BootstrapError `cluster-file` with all its faults; for an unknown name, with the most similar one
+ * @throws BootstrapError `cluster-file` with all its problems; for an unknown name, with the most similar one
  */
 export function readProfile(name: string, folders: readonly ProfileFolder[], wantedAt?: Located): Profile {
   const folder = NAME.test(name) ? folders.find(({ path }) => hasAsset(join(path, `${name}.yaml`))) : undefined;
@@ -62,8 +62,8 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
   const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
   const [tree] = read.documents;
-  const faults = tree ? validateDocument(tree, 'Profile') : read.faults;
-  if (faults.length) throw new BootstrapError('cluster-file', `profile "${name}" is invalid`, { faults });
+  const diagnostics = tree ? validateDocument(tree, 'Profile') : read.diagnostics;
+  if (diagnostics.length) throw new BootstrapError('cluster-file', `profile "${name}" is invalid`, { diagnostics });
   if (!tree) throw placedError(undefined, `${file}: is empty`);
   const json = toJson(tree) as { description?: string; extends?: string[]; requires?: ProfileRequires };
   return {
@@ -85,7 +85,7 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
 export function resolveProfiles(
   names: readonly { readonly name: string; readonly at?: Located }[],
   folders: readonly ProfileFolder[],
-): { readonly profiles: readonly Profile[]; readonly faults: readonly Diagnostic[] } {
+): { readonly profiles: readonly Profile[]; readonly diagnostics: readonly Diagnostic[] } {
   const done = new Map<string, Profile>();
   const visit = (name: string, chain: readonly string[], wantedAt?: Located, within = folders): void => {
     if (chain.includes(name) && within === folders) {
@@ -102,16 +102,16 @@ export function resolveProfiles(
     }
     done.set(key, profile);
   };
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   for (const { name, at: wantedAt } of names) {
     try {
       visit(name, [], wantedAt);
     } catch (error) {
-      if (!(error instanceof BootstrapError) || !error.faults.length) throw error;
-      faults.push(...error.faults);
+      if (!(error instanceof BootstrapError) || !error.diagnostics.length) throw error;
+      diagnostics.push(...error.diagnostics);
     }
   }
-  return { profiles: [...done.values()], faults };
+  return { profiles: [...done.values()], diagnostics };
 }
 
 /** Checks the cluster against the requirements of its profiles. */

@@ -43,9 +43,9 @@ export interface YamlSource {
 }
 
 export interface YamlResult {
-  /** One tree for each document; empty if there are faults. */
+  /** One tree for each document; empty if there are problems. */
   readonly documents: readonly Tree[];
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
   /** Only for files of Kubernetes: parts that have no effect. */
   readonly warnings?: readonly Diagnostic[];
 }
@@ -53,7 +53,7 @@ export interface YamlResult {
 /** The last file. Most commands read the cluster file more than once. */
 let last: { readonly source: YamlSource; readonly result: YamlResult } | undefined;
 
-/** Parses YAML 1.2 into trees. Never throws on invalid input: returns faults with their positions. */
+/** Parses YAML 1.2 into trees. Never throws on invalid input: returns problems with their positions. */
 export function readYaml(source: YamlSource): YamlResult {
   if (source.origin) return parsed(source, ownTrees);
   if (last?.source.file !== source.file || last.source.text !== source.text)
@@ -86,12 +86,12 @@ function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult):
   try {
     return read(text, at);
   } catch (error) {
-    if (error instanceof BootstrapError) return { documents: [], faults: error.faults };
+    if (error instanceof BootstrapError) return { documents: [], diagnostics: error.diagnostics };
     if (error instanceof YAMLParseError) return withSyntaxErrors([error], text, at);
     // recursion limit of the parser or of this file: caused by the input, not a bug
     const message =
       error instanceof RangeError ? 'is nested too deeply' : `cannot be read as YAML: ${(error as Error).message}`;
-    return { documents: [], faults: [errorAt(at(0), message)] };
+    return { documents: [], diagnostics: [errorAt(at(0), message)] };
   }
 }
 
@@ -102,10 +102,10 @@ function ownTrees(text: string, at: At): YamlResult {
   if (errors.length) return withSyntaxErrors(errors, text, at);
   const roots = documents.map(({ contents }) => contents);
   const { trees, duplicates } = treesOf(roots, new Map(documents.flatMap(aliasTargets)), at);
-  const faults = duplicates
+  const diagnostics = duplicates
     .slice(0, MAX_SYNTAX_FAULTS)
     .map(({ key, offset }) => errorAt(at(offset), `duplicate key ${quote(key)}`, 'remove one of them'));
-  return { documents: faults.length ? [] : trees, faults };
+  return { documents: diagnostics.length ? [] : trees, diagnostics };
 }
 
 function kubernetesTrees(text: string, at: At): YamlResult {
@@ -116,7 +116,7 @@ function kubernetesTrees(text: string, at: At): YamlResult {
     ...duplicates.map(({ key, offset }) => duplicateKeyWarning(at(offset), key)),
     ...documents.flatMap(({ ignored }) => (ignored === undefined ? [] : ignoredTextWarning(at(ignored)))),
   ];
-  return { documents: trees, faults: [], warnings };
+  return { documents: trees, diagnostics: [], warnings };
 }
 
 export const duplicateKeyWarning = (at: Located, key: string): Diagnostic =>
@@ -140,11 +140,14 @@ function aliasTargets(document: Document): readonly (readonly [Alias, Node | und
 
 function withSyntaxErrors(errors: readonly YAMLParseError[], text: string, at: At): YamlResult {
   const first = errors.slice(0, MAX_SYNTAX_FAULTS);
-  return { documents: [], faults: markerFaults(text, at) ?? first.map((error) => syntaxFault(error, at, text)) };
+  return {
+    documents: [],
+    diagnostics: markerProblems(text, at) ?? first.map((error) => syntaxProblem(error, at, text)),
+  };
 }
 
 /** Conflict markers left by git after a merge. */
-function markerFaults(text: string, at: (offset: number) => Located): readonly Diagnostic[] | undefined {
+function markerProblems(text: string, at: (offset: number) => Located): readonly Diagnostic[] | undefined {
   const markers = [...text.matchAll(/^<{7}(?: .*)?$/gm)];
   if (!markers.length || !/^>{7}(?: |$)/m.test(text)) return undefined;
   const hint = 'keep one side, and remove the lines with <<<<<<<, ======= and >>>>>>>';
@@ -152,14 +155,14 @@ function markerFaults(text: string, at: (offset: number) => Located): readonly D
 }
 
 /** Explains an error of the YAML parser, without `prettyErrors`. @param place converts an offset in the text */
-export function syntaxFault(
+export function syntaxProblem(
   { code, message, pos }: YAMLParseError,
   place: (offset: number) => Located,
   text: string,
 ): Diagnostic {
   const here = text.slice(pos[0]);
   const start = text.lastIndexOf('\n', pos[0] - 1) + 1;
-  const space = spaceFault(/^.*/.exec(text.slice(start))?.[0] ?? '', (index) => place(start + index));
+  const space = spaceProblem(/^.*/.exec(text.slice(start))?.[0] ?? '', (index) => place(start + index));
   if (space) return space;
   const at = place(pos[0]);
   const spaced = code === 'MULTILINE_IMPLICIT_KEY' || code === 'MISSING_CHAR' ? withSpace(here) : undefined;
@@ -171,7 +174,7 @@ const SPACE = '[\\u00a0\\u1680\\u2000-\\u200b\\u202f\\u205f\\u2060\\u3000]';
 const MISREAD = new RegExp(`^ *(?:- +)*(?:-|["'\\w./-]+:)?${SPACE}|${SPACE}(?=#|$)`);
 
 /** Reports such a character where YAML has indentation, or a space after a colon or dash, or before a comment. */
-function spaceFault(line: string, place: (index: number) => Located): Diagnostic | undefined {
+function spaceProblem(line: string, place: (index: number) => Located): Diagnostic | undefined {
   const found = MISREAD.exec(line);
   if (!found) return undefined;
   const index = found.index + found[0].length - 1;
@@ -202,7 +205,7 @@ function yamlMessage(code: string, message: string): string {
 
 /**
  * Converts parsed documents. The last of duplicate keys applies.
- * @throws BootstrapError with the first fault
+ * @throws BootstrapError with the first problem
  */
 function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, Node | undefined>, at: At) {
   const originAt = (offset: number) => at(offset).origin;
@@ -260,7 +263,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   function mergedMaps(value: Tree, path: string): readonly MapTree[] {
     const maps = value.kind === 'list' ? value.items : [value];
     return maps.map((map) => {
-      const copy = moved(map, path);
+      const copy = copyToPath(map, path);
       if (copy.kind === 'map') return copy;
       throw placedError({ path, origin: map.origin }, 'a merge key (<<) needs a map or a list of maps');
     });
@@ -281,8 +284,8 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       throw placedError({ path, origin }, `is ${HIDDEN}, which bootstrap prints instead of secrets`, hint);
     }
     if (typeof value === 'string' && node.type === 'PLAIN') {
-      const space = spaceFault(value, (index) => ({ path, origin: originAt((range?.[0] ?? 0) + index) }));
-      if (space) throw new BootstrapError('cluster-file', space.message, { faults: [space] });
+      const space = spaceProblem(value, (index) => ({ path, origin: originAt((range?.[0] ?? 0) + index) }));
+      if (space) throw new BootstrapError('cluster-file', space.message, { diagnostics: [space] });
     }
     if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') {
       const stands = range && { range: [range[0], range[1]] as const };
@@ -302,6 +305,6 @@ function scalarSource({ value, source = String(value) }: Scalar): string {
 }
 
 /** Copies a value to a different path. */
-export function moved(tree: Tree, path: string): Tree {
-  return mapValues({ ...tree, path }, (value, segment) => moved(value, childPath(path, segment)));
+export function copyToPath(tree: Tree, path: string): Tree {
+  return mapValues({ ...tree, path }, (value, segment) => copyToPath(value, childPath(path, segment)));
 }

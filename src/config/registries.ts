@@ -3,7 +3,7 @@ import { parse, stringify, TomlError } from 'smol-toml';
 import { registryOf } from '../kubernetes/manifest.ts';
 import { type Diagnostic, errorAt, placedError, warningAt } from '../util/errors.ts';
 import { holdsKey } from '../util/secret.ts';
-import { grouped } from '../util/text.ts';
+import { groupByKey } from '../util/text.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree } from './tree.ts';
 
 /** `spec.registries` and `spec.registryMirrors`. */
@@ -30,7 +30,7 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
     return [host, { ca: cas.get(asText(first('caFile')) ?? ''), credentials: first('credentials'), isPlain }];
   });
   const older = entriesOf(at(spec, ['registryMirrors']));
-  const mirrors = grouped([
+  const mirrors = groupByKey([
     ...targets.flatMap(({ name, url, place }) => (url === name ? [] : [[name, place] as const])),
     ...older.map(([name, repository]) => [name, (asText(repository) ?? '').replace('/', '/v2/')] as const),
   ]);

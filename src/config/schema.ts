@@ -1,4 +1,4 @@
-import { grouped } from '../util/text.ts';
+import { groupByKey } from '../util/text.ts';
 import schema from './cluster.schema.json' with { type: 'json' };
 import { childPath, fromJson, type Segment, type Tree } from './tree.ts';
 
@@ -25,23 +25,26 @@ export function definition(name: string): SchemaNode {
 }
 
 /** Resolves a reference such as `#/$defs/node`; other keywords take precedence. */
-export function resolved({ $ref, ...own }: SchemaNode): SchemaNode {
-  return $ref === undefined ? own : { ...resolved(definition($ref.replace('#/$defs/', ''))), ...own };
+export function resolveReference({ $ref, ...own }: SchemaNode): SchemaNode {
+  return $ref === undefined ? own : { ...resolveReference(definition($ref.replace('#/$defs/', ''))), ...own };
 }
 
 /** The schema of the child `segment` of a value with schema `node`. */
 export function schemaChild(node: SchemaNode, segment: Segment): SchemaNode | undefined {
-  const here = resolved(node);
-  if (typeof segment === 'number') return here.items && resolved(here.items);
+  const here = resolveReference(node);
+  if (typeof segment === 'number') return here.items && resolveReference(here.items);
   const found =
     here.properties?.[segment] ??
     (typeof here.additionalProperties === 'object' ? here.additionalProperties : undefined);
-  return found && resolved(found);
+  return found && resolveReference(found);
 }
 
 /** The schema at a path below a value with schema `node`; undefined if the path is not allowed. */
 export function schemaAt(node: SchemaNode, segments: readonly Segment[]): SchemaNode | undefined {
-  return segments.reduce<SchemaNode | undefined>((here, segment) => here && schemaChild(here, segment), resolved(node));
+  return segments.reduce<SchemaNode | undefined>(
+    (here, segment) => here && schemaChild(here, segment),
+    resolveReference(node),
+  );
 }
 
 /** Yields every scalar and key that has a format in the schema. */
@@ -49,7 +52,7 @@ export function* formattedScalars(
   tree: Tree,
   node: SchemaNode,
 ): Generator<{ readonly tree: Tree & { kind: 'scalar' }; readonly format: string }> {
-  const here = resolved(node);
+  const here = resolveReference(node);
   if (tree.kind === 'scalar') {
     if (here.format && tree.value !== null) yield { tree, format: here.format };
     return;
@@ -82,10 +85,10 @@ function shortestPaths(): ReadonlyMap<string, readonly string[]> {
   let level: readonly (readonly [path: string, node: SchemaNode])[] = [['', root]];
   for (let depth = 0; depth < 8; depth++) {
     const nested = level.map(([path]) => path).filter((path) => path.includes('.'));
-    const byName = grouped(nested.map((path) => [path.slice(path.lastIndexOf('.') + 1), path]));
+    const byName = groupByKey(nested.map((path) => [path.slice(path.lastIndexOf('.') + 1), path]));
     for (const [name, paths] of byName) if (!found.has(name)) found.set(name, paths);
     level = level.flatMap(([path, node]) => {
-      const { properties = {}, items } = resolved(node);
+      const { properties = {}, items } = resolveReference(node);
       const fields = Object.entries(properties).map(([key, field]) => [childPath(path, key), field] as const);
       return items ? [[`${path}[]`, items] as const] : fields;
     });

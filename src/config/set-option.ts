@@ -1,6 +1,6 @@
 import { parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../util/errors.ts';
-import { moved, readYaml } from './read-yaml.ts';
+import { copyToPath, readYaml } from './read-yaml.ts';
 import { asList, at, childPath, fromJson, type Segment, setAt, type Tree } from './tree.ts';
 
 /**
@@ -62,11 +62,11 @@ export function applySet(document: Tree, option: string): Tree {
   const text = `--set ${option}`;
   const origin: Origin = { kind: 'option', text };
   const read = yaml ? readYaml({ file: text, text: raw, origin: () => origin }) : undefined;
-  if (read?.faults[0]) throw new BootstrapError('usage', `${text}: invalid value: ${read.faults[0].message}`);
+  if (read?.diagnostics[0]) throw new BootstrapError('usage', `${text}: invalid value: ${read.diagnostics[0].message}`);
   checkIndexes(document, segments, text);
   const path = segments.reduce<string>(childPath, '');
   const value = read?.documents[0];
-  const tree = value ? moved(value, path) : fromJson(yaml ? null : raw, path, origin);
+  const tree = value ? copyToPath(value, path) : fromJson(yaml ? null : raw, path, origin);
   return setAt(document, segments, tree);
 }
 

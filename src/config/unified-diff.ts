@@ -12,7 +12,7 @@ interface DiffNames {
   readonly after: string;
 }
 
-const CONTEXT = 3;
+const CONTEXT_LINES = 3;
 /** The run time grows with length times differences. */
 const MAX_LENGTH = 1 << 20;
 const MAX_DIFFERENCES = 4000;
@@ -26,7 +26,7 @@ export async function loadUnifiedDiff(): Promise<UnifiedDiff> {
     const shown = maskedTexts(before, after);
     if (!shown) return undefined;
     return createTwoFilesPatch(names?.path ?? '', names?.path ?? '', ...shown, names?.before, names?.after, {
-      context: CONTEXT,
+      context: CONTEXT_LINES,
       maxEditLength: MAX_DIFFERENCES,
       headerOptions: names ? FILE_HEADERS_ONLY : OMIT_HEADERS,
     });

@@ -1,6 +1,6 @@
 import { validateCluster, validateProfile } from '../generated/validate-cluster.ts';
 import { type Diagnostic, errorAt, type Located } from '../util/errors.ts';
-import { didYouMean, grouped } from '../util/text.ts';
+import { didYouMean, groupByKey } from '../util/text.ts';
 import { FORMATS } from './formats.ts';
 import { KUBEADM_FIELDS } from './from-kubeadm/fields.ts';
 import { isEnvValue, show } from './masked.ts';
@@ -20,7 +20,7 @@ const KINDS: Readonly<Record<'Cluster' | 'Profile', { readonly validate: Validat
 
 /**
  * Checks a document against its schema: structure, types, unknown fields and formats.
- * @returns all faults; empty if the document is valid
+ * @returns all problems; empty if the document is valid
  */
 export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): readonly Diagnostic[] {
   const { validate, schema } = KINDS[kind];
@@ -31,11 +31,11 @@ export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): reado
   }
   const pruned = pruneNulls(tree);
   const errors = validate(toJson(pruned)) ? [] : (validate.errors ?? []);
-  const structure = errors.map((error) => schemaFault(error, pruned, schema));
-  const formats = formatFaults(pruned, schema);
+  const structure = errors.map((error) => schemaProblem(error, pruned, schema));
+  const formats = formatProblems(pruned, schema);
   // for `kubernetesVersion: 1.36`, the format error is more specific than "must be a text"
-  const said = new Set(formats.map((fault) => fault.at?.path));
-  return [...structure.filter((fault) => !said.has(fault.at?.path)), ...formats];
+  const said = new Set(formats.map((diagnostic) => diagnostic.at?.path));
+  return [...structure.filter((diagnostic) => !said.has(diagnostic.at?.path)), ...formats];
 }
 
 /** An error of the standalone ajv validators. */
@@ -49,7 +49,7 @@ let kubeadmPlaces: ReadonlyMap<string, readonly string[]> | undefined;
 
 /** The place of a field of kubeadm that has a different name or place here. */
 function placeOfKubeadm(name: string): string | undefined {
-  kubeadmPlaces ??= grouped(
+  kubeadmPlaces ??= groupByKey(
     Object.values(KUBEADM_FIELDS)
       .flatMap((fields) => [...fields])
       .flatMap(([path, field]) => ('to' in field ? path.split('.').map((part) => [part, field.to] as const) : [])),
@@ -58,14 +58,14 @@ function placeOfKubeadm(name: string): string | undefined {
 }
 
 /** Checks every value that has a format in the schema; `node` is the schema of `tree`. */
-function formatFaults(tree: Tree, node: SchemaNode): readonly Diagnostic[] {
+function formatProblems(tree: Tree, node: SchemaNode): readonly Diagnostic[] {
   return [...formattedScalars(tree, node)].flatMap(({ tree: scalar, format }) => {
     const wrong = typeof scalar.value === 'boolean' ? undefined : FORMATS[format]?.(scalar.source);
     return wrong ? [errorAt(scalar, wrong)] : [];
   });
 }
 
-function schemaFault(error: SchemaError, tree: Tree, schema: SchemaNode): Diagnostic {
+function schemaProblem(error: SchemaError, tree: Tree, schema: SchemaNode): Diagnostic {
   const segments = segmentsOf(error.instancePath, tree);
   const where = locate(tree, segments);
   const value = at(tree, segments);

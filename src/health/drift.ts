@@ -53,7 +53,7 @@ export interface Drift {
 }
 
 /** Paths of manifests that the kubelet runs but bootstrap did not install. */
-export function straysOf(fileSet: NodeFiles, facts: PlanFacts): readonly string[] {
+export function unmanagedManifests(fileSet: NodeFiles, facts: PlanFacts): readonly string[] {
   const known = new Set([...fileSet.files, ...facts.index].map((file) => file.path));
   return facts.manifests
     .map((name) => `${MANIFESTS}/${name}`)

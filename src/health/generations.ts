@@ -33,7 +33,7 @@ export interface DirectoryTrust {
 }
 
 /** Why this cluster directory is out of date and must not change the cluster. */
-export type StaleDirectory =
+export type OutdatedDirectory =
   /** `by`: the generations that it lacks, oldest first. */
   | { readonly kind: 'behind'; readonly who: readonly string[]; readonly by: readonly Generation[] }
   /** It belongs to a different cluster, or to a copy that was changed independently. */
@@ -113,10 +113,10 @@ export async function readApiRecord(api: Pick<ApiClient, 'get'>): Promise<Genera
 }
 
 /** Checks whether a record is newer than this directory, or unrelated to it. */
-export function findStaleDirectory(
+export function findOutdatedDirectory(
   own: DirectoryTrust,
   records: readonly GenerationRecord[],
-): StaleDirectory | undefined {
+): OutdatedDirectory | undefined {
   const seen = records.map((record) => ({ ...record, comparison: compareRecord(own, record) }));
   const unrelated = seen.filter(({ comparison: { kind } }) => kind === 'unrelated');
   const [first] = unrelated;
@@ -144,7 +144,7 @@ export function isUpToDate({ generations }: DirectoryTrust, record: GenerationRe
 }
 
 /** The reason as lines of text; the first one is a complete sentence. */
-export function staleDirectoryLines(outdated: StaleDirectory): readonly string[] {
+export function outdatedDirectoryLines(outdated: OutdatedDirectory): readonly string[] {
   const who = outdated.who.join(', ');
   const isOne = outdated.who.length === 1;
   if (outdated.kind === 'behind')
@@ -165,18 +165,18 @@ export function generationText({ since, by, what }: Generation): string {
   return `${since.slice(0, 16).replace('T', ' ')} UTC by ${by}: ${what}`;
 }
 
-export function staleDirectoryHint({ kind }: StaleDirectory): string {
+export function outdatedDirectoryHint({ kind }: OutdatedDirectory): string {
   return kind === 'behind'
     ? 'copy cluster.yaml and pki/ from the directory in which these changes were made (an older cluster.yaml would undo them), and run the command again. If that directory was lost during a rotation, run `bootstrap certs rotate-ca --from-nodes`; otherwise, `bootstrap init --from-cluster` restores it in an empty directory'
     : 'check that this is the right directory, and that its nodes have the right addresses. If so, copy cluster.yaml and pki/ from the copy that was used last. To reset a machine that a different cluster no longer uses, run `bootstrap reset --node NAME --force`';
 }
 
 /** @throws BootstrapError `refused` if the directory is out of date */
-export function rejectStaleDirectory(outdated: StaleDirectory | undefined): void {
+export function rejectOutdatedDirectory(outdated: OutdatedDirectory | undefined): void {
   if (!outdated) return;
-  const [first = '', ...more] = staleDirectoryLines(outdated);
+  const [first = '', ...more] = outdatedDirectoryLines(outdated);
   throw new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`), 'nothing was changed'].join('\n'), {
-    hint: staleDirectoryHint(outdated),
+    hint: outdatedDirectoryHint(outdated),
   });
 }
 

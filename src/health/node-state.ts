@@ -14,7 +14,7 @@ import { withoutNodeName } from '../util/wait.ts';
 import { KUBELET_OWN } from './certificates/inventory.ts';
 import { type ServedCertificate, servedToClients } from './certificates/served.ts';
 import type { Health } from './component-health.ts';
-import { type Drift, driftOf, straysOf } from './drift.ts';
+import { type Drift, driftOf, unmanagedManifests } from './drift.ts';
 import { factsRequest, type ManagedNode } from './managed-node.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
 import { COMPONENTS_WITH_HEALTH, type NodeClient } from './node-client.ts';
@@ -141,7 +141,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     runtime,
     certificates: certificatesSeen(new Map([...used, [KUBELET_OWN, Buffer.from(kubeletIdentity)]])),
     drift: driftOf(facts),
-    strays: straysOf(fileSet, facts),
+    strays: unmanagedManifests(fileSet, facts),
     ...processes?.state,
     ...(processes && runtime && (await explainUnhealthyPods(node, processes, manifests, runtime))),
   };

@@ -37,11 +37,11 @@ export function checkRuntimeConfig(
       return ['true', 'false'].includes(value)
         ? []
         : error(`${key}=${value} is not valid`, `write ${key}=true or false`);
-    const fault = checkKey(program, versions, key, emulated);
-    if (fault || value === '' || parseGoBool(value) !== undefined) return fault ?? [];
+    const diagnostic = checkKey(program, versions, key, emulated);
+    if (diagnostic || value === '' || parseGoBool(value) !== undefined) return diagnostic ?? [];
     return error(`${quote(value)} is not a boolean`, `write ${key}=true or false`);
   });
-  return found.map((fault) => ({ ...fault, message: `--runtime-config: ${fault.message}` }));
+  return found.map((diagnostic) => ({ ...diagnostic, message: `--runtime-config: ${diagnostic.message}` }));
 }
 
 function checkKey(program: Program, versions: Histories, key: string, emulated: number): Diagnostic | undefined {

@@ -1,5 +1,5 @@
 import { type Json, listAt } from '../util/json.ts';
-import { grouped } from '../util/text.ts';
+import { groupByKey } from '../util/text.ts';
 
 export interface Flag {
   /** Without dashes. */
@@ -38,7 +38,7 @@ export function flagText({ name, value }: Flag): string {
 
 /** Flag name → values; `true` for a flag without a value. */
 export function valuesByName(flags: readonly Flag[]): ReadonlyMap<string, readonly string[]> {
-  return grouped(flags.map(({ name, value = 'true' }) => [name, value]));
+  return groupByKey(flags.map(({ name, value = 'true' }) => [name, value]));
 }
 
 /** The last flag with this name, which takes effect. */

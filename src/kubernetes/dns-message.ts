@@ -3,7 +3,7 @@ import { addressText, type Family } from './addresses.ts';
 /** Types of records that contain an address (RFC 1035, RFC 3596). */
 const ADDRESS_TYPE = { 4: 1, 6: 28 } as const;
 
-const HEADER = 12;
+const HEADER_BYTES = 12;
 
 /** A DNS query for the addresses of a name (RFC 1035, section 4.1). */
 export function dnsQuery(name: string, family: Family): Buffer {
@@ -20,7 +20,7 @@ export function readDnsResponse(message: Buffer) {
   try {
     if (!(message.readUInt8(2) & 0x80)) return undefined;
     const code = message.readUInt8(3) & 15;
-    let at = HEADER;
+    let at = HEADER_BYTES;
     for (let left = message.readUInt16BE(4); left > 0; left--) at = afterName(message, at) + 4;
     const addresses: string[] = [];
     for (let left = message.readUInt16BE(6); left > 0; left--) {

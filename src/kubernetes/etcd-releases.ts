@@ -58,7 +58,7 @@ export function etcdStopsBetween(from: Release, to: Release): readonly string[] 
 const FIRST_WITH_PROBES = '3.5.11';
 
 /** Reasons not to run this etcd image, with the tag to use instead. */
-export function etcdFlaws(tag: string): readonly Diagnostic[] {
+export function etcdViolations(tag: string): readonly Diagnostic[] {
   const release = releaseOf(tag);
   const first = releaseOf(FIRST_WITH_PROBES);
   if (release && first && isOlder(release, first)) {
@@ -71,11 +71,11 @@ export function etcdFlaws(tag: string): readonly Diagnostic[] {
   if (!fixed || !isOlder(release, fixed)) return [];
   const what = 'any client that can connect to its port can make it hang, without a certificate';
   const message = `etcd ${tag} has a known vulnerability: ${what} (GHSA-6vch-q96h-7gc3)`;
-  return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreFlaws(tag)];
+  return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreViolations(tag)];
 }
 
 /** The images that Kubernetes has built have no etcdutl, and etcdctl 3.6 cannot restore snapshots (kubernetes/k8s.io#8530). */
-function restoreFlaws(tag: string): readonly Diagnostic[] {
+function restoreViolations(tag: string): readonly Diagnostic[] {
   if (!/^3\.6\.[0-4]-/.test(tag)) return [];
   const newest = newestEtcdTag('3.6');
   const message = `the image of etcd ${tag} has no etcdutl: to verify or restore a snapshot, nodes must pull etcd ${newest}`;

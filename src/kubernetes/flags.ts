@@ -60,15 +60,15 @@ const REPLACED: ReadonlyMap<string, string> = new Map([
 
 /** Reports a flag that the program does not have. `all` returns the tables of other programs that may have it. */
 export function checkFlagName(table: FlagTable, name: string, all: () => readonly FlagTable[]): Diagnostic | undefined {
-  const fault = table.absence(name);
-  if (!fault) return undefined;
+  const diagnostic = table.absence(name);
+  if (!diagnostic) return undefined;
   // spellings from a shell or from Go code
   const spelled = name.replace(/^-+/, '').replace(/=.*$/s, '').replaceAll('_', '-').trim();
   const owner = all().find((other) => other !== table && other.flags.has(name));
-  if (spelled !== name && table.flags.has(spelled)) return error(fault.message, spellingHint(name, spelled));
-  if (owner) return error(fault.message, `it is a flag of ${owner.program.name}`);
+  if (spelled !== name && table.flags.has(spelled)) return error(diagnostic.message, spellingHint(name, spelled));
+  if (owner) return error(diagnostic.message, `it is a flag of ${owner.program.name}`);
   const hint = table.instead(name) ?? REPLACED.get(name);
-  return hint ? { ...fault, hint } : fault;
+  return hint ? { ...diagnostic, hint } : diagnostic;
 }
 
 function spellingHint(name: string, spelled: string): string {

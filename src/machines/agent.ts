@@ -30,7 +30,7 @@ export interface NodeAgent {
    */
   commit(revision: number, how?: 'unproven'): Promise<void>;
   /** Rolls back an activated revision that was not committed; does nothing if there is none. */
-  revert(why: string): Promise<void>;
+  rollBack(why: string): Promise<void>;
   /**
    * Records the current generation of the cluster on the node.
    * @throws BootstrapError `refused` if the node has a generation that is not in this list

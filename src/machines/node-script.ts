@@ -2,8 +2,8 @@ import { dirname, join } from 'node:path';
 import { readAsset } from '../util/assets.ts';
 import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
-import { logged } from '../util/log.ts';
-import { grouped } from '../util/text.ts';
+import { logAction } from '../util/log.ts';
+import { groupByKey } from '../util/text.ts';
 import { FACTOR_VARIABLE, scaled, timeoutFactor } from '../util/timeouts.ts';
 import { MEBIBYTE } from './run-program.ts';
 import type { CommandResult, Transport } from './transport.ts';
@@ -119,7 +119,7 @@ export async function runScript(
 ): Promise<Records> {
   const script = Buffer.from(preamble + readScript(join(packageDir, 'templates', 'node', name)));
   const { argv, input } = scriptCommand(script, verb, args, payload);
-  const { status, stdout, stderr } = await logged(
+  const { status, stdout, stderr } = await logAction(
     `${transport.node}: ${name} ${verb} ${args.join(' ')}`.slice(0, 150),
     () => transport.run(argv, { input, seconds, ...(signal && { signal }) }),
     (result) => `exit ${result.status}`,
@@ -152,7 +152,7 @@ export function scriptError(
 
 function readRecords(output: Buffer | string): Records {
   const lines = String(output).split('\n');
-  return grouped(lines.map((line) => line.split('\t')).map(([word = '', ...fields]) => [word, fields]));
+  return groupByKey(lines.map((line) => line.split('\t')).map(([word = '', ...fields]) => [word, fields]));
 }
 
 /** Finds lines of a script's output by their first word. */

@@ -5,7 +5,7 @@ import { generationsText } from '../pki/generation.ts';
 import { batchRequests } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
-import { logged } from '../util/log.ts';
+import { logAction } from '../util/log.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
 import type { InstalledFiles, NodeAgent, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
@@ -117,7 +117,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     const interruption = signal && !UNINTERRUPTIBLE.has(verb) && { signal };
     const options = { input, seconds: TIMEOUT_SECONDS[verb], maxBytes, ...interruption };
     const shown = args.filter((arg) => arg !== token).join(' ');
-    return logged(
+    return logAction(
       `${node}: node.sh ${verb} ${shown.slice(0, 100)}`.trimEnd(),
       () => transport.run(argv, options),
       ({ status }) => `exit ${status}`,
@@ -185,7 +185,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
     commit: (revision, how) => change('commit', String(revision), ...(how ? [how] : [])),
-    revert: (why) => change('revert', why),
+    rollBack: (why) => change('revert', why),
     async claim(generations) {
       await call('claim', [token], Buffer.from(generationsText(generations)));
     },

@@ -1,5 +1,5 @@
 import { below, isMap, type Json, type JsonMap, listAt, numberAt, textAt, textsAt } from '../util/json.ts';
-import { compareTexts, grouped, oneLine } from '../util/text.ts';
+import { compareTexts, groupByKey, oneLine } from '../util/text.ts';
 import { recordsIn } from './node-script.ts';
 
 /** The pods on a node according to its container runtime. Works without an API server and with a stopped kubelet. */
@@ -250,7 +250,7 @@ const sortByName = (containers: readonly RuntimeContainer[]): readonly RuntimeCo
 
 /** The newest sandbox or container for each key. */
 function newestBy(items: readonly JsonMap[], keyOf: (item: JsonMap) => string): readonly JsonMap[] {
-  const groups = grouped(items.map((item) => [keyOf(item), item]));
+  const groups = groupByKey(items.map((item) => [keyOf(item), item]));
   return [...groups.values()].map((group) =>
     group.reduce((a, b) => (createdNanoseconds(b) > createdNanoseconds(a) ? b : a)),
   );

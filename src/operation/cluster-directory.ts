@@ -381,7 +381,7 @@ const holdsControlPlaneNode = (nodes: string): boolean =>
 function rejectForeignFiles(paths: readonly string[]): void {
   if (!paths.length) return;
   throw new BootstrapError('refused', 'files that bootstrap has not created are in the way', {
-    faults: paths.map((path) => errorAt(undefined, `${path} would be overwritten`)),
+    diagnostics: paths.map((path) => errorAt(undefined, `${path} would be overwritten`)),
     hint: 'move them away, or choose another directory with --dir',
   });
 }

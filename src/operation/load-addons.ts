@@ -12,7 +12,7 @@ import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cl
 import { ciliumValues, type LoadedChart, mergeValues } from '../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
-import { BootstrapError, type Diagnostic, faultsOf, placedError, warning } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, diagnosticsOf, placedError, warning } from '../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, jsonText } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';
@@ -35,7 +35,7 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
       byName.set(file.name.replace(/\.age$/, ''), file);
     }
   }
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   const addons = [...byName]
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .flatMap(([name, { path, file }]) => {
@@ -43,17 +43,17 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
         return [readFile(space, name, path, file)];
       } catch (error) {
         if (!(error instanceof BootstrapError)) throw error;
-        faults.push(...faultsOf(error));
+        diagnostics.push(...diagnosticsOf(error));
         return [];
       }
     });
-  if (faults.length)
+  if (diagnostics.length)
     throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
-      faults,
+      diagnostics,
     });
   const conflicts = [...checkNetworkAddons(cluster, addons, loadCharts(space, cluster))];
   if (conflicts.length)
-    throw new BootstrapError('cluster-file', 'the pod network would not work', { faults: conflicts });
+    throw new BootstrapError('cluster-file', 'the pod network would not work', { diagnostics: conflicts });
   // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
   return addons.length ? addons : undefined;
 }

@@ -25,7 +25,7 @@ import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts
 import { withUserTemplates } from '../render/template/user.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError, type Diagnostic, faultsOf, uniqueFaults, warningAt } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
@@ -67,7 +67,7 @@ interface BrokenPart {
   readonly kind: 'bundle' | 'template' | 'common template';
   /** Whether the files of the nodes would be different with it. */
   readonly changesFiles: boolean;
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
   readonly error: unknown;
 }
 
@@ -92,18 +92,21 @@ export async function loadChecked(
   instead?: NewClusterFile,
   use: 'validate' | 'install' | 'keep' = 'install',
 ): Promise<CheckedCluster> {
-  const { faults, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
+  const { diagnostics, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
   rejectBroken(broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'));
   const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
   const found = [
-    ...asWarnings(broken.flatMap((part) => part.faults)),
-    ...faults,
+    ...asWarnings(broken.flatMap((part) => part.diagnostics)),
+    ...diagnostics,
     ...checkCluster(loaded.cluster, loaded.context),
   ];
-  const all = uniqueFaults(
-    found.map((fault) => (use === 'validate' && fault.dependsOnNode ? { ...fault, severity: 'error' } : fault)),
+  const all = uniqueDiagnostics(
+    found.map((diagnostic) =>
+      use === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
+    ),
   );
-  if (all.some((fault) => fault.severity === 'error')) throw clusterFileError(space.show(space.clusterFile), all);
+  if (all.some((diagnostic) => diagnostic.severity === 'error'))
+    throw clusterFileError(space.show(space.clusterFile), all);
   return { ...loaded, warnings: [...all, ...checkUserTemplates(loaded.cluster, loaded.context)] };
 }
 
@@ -111,8 +114,9 @@ export async function loadChecked(
 function rejectBroken(broken: readonly BrokenPart[]): void {
   const bundle = broken.find(({ kind }) => kind === 'bundle');
   if (bundle) throw bundle.error;
-  const faults = broken.flatMap((part) => part.faults);
-  if (faults.length) throw new BootstrapError('cluster-file', 'there are errors in the templates', { faults });
+  const diagnostics = broken.flatMap((part) => part.diagnostics);
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'there are errors in the templates', { diagnostics });
 }
 
 /** Rendering this many nodes takes a fraction of a second; thousands can block the event loop for longer than a lock is valid. */
@@ -125,8 +129,8 @@ export async function loadUnchecked(
   instead?: NewClusterFile,
 ): Promise<UncheckedCluster> {
   const from = loadOptions(space, options, instead);
-  const { cluster, faults, omitted } = withHint(space, () => inspectCluster(from));
-  if (!cluster) throw clusterFileError(from.shown, faults);
+  const { cluster, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
+  if (!cluster) throw clusterFileError(from.shown, diagnostics);
   renewLocksInThread(allNodes(cluster).length > MANY_NODES);
   const { templates, broken } = await loadTemplates(space);
   let { packages } = cluster;
@@ -134,7 +138,7 @@ export async function loadUnchecked(
     if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
     packages ??= bundledPackages(cluster);
   } catch (error) {
-    broken.push({ kind: 'bundle', changesFiles: false, faults: faultsOf(error), error });
+    broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
   let addons: { readonly found: readonly Addon[] | undefined } | undefined;
   const readOnce = () => {
@@ -151,7 +155,7 @@ export async function loadUnchecked(
   return {
     cluster: { ...cluster, packages },
     context: { catalogue: await loadCatalogue(cluster.version.minor), templates },
-    faults: [...unread(space), ...faults],
+    diagnostics: [...unread(space), ...diagnostics],
     omitted,
     broken,
     addons: readOnce,
@@ -261,7 +265,7 @@ async function loadTemplates(space: Workspace): Promise<{ templates: TemplateSet
   for (const dir of [commonDir(space.dir) ?? [], space.dir].flat()) {
     const kind = dir === space.dir ? 'template' : 'common template';
     const skip = (error: unknown, changesFiles: boolean) =>
-      broken.push({ kind, changesFiles, faults: faultsOf(error), error });
+      broken.push({ kind, changesFiles, diagnostics: diagnosticsOf(error), error });
     const add = async (name: string, path: string, file: string) => {
       rejectOutsidePaths({ ...space, dir }, path, 'cluster-file');
       templates = await withUserTemplates(templates, [{ name, file, text: readTextFile(path, file) }]);

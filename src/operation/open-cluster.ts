@@ -3,12 +3,12 @@ import { retryFor } from '../clients/api-retry.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { findApi, type SeenApi } from '../health/find-api.ts';
 import {
-  findStaleDirectory,
+  findOutdatedDirectory,
   type GenerationRecords,
+  type OutdatedDirectory,
   readApiRecord,
   readGenerationRecords,
-  rejectStaleDirectory,
-  type StaleDirectory,
+  rejectOutdatedDirectory,
 } from '../health/generations.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
@@ -47,7 +47,7 @@ export interface Generations {
   /** Nodes that have become unreachable. */
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Why the cluster directory must not change anything. */
-  readonly outdated: StaleDirectory | undefined;
+  readonly outdated: OutdatedDirectory | undefined;
 }
 
 /** A cluster that this run may change. */
@@ -93,7 +93,7 @@ interface Guards {
   /** Nodes whose records are not compared with the directory, because the command does that itself. */
   readonly ignored?: ReadonlySet<string>;
   /** Whether the command continues although the directory is outdated. Default: never. */
-  readonly tolerates?: (outdated: StaleDirectory) => boolean;
+  readonly tolerates?: (outdated: OutdatedDirectory) => boolean;
 }
 
 /** For changes that take the locks later, or that change no node. */
@@ -186,7 +186,7 @@ export function beginChange<T>(
     const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !ignored?.has(name));
     const generations = await readGenerations(nodes, rendered);
     const { outdated } = generations;
-    if (outdated && !tolerates?.(outdated)) rejectStaleDirectory(outdated);
+    if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     const apis = apisOf(connections);
     return work({ generations, record: (change, details) => recordInHistory({ space, apis, ...details }, change) });
   });
@@ -198,7 +198,7 @@ export async function readGenerations(
   { trust }: Pick<RenderedDirectory, 'trust'>,
 ): Promise<Generations> {
   const { records, unreachable } = await readGenerationRecords(nodes);
-  return { records, unreachable, outdated: findStaleDirectory(trust, [...records.values()]) };
+  return { records, unreachable, outdated: findOutdatedDirectory(trust, [...records.values()]) };
 }
 
 /**
@@ -209,6 +209,6 @@ export async function beginApiChange(
   api: ApiClient,
   { space, rendered }: Pick<RenderedCluster, 'space' | 'rendered'>,
 ): Promise<RecordChange> {
-  rejectStaleDirectory(findStaleDirectory(rendered.trust, [await readApiRecord(api)]));
+  rejectOutdatedDirectory(findOutdatedDirectory(rendered.trust, [await readApiRecord(api)]));
   return (change, details) => recordInHistory({ space, apis: [{ api: async () => api }], ...details }, change);
 }

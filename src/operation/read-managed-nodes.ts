@@ -1,5 +1,5 @@
 import type { Cluster } from '../config/cluster.ts';
-import { findStaleDirectory, rejectStaleDirectory } from '../health/generations.ts';
+import { findOutdatedDirectory, rejectOutdatedDirectory } from '../health/generations.ts';
 import { type ManagedNode, readReachable } from '../health/managed-node.ts';
 import { parseManifest } from '../kubernetes/manifest.ts';
 import type { NodeAgent } from '../machines/agent.ts';
@@ -75,7 +75,7 @@ export async function readPkiOnNodes(
   });
   const [newest] = records.toSorted((a, b) => b.generations.length - a.generations.length);
   const source = newest?.name ?? '';
-  if (newest?.generations.length) rejectStaleDirectory(findStaleDirectory(newest, records));
+  if (newest?.generations.length) rejectOutdatedDirectory(findOutdatedDirectory(newest, records));
   const shared: Files = nodes.get(source) ?? new Map();
   const bucketLogin = /"(.+)"/.exec(shared.get(BUCKET_LOGIN_FILE) ?? '')?.[1];
   const others: readonly PkiFile[] = [

@@ -6,10 +6,10 @@ import { ProbeError } from '../clients/probe-error.ts';
 import type { Cluster } from '../config/cluster.ts';
 import {
   type DirectoryTrust,
-  findStaleDirectory,
+  findOutdatedDirectory,
+  type OutdatedDirectory,
+  outdatedDirectoryLines,
   readApiRecord,
-  type StaleDirectory,
-  staleDirectoryLines,
 } from '../health/generations.ts';
 import { nameOnNode } from '../health/manifest.ts';
 import { type ApiView, addressesIn, lookThroughApi } from '../health/through-api.ts';
@@ -47,7 +47,7 @@ export interface ReaderContext {
   readonly identities: Pki;
   readonly store: PkiStore;
   readonly trust: DirectoryTrust;
-  readonly outdated: StaleDirectory | undefined;
+  readonly outdated: OutdatedDirectory | undefined;
   /** Reads the last rendered file of a node from `nodes/`, if it exists. */
   readonly rendered: RenderedFile;
   /** Whether `nodes/` contains any files of this node. */
@@ -97,7 +97,7 @@ export async function withReader<T>(
       await rejectDenied(api, shown, run.signal);
       const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
       // a copy without `pki/generations` cannot be compared
-      const found = own.generations.length ? findStaleDirectory(own, [await readApiRecord(api)]) : undefined;
+      const found = own.generations.length ? findOutdatedDirectory(own, [await readApiRecord(api)]) : undefined;
       if (found?.kind === 'unrelated') throw unrelated(found, shown);
       const view = await lookThroughApi(api, { signal: run.signal });
       if (!own.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
@@ -183,8 +183,8 @@ function rejectOtherMachines({ name, controlPlaneNodes: nodes }: Cluster, view: 
   });
 }
 
-function unrelated(outdated: StaleDirectory, shown: string): BootstrapError {
-  const [first = '', ...more] = staleDirectoryLines(outdated);
+function unrelated(outdated: OutdatedDirectory, shown: string): BootstrapError {
+  const [first = '', ...more] = outdatedDirectoryLines(outdated);
   return new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`)].join('\n'), {
     hint: `check that ${shown} is for the cluster of this directory; if it is, use the cluster directory that was used last`,
   });

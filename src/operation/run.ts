@@ -12,7 +12,7 @@ type RunEvent =
   /** A note that later ones supersede: a terminal shows only the latest. */
   | { readonly kind: 'progress'; readonly text: string }
   | { readonly kind: 'warning'; readonly text: string; readonly hint?: string }
-  | { readonly kind: 'faults'; readonly faults: readonly Diagnostic[] }
+  | { readonly kind: 'diagnostics'; readonly diagnostics: readonly Diagnostic[] }
   /** A phase of a rotation has started, or was finished and verified. */
   | { readonly kind: 'phase'; readonly phase: string; readonly text: string; readonly isVerified: boolean }
   /** What the workflow is waiting for; '' if nothing. */

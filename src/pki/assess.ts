@@ -28,16 +28,16 @@ export interface LeafVerdict {
  * would make a running cluster unusable.
  */
 export function obstacles(stored: Stored, now: Date, store: PkiStore): readonly Diagnostic[] {
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
   for (const { entry, certificate, key } of stored.authorities.values()) {
     const orphan = issued.find((leaf) => leaf.entry.authority === entry.name);
     const [certificateFile, keyFile] = [store.shown(`${entry.path}.crt`), store.shown(`${entry.path}.key`)];
-    if (certificate) faults.push(...lifeFaults(certificate, certificateFile, now));
+    if (certificate) diagnostics.push(...lifeProblems(certificate, certificateFile, now));
     else if (!key && orphan) {
       const hint = 'restore them from a backup; for a new cluster, remove the whole directory instead';
       const found = store.shown(`${orphan.entry.path}.crt`);
-      faults.push(error(`${certificateFile} and ${keyFile}: are missing, although ${found} exists`, hint));
+      diagnostics.push(error(`${certificateFile} and ${keyFile}: are missing, although ${found} exists`, hint));
     }
   }
   const { key, publicKeys } = stored.serviceAccount;
@@ -45,13 +45,13 @@ export function obstacles(stored: Stored, now: Date, store: PkiStore): readonly 
   if (!key && orphan !== undefined) {
     const hint = 'restore it from a backup; a new private key would invalidate all existing service account tokens';
     const file = store.shown(SERVICE_ACCOUNT.key);
-    faults.push(error(`${file}: is missing, although ${store.shown(orphan)} exists`, hint));
+    diagnostics.push(error(`${file}: is missing, although ${store.shown(orphan)} exists`, hint));
   }
-  return faults;
+  return diagnostics;
 }
 
 /** Why a CA certificate cannot be used now. `file` is its name for messages. */
-export function lifeFaults(certificate: Certificate, file: string, now: Date): readonly Diagnostic[] {
+export function lifeProblems(certificate: Certificate, file: string, now: Date): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
     const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
@@ -64,7 +64,7 @@ export function lifeFaults(certificate: Certificate, file: string, now: Date): r
 
 /**
  * Decides what to do with a leaf certificate.
- * @returns a fault if it must be issued although the key of its CA is not here
+ * @returns a problem if it must be issued although the key of its CA is not here
  */
 export function assessLeaf(
   leaf: StoredLeaf,

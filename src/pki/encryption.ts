@@ -3,7 +3,7 @@ import type { EncryptionSettings } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
-import { grouped } from '../util/text.ts';
+import { groupByKey } from '../util/text.ts';
 import { currentRecord, isNotDeployed, isRollback, type Journal } from './rotation/journal.ts';
 import { readJournal } from './rotation/overlay.ts';
 import { hasReached } from './rotation/phases.ts';
@@ -298,7 +298,7 @@ export function readProviders(text: string): ProviderLists {
  */
 export function encryptionFiles(lists: ProviderLists, keys: ReadonlyMap<string, string>): readonly PkiFile[] {
   const [writer] = [...lists.values()].flatMap(([first = IDENTITY]) => keyNameOf(first) ?? []);
-  const others = grouped(
+  const others = groupByKey(
     [...lists].flatMap(([resource, [, ...more]]) =>
       more.filter((provider) => provider !== IDENTITY).map((provider) => [provider, resource] as const),
     ),

@@ -62,7 +62,7 @@ export function withoutFormer({ current, former }: Endpoints, places: readonly H
  * Merges the endpoints that the control-plane nodes have. If only one side has removed an endpoint, the later change wins; otherwise
  * the entry of the nodes is used, so that their files do not change.
  */
-export function merged(known: Endpoints, theirs: Endpoints, now: Date): Endpoints {
+export function mergeEndpoints(known: Endpoints, theirs: Endpoints, now: Date): Endpoints {
   const former = known.former.map((own) => {
     const other = theirs.former.find((each) => sameEndpoint(each, own));
     if (!other) return own;

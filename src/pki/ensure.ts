@@ -6,7 +6,7 @@ import { readCertificate, shareAuthority } from './certificate.ts';
 import type { Inventory } from './inventory.ts';
 import { keyAlgorithm, privateKey, publicPem } from './keys.ts';
 import { day, days, lifeState } from './life.ts';
-import { nameConstraintFaults } from './name-constraints.ts';
+import { nameConstraintProblems } from './name-constraints.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 import { failWith, readStoredPki, SERVICE_ACCOUNT, type Stored } from './stored.ts';
@@ -56,8 +56,8 @@ export async function ensurePki(inventory: Inventory, store: PkiStore, options: 
     if (!issuer) throw new Error(`the inventory lacks the CA ${leaf.entry.authority}`);
     return assessLeaf(leaf, issuer, demands, store, renewal);
   });
-  const faults = assessed.filter((each) => 'severity' in each);
-  failWith(faults, store.directory, WITHOUT_KEY);
+  const diagnostics = assessed.filter((each) => 'severity' in each);
+  failWith(diagnostics, store.directory, WITHOUT_KEY);
   const verdicts = assessed.filter((each) => 'leaf' in each);
   failWith(excludedNames(authorities, verdicts, store), store.directory);
 
@@ -217,7 +217,7 @@ function excludedNames(
   const issued = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
   return [...authorities.values()].flatMap(({ entry, certificate }) => {
     const own = issued.filter(({ authority }) => authority === entry.name);
-    return nameConstraintFaults(certificate, store.shown(`${entry.path}.crt`), own);
+    return nameConstraintProblems(certificate, store.shown(`${entry.path}.crt`), own);
   });
 }
 

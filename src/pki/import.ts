@@ -2,9 +2,9 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
-import { lifeFaults } from './assess.ts';
+import { lifeProblems } from './assess.ts';
 import type { Inventory } from './inventory.ts';
-import { nameConstraintFaults } from './name-constraints.ts';
+import { nameConstraintProblems } from './name-constraints.ts';
 import { canonicalPem, unlessDamaged } from './pem-blocks.ts';
 import { type PkiFile, type PkiStore, readStored } from './store.ts';
 import { failWith, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
@@ -59,9 +59,9 @@ export async function importPki(
   };
   const onlyAuthorities = { ...inventory, leaves: [], tokens: [] };
   const given = readStoredPki(onlyAuthorities, { directory: source.name, shown: source.shown, read }, true);
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   const notes: string[] = [];
-  const fault = (file: string, message: string) => faults.push(error(`${source.shown(file)}: ${message}`));
+  const diagnostic = (file: string, message: string) => diagnostics.push(error(`${source.shown(file)}: ${message}`));
   const notFound = (file: string, effect: string) => {
     if (!store.read(file)) notes.push(`${source.shown(file)}: not found: ${effect}`);
   };
@@ -71,13 +71,13 @@ export async function importPki(
   for (const { entry, certificate, key, bundle } of given.authorities.values()) {
     const [certificateFile, keyFile] = [`${entry.path}.crt`, `${entry.path}.key`];
     if (!certificate) {
-      if (key || entry.name === 'kubernetes' || source.leaves) fault(certificateFile, 'is missing');
+      if (key || entry.name === 'kubernetes' || source.leaves) diagnostic(certificateFile, 'is missing');
       else notFound(certificateFile, 'a new CA will be generated');
       continue;
     }
     const shown = source.shown(certificateFile);
     const leaves = inventory.leaves.filter(({ authority }) => authority === entry.name);
-    faults.push(...lifeFaults(certificate, shown, now), ...nameConstraintFaults(certificate, shown, leaves));
+    diagnostics.push(...lifeProblems(certificate, shown, now), ...nameConstraintProblems(certificate, shown, leaves));
     if (!certificate.x509.checkIssued(certificate.x509))
       notes.push(`${shown}: is an intermediate CA: it is trusted directly, without its issuer`);
     certificates.push({ path: certificateFile, content: certificate.pem });
@@ -90,7 +90,7 @@ export async function importPki(
   const { key, publicKeys } = given.serviceAccount;
   if (publicKeys !== undefined) certificates.push({ path: SERVICE_ACCOUNT.publicKeys, content: publicKeys });
   if (key) keys.push({ path: SERVICE_ACCOUNT.key, content: key });
-  else if (publicKeys !== undefined || source.leaves) fault(SERVICE_ACCOUNT.key, 'is missing');
+  else if (publicKeys !== undefined || source.leaves) diagnostic(SERVICE_ACCOUNT.key, 'is missing');
   else {
     const effect = 'a new key pair will be generated, which invalidates all existing service account tokens';
     notFound(SERVICE_ACCOUNT.key, effect);
@@ -102,11 +102,11 @@ export async function importPki(
     if (there !== undefined && !isSame(there, file)) {
       const hint = 'existing files are not overwritten: import into a new cluster directory';
       const message = `${store.shown(file.path)}: already exists and differs from ${source.shown(file.path)}`;
-      faults.push(error(message, hint));
+      diagnostics.push(error(message, hint));
     }
     return there === undefined;
   });
-  failWith(faults, source.name);
+  failWith(diagnostics, source.name);
   files.push(...(source.leaves ?? []).filter(({ path }) => !store.read(path)));
   if (files.length) await store.write(files);
   return { written: files.map(({ path }) => `pki/${path}`), notes };

@@ -62,7 +62,7 @@ export interface Inventory {
 
 type LeafSpec = Pick<LeafEntry, 'authority' | 'subject' | 'usages'> & { readonly names?: readonly string[] };
 
-const HOUR = 3_600_000;
+const HOUR_MS = 3_600_000;
 
 /** The paths of the CAs under `pki/`, without extension. */
 export const AUTHORITY_PATHS: Readonly<Record<AuthorityName, string>> = {
@@ -108,8 +108,8 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): Inventory
     tokens: serve ? nodes.map(({ name }) => ({ node: name, path: `nodes/${name}/static-pod-url.token` })) : [],
     algorithm: cluster.pki.algorithm,
     serviceAccountAlgorithm: cluster.pki.serviceAccountAlgorithm,
-    caValidity: cluster.pki.caValidityHours * HOUR,
-    certValidity: cluster.pki.certValidityHours * HOUR,
+    caValidity: cluster.pki.caValidityHours * HOUR_MS,
+    certValidity: cluster.pki.certValidityHours * HOUR_MS,
   };
 }
 

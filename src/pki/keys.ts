@@ -3,7 +3,7 @@ import { promisify } from 'node:util';
 import type { KeyAlgorithm } from '../config/cluster.ts';
 import { type Pem, SecretPem } from '../util/secret.ts';
 import type { Certificate } from './certificate.ts';
-import { encrypted, type PemBlock, PemError, pemBlocks } from './pem-blocks.ts';
+import { encryptedKeyError, type PemBlock, PemError, pemBlocks } from './pem-blocks.ts';
 
 /** The curves that Go's TLS supports, by OpenSSL's names, with the digest for their signatures. */
 const CURVES: Readonly<Record<string, readonly [name: string, digest: 'sha256' | 'sha384' | 'sha512']>> = {
@@ -136,6 +136,6 @@ function privateBlock(pem: SecretPem): PemBlock {
   const [block] = blocks;
   if (!block) throw new PemError('contains no PEM private key');
   if (blocks.length > 1) throw new PemError(`contains ${blocks.length} PEM blocks instead of one private key`);
-  if (block.label === 'ENCRYPTED PRIVATE KEY') throw encrypted();
+  if (block.label === 'ENCRYPTED PRIVATE KEY') throw encryptedKeyError();
   return block;
 }

@@ -16,7 +16,7 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
     const text = store.read(loginFile(name))?.text.replace(/\r?\n$/, '');
     // a password may have several lines, like the JSON key of a Google service account
     if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) {
-      const { message, hint } = loginFault(
+      const { message, hint } = loginProblem(
         credentials,
         text === undefined ? MISSING : 'does not contain USER:PASSWORD',
       );
@@ -30,13 +30,13 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
 /** An error for each login file that does not exist. Nothing is decrypted. */
 export function missingLogins({ hosts }: Registries, store: PkiStore): readonly Diagnostic[] {
   return [...hosts.values()].flatMap(({ credentials }) =>
-    credentials && !store.read(loginFile(asText(credentials) ?? '')) ? [loginFault(credentials, MISSING)] : [],
+    credentials && !store.read(loginFile(asText(credentials) ?? '')) ? [loginProblem(credentials, MISSING)] : [],
   );
 }
 
 const MISSING = 'is missing';
 
-function loginFault(credentials: Tree | undefined, problem: string): Diagnostic {
+function loginProblem(credentials: Tree | undefined, problem: string): Diagnostic {
   const name = asText(credentials) ?? '';
   return errorAt(
     credentials,

@@ -45,7 +45,7 @@ function nameConstraintProblem(authority: Certificate, leaves: readonly LeafEntr
 }
 
 /** The error for {@link nameConstraintProblem}. @param file the file of the CA certificate, for messages */
-export function nameConstraintFaults(
+export function nameConstraintProblems(
   authority: Certificate,
   file: string,
   leaves: readonly LeafEntry[],

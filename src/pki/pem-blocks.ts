@@ -57,13 +57,13 @@ export const canonicalPem = (text: string): string =>
 function decode(label: string, written: string): Buffer {
   // newlines are escaped in values copied from JSON or an environment variable
   const body = written.replace(/\\r|\\n/g, '\n');
-  if (body.includes('Proc-Type: 4,ENCRYPTED')) throw encrypted();
+  if (body.includes('Proc-Type: 4,ENCRYPTED')) throw encryptedKeyError();
   if (!base64.test(body)) throw new PemError(`is damaged: the block "${label}" is not base64`);
   return Buffer.from(body, 'base64');
 }
 
 /** For encrypted private keys, which neither Kubernetes nor etcd supports. */
-export function encrypted(): PemError {
+export function encryptedKeyError(): PemError {
   return new PemError(
     'is encrypted with a passphrase, which Kubernetes and etcd do not support',
     'decrypt it with: openssl pkey -in KEY -out KEY.plain',

@@ -73,25 +73,25 @@ export function readStoredPki(inventory: Inventory, store: PkiReading, isImporte
   const serviceAccount = reader.serviceAccount();
   const leaves = inventory.leaves.map((entry) => reader.leaf(entry));
   const tokens = inventory.tokens.map((entry) => reader.token(entry));
-  failWith(reader.faults, store.directory);
+  failWith(reader.diagnostics, store.directory);
   return { authorities, serviceAccount, leaves, tokens, warnings: reader.warnings };
 }
 
-/** Throws an error for the faults, if any. `way` is a hint that applies to all of them. */
-export function failWith(faults: readonly Diagnostic[], where: string, way?: string): void {
-  const [first, ...others] = faults;
+/** Throws an error for the problems, if any. `way` is a hint that applies to all of them. */
+export function failWith(diagnostics: readonly Diagnostic[], where: string, way?: string): void {
+  const [first, ...others] = diagnostics;
   if (!first) return;
   const hint = way ?? (others.length ? undefined : first.hint);
-  const message = others.length ? `${where}: ${faults.length} errors` : first.message;
+  const message = others.length ? `${where}: ${diagnostics.length} errors` : first.message;
   throw new BootstrapError('failed', message, {
-    ...(others.length && { faults }),
+    ...(others.length && { diagnostics }),
     ...(hint !== undefined && { hint }),
   });
 }
 
-/** Collects all faults, so that they are reported together. */
+/** Collects all problems, so that they are reported together. */
 class PkiReader {
-  readonly faults: Diagnostic[] = [];
+  readonly diagnostics: Diagnostic[] = [];
   readonly #open: { readonly file: string; readonly mode: number }[] = [];
   readonly #store: PkiReading;
 
@@ -119,21 +119,21 @@ class PkiReader {
     // with more than one, kube-controller-manager does not start: "expected 1 certificate, found 2"
     if (own.length > 1 && !isImported) {
       const hint = `keep only the signing one, and move all trusted ones to ${this.#store.shown(bundleFile)}`;
-      this.#fault(certificateFile, `contains ${own.length} certificates instead of one`, hint);
+      this.#report(certificateFile, `contains ${own.length} certificates instead of one`, hint);
     }
     const key = this.#signingKey(keyFile);
     const listed = this.#certificates(bundleFile);
     // another order would restart the processes that read it
     const bundle = listed.length && !isImported ? listed : uniqueCertificates([...listed, ...own]);
     if (!certificate) return { entry, certificate, key, bundle };
-    if (!certificate.x509.ca) this.#fault(certificateFile, 'is not a CA certificate');
+    if (!certificate.x509.ca) this.#report(certificateFile, 'is not a CA certificate');
     this.#checkStrength(certificateFile, certificate.publicKey);
     if (key && !matchesCertificate(certificate, key)) {
-      this.#fault(keyFile, `does not match ${this.#store.shown(certificateFile)}`, 'replace them by a matching pair');
+      this.#report(keyFile, `does not match ${this.#store.shown(certificateFile)}`, 'replace them by a matching pair');
     }
     if (!bundle.some(({ fingerprint }) => fingerprint === certificate.fingerprint)) {
       const hint = 'add it: otherwise certificates of this CA are not trusted';
-      this.#fault(bundleFile, `does not contain ${this.#store.shown(certificateFile)}`, hint);
+      this.#report(bundleFile, `does not contain ${this.#store.shown(certificateFile)}`, hint);
     }
     return { entry, certificate, key, bundle };
   }
@@ -143,10 +143,10 @@ class PkiReader {
     const key = this.#signingKey(keyFile);
     const text = this.#store.read(publicFile)?.text;
     const accepted = text === undefined ? undefined : this.#parsed(publicFile, () => publicKeys(text));
-    if (accepted && !accepted.length) this.#fault(publicFile, 'contains no PEM public key');
+    if (accepted && !accepted.length) this.#report(publicFile, 'contains no PEM public key');
     else if (key && accepted && !accepted.some((other) => samePublicKey(other, publicKeyOf(key)))) {
       const message = `does not contain the public key of ${this.#store.shown(keyFile)}`;
-      this.#fault(publicFile, message, 'remove it: it is regenerated from the key');
+      this.#report(publicFile, message, 'remove it: it is regenerated from the key');
     }
     return { key, publicKeys: text === undefined ? undefined : (readable(text) as Pem) };
   }
@@ -162,7 +162,7 @@ class PkiReader {
     this.#noteMode(entry.path, stored);
     const token = readToken(stored.text);
     if (!token) {
-      this.#fault(
+      this.#report(
         entry.path,
         'is not a token: 43 letters, digits, "-" and "_" on one line',
         `restore it from a copy of pki/, or remove it: a new one is generated, and \`bootstrap apply\` installs it on ${entry.node}`,
@@ -193,7 +193,7 @@ class PkiReader {
   #checkStrength(file: string, key: KeyObject): void {
     if (signatureDigest(key)) return;
     const hint = 'use RSA with 2048 bits or more, or ECDSA on P-256, P-384 or P-521';
-    this.#fault(file, `contains a key of type ${keyAlgorithm(key)}`, hint);
+    this.#report(file, `contains a key of type ${keyAlgorithm(key)}`, hint);
   }
 
   #certificates(file: string): readonly Certificate[] {
@@ -202,11 +202,11 @@ class PkiReader {
   }
 
   #parsed<T>(file: string, read: () => T): T | undefined {
-    return unlessDamaged(read, ({ message, hint }) => this.#fault(file, message, hint));
+    return unlessDamaged(read, ({ message, hint }) => this.#report(file, message, hint));
   }
 
-  #fault(file: string, message: string, hint = 'restore it from a backup; it is never overwritten'): void {
-    this.faults.push(error(`${this.#store.shown(file)}: ${message}`, hint));
+  #report(file: string, message: string, hint = 'restore it from a backup; it is never overwritten'): void {
+    this.diagnostics.push(error(`${this.#store.shown(file)}: ${message}`, hint));
   }
 }
 

@@ -24,12 +24,15 @@ export interface NodeInput extends RenderContext {
 }
 
 /** Errors in valid documents, with which a component would not start or not work. */
-export function inSettings({ keepsSettings }: RenderContext, faults: readonly Diagnostic[]): readonly Diagnostic[] {
-  return keepsSettings ? asWarnings(faults) : faults;
+export function inSettings(
+  { keepsSettings }: RenderContext,
+  diagnostics: readonly Diagnostic[],
+): readonly Diagnostic[] {
+  return keepsSettings ? asWarnings(diagnostics) : diagnostics;
 }
 
-export const asWarnings = (faults: readonly Diagnostic[]): readonly Diagnostic[] =>
-  faults.map((fault) => ({ ...fault, severity: 'warning' }));
+export const asWarnings = (diagnostics: readonly Diagnostic[]): readonly Diagnostic[] =>
+  diagnostics.map((diagnostic) => ({ ...diagnostic, severity: 'warning' }));
 
 /** A static pod after overlay and patches, before it is stamped and written. */
 export interface PlannedPod {

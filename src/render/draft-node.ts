@@ -54,7 +54,7 @@ export interface NodeDraft {
   readonly pkiFiles: readonly DraftFile[];
   /** All files except manifests and those of the user. */
   readonly files: readonly DraftFile[];
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
 }
 
 /**
@@ -64,12 +64,12 @@ export interface NodeDraft {
 export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
   const { cluster, node } = input;
   const isControlPlaneNode = node.role === 'control-plane';
-  const faults: Diagnostic[] = [];
-  const collect = <T>({ value, faults: found }: Checked<T>): T => {
-    faults.push(...found);
+  const diagnostics: Diagnostic[] = [];
+  const collect = <T>({ value, diagnostics: found }: Checked<T>): T => {
+    diagnostics.push(...found);
     return value;
   };
-  const plan = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), faults: [] })));
+  const plan = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), diagnostics: [] })));
   const pods = isControlPlaneNode ? collect(planPods(input, signs)) : [];
   const kubelet = collect(attempt(() => planKubelet(input)));
   const unit = node.kubelet.installUnit ? plan(() => templateOf(input, 'kubelet/kubelet.service').fill({})) : undefined;
@@ -105,11 +105,11 @@ export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
     pkiFiles: pki,
     files,
     staticPods,
-    faults: [
+    diagnostics: [
       ...(isControlPlaneNode ? [...checkDataDir(input), ...checkEtcdImage(input)] : checkWorker(input)),
       ...checkLabels(input),
       ...checkRuntime(input),
-      ...faults,
+      ...diagnostics,
       ...inSettings(input, [
         ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
         ...(kubelet ? checkKubeletRules(input, kubelet, known) : []),
@@ -147,15 +147,15 @@ function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
   const dropIn = overlayUnit(parseUnit(text, template), extraArgs);
 
   const filled = fillAndParse(input, 'kubelet/config.yaml', kubeletConfigView(input, text));
-  const { unpatched, config, faults } = configured(input, filled);
+  const { unpatched, config, diagnostics } = configured(input, filled);
 
   const flags = flagUses(dropIn.command.slice(1), extraArgs);
   const value: PlannedKubelet = { component: 'kubelet', config, unpatched, dropIn, flags };
   const found = inSettings(input, checkFlags(input, 'kubelet', flags, extraArgs));
-  return { value, faults: [...faults, ...found, ...checkPodUrl(input, value)] };
+  return { value, diagnostics: [...diagnostics, ...found, ...checkPodUrl(input, value)] };
 }
 
-type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly faults: readonly Diagnostic[] };
+type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly diagnostics: readonly Diagnostic[] };
 
 /** The last kubelet configuration for each filled template: thousands of workers have the same. */
 const configurations = new WeakMap<JsonMap, { readonly settings: string; readonly result: Configured }>();
@@ -167,8 +167,8 @@ function configured({ node: { kubelet, patches: all }, catalogue }: NodeInput, f
   const known = configurations.get(filled);
   if (known?.settings === settings) return known.result;
   const unpatched = catalogue.canonicalKubeletConfig(mergePatch(filled, kubelet.config)) as JsonMap;
-  const { data: config, faults } = applyPatches(unpatched, 'kubeletconfiguration', patches);
-  const result = { config, unpatched, faults };
+  const { data: config, diagnostics } = applyPatches(unpatched, 'kubeletconfiguration', patches);
+  const result = { config, unpatched, diagnostics };
   configurations.set(filled, { settings, result });
   return result;
 }

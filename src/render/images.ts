@@ -2,7 +2,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { guessImages } from '../kubernetes/image-references.ts';
 import { fullImageName, imagesIn } from '../kubernetes/manifest.ts';
 import type { OfflineBundle } from '../offline/bundle.ts';
-import { grouped } from '../util/text.ts';
+import { groupByKey } from '../util/text.ts';
 import type { Addon } from './cluster/addons.ts';
 import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
@@ -61,7 +61,7 @@ export function imagesByNode(
   bundle: Pick<OfflineBundle, 'images'> | undefined,
 ): (node: string) => readonly string[] {
   const existing = images.filter(({ image, isGuessed }) => !isGuessed || bundle?.images.has(fullImageName(image)));
-  const byNode = grouped(existing.map(({ image, node }) => [node, fullImageName(image)]));
+  const byNode = groupByKey(existing.map(({ image, node }) => [node, fullImageName(image)]));
   return (node) => [...new Set([...(byNode.get(undefined) ?? []), ...(byNode.get(node) ?? [])])];
 }
 

@@ -6,7 +6,7 @@ import { inboundTraffic } from './node-ports.ts';
 import { advertiseAddress } from './view/common.ts';
 
 /** Whether the node's kubelet does not start if swap is enabled. */
-export function refusesSwap({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
+export function rejectsSwap({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
   const flag = argValue(extraArgs, 'fail-swap-on');
   return typeof flag === 'string' ? !/^(false|f|0)$/i.test(flag) : below(config, 'failSwapOn') !== false;
 }

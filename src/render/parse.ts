@@ -56,8 +56,8 @@ function parseWithLibrary(text: string, template: Template): Json {
 /** Line and column refer to the filled text, where blocks may have moved them. */
 function invalid({ file, builtin }: Template, line: number, column: number, problem: string): BootstrapError {
   const at = builtin ? templatePlace(file, 1, 1) : templatePlace(file, line, column);
-  const fault = errorAt(at, `after filling, this is not valid YAML: ${problem}`);
+  const diagnostic = errorAt(at, `after filling, this is not valid YAML: ${problem}`);
   return new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} is invalid`, {
-    faults: [fault],
+    diagnostics: [diagnostic],
   });
 }

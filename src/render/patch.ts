@@ -7,13 +7,13 @@ interface Patched {
   readonly data: JsonMap;
   /** The patches that were applied, in order. */
   readonly applied: readonly Patch[];
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
 }
 
 /** Applies the patches for `target` to `data`, one after another; patches that fail are skipped and reported. */
 export function applyPatches(data: JsonMap, target: PatchTarget, patches: readonly Patch[]): Patched {
   const applied: Patch[] = [];
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   let patched = data;
   // maps that earlier merge patches have copied can be changed, which is faster with thousands of patches
   const own = new Set<Json>();
@@ -21,17 +21,17 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
     try {
       const next = patch.type === 'json' ? jsonPatch(patched, patch.patch) : mergePatch(patched, patch.patch, own);
       if (!isMap(next)) {
-        faults.push(errorAt(patch.at, `changes ${target} to something other than a map`));
+        diagnostics.push(errorAt(patch.at, `changes ${target} to something other than a map`));
         continue;
       }
       patched = next;
       applied.push(patch);
     } catch (error) {
       if (!(error instanceof JsonPatchError)) throw error;
-      faults.push(errorAt(patch.at, `operation ${error.operation} on ${target}: ${error.message}`));
+      diagnostics.push(errorAt(patch.at, `operation ${error.operation} on ${target}: ${error.message}`));
     }
   }
-  return { data: patched, applied, faults };
+  return { data: patched, applied, diagnostics };
 }
 
 export class JsonPatchError extends Error {

@@ -16,7 +16,7 @@ import { VIEWS } from './view/control-plane.ts';
 
 export interface Checked<T> {
   readonly value: T;
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
 }
 
 /** A pod whose errors can be traced back to the patch that causes them. */
@@ -35,8 +35,8 @@ export function planPods(input: NodeInput, signs: boolean): Checked<readonly Pat
   const idle = isLocal ? [] : input.node.patches.filter((patch) => patch.target === 'etcd');
   return {
     value: planned.flatMap(({ value }) => value ?? []),
-    faults: [
-      ...planned.flatMap(({ faults }) => faults),
+    diagnostics: [
+      ...planned.flatMap(({ diagnostics }) => diagnostics),
       ...idle.map((patch) => warningAt(patch.at, 'has no effect, because etcd is external')),
     ],
   };
@@ -47,8 +47,8 @@ export function attempt<T>(plan: () => Checked<T>): Checked<T | undefined> {
   try {
     return plan();
   } catch (error) {
-    if (error instanceof BootstrapError && error.code === 'cluster-file' && error.faults.length)
-      return { value: undefined, faults: error.faults };
+    if (error instanceof BootstrapError && error.code === 'cluster-file' && error.diagnostics.length)
+      return { value: undefined, diagnostics: error.diagnostics };
     throw error;
   }
 }
@@ -57,7 +57,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
   const settings = input.node[BLOCK_OF[component]];
   const filled = fillAndParse(input, `manifests/${component}.yaml`, VIEWS[component]({ ...input, signs }));
   const overlaid = overlayPod(filled, component, settings);
-  const { data, applied, faults } = applyPatches(overlaid, component, input.node.patches);
+  const { data, applied, diagnostics } = applyPatches(overlaid, component, input.node.patches);
   const podOf = (pod: JsonMap, patches: readonly Patch[]): PlannedPod => ({
     component,
     data: pod,
@@ -70,12 +70,12 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
       return check(podOf(applyPatches(overlaid, component, patches).data, patches));
     });
   const pod = { ...own, blaming };
-  const found = [...faults, ...blaming((each) => checkSchema(input, each))];
+  const found = [...diagnostics, ...blaming((each) => checkSchema(input, each))];
   // other checks need a valid pod
-  if (found.some((fault) => fault.severity === 'error')) return { value: pod, faults: found };
+  if (found.some((diagnostic) => diagnostic.severity === 'error')) return { value: pod, diagnostics: found };
   return {
     value: pod,
-    faults: [...found, ...blaming((each) => checkPod(input, each)), ...checkEnvs(input, component)],
+    diagnostics: [...found, ...blaming((each) => checkPod(input, each)), ...checkEnvs(input, component)],
   };
 }
 

@@ -32,7 +32,7 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
   ] as const;
   const program = below(containers[index], 'command', 0);
   return [
-    ...(isCustomized(input, component) ? podFaults(input, data) : []).map(({ at: place, message, hint }) =>
+    ...(isCustomized(input, component) ? podProblems(input, data) : []).map(({ at: place, message, hint }) =>
       problem(place?.path ?? '', `: ${message}`, hint),
     ),
     ...identity.flatMap(([path, value, wanted, why = '']) =>
@@ -61,13 +61,15 @@ function isCustomized({ node, templates }: NodeInput, component: PodComponent): 
 }
 
 /** The errors of a manifest as a static pod, at their paths. */
-export function podFaults(
+export function podProblems(
   { cluster, node }: Pick<NodeInput, 'cluster' | 'node'>,
   data: PlannedPod['data'],
 ): readonly Diagnostic[] {
-  const { pods, faults } = readPodTrees([fromJson(data, '', { kind: 'default', rule: 'rendered' })]);
+  const { pods, diagnostics } = readPodTrees([fromJson(data, '', { kind: 'default', rule: 'rendered' })]);
   const where = { via: 'file', node: node.name, minor: cluster.version.minor, byMirror: true } as const;
-  return [...faults, ...pods.flatMap((pod) => checkPod(pod, where))].filter(({ severity }) => severity === 'error');
+  return [...diagnostics, ...pods.flatMap((pod) => checkPod(pod, where))].filter(
+    ({ severity }) => severity === 'error',
+  );
 }
 
 const SETTINGS: Readonly<Record<string, string>> = {

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
-import { BootstrapError, type Diagnostic, uniqueFaults } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../util/errors.ts';
 import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
 import { planCluster } from './draft-node.ts';
@@ -30,12 +30,12 @@ export interface ClusterFile {
  * @param signs whether the key of the cluster CA is available
  */
 export function checkCluster(cluster: Cluster, context: RenderContext, signs = true): readonly Diagnostic[] {
-  return uniqueFaults(planCluster(cluster, context, signs).flatMap((plan) => plan.faults));
+  return uniqueDiagnostics(planCluster(cluster, context, signs).flatMap((plan) => plan.diagnostics));
 }
 
 /** What can only be known when the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
-  return uniqueFaults(
+  return uniqueDiagnostics(
     planCluster(cluster, context, true).flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) =>
       findUnknowns(
         input,
@@ -56,16 +56,16 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   // during a rotation, its phase determines the encryption, not the cluster file
   const present = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
   const plans = planCluster(present, context, signs);
-  const found = plans.flatMap((plan) => plan.faults);
-  const faults = uniqueFaults(context.onlyCertificates ? asWarnings(found) : found);
-  if (faults.some((fault) => fault.severity === 'error')) {
-    throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { faults });
+  const found = plans.flatMap((plan) => plan.diagnostics);
+  const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
+  if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) {
+    throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { diagnostics });
   }
   const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
   return {
     fileSets: nodes.map(({ fileSet }) => fileSet),
     served: nodes.flatMap(({ fileSet: { node }, served: pods }) => (pods.length ? [{ node, pods }] : [])),
-    warnings: faults,
+    warnings: diagnostics,
   };
 }
 

@@ -40,7 +40,7 @@ export function parseUnit(text: string, { file }: Template): Unit {
 
 function invalid(file: string, line: number, problem: string): BootstrapError {
   return new BootstrapError('cluster-file', `the template ${file} is invalid`, {
-    faults: [errorAt(templatePlace(file, line, 1), `after filling, it ${problem}`)],
+    diagnostics: [errorAt(templatePlace(file, line, 1), `after filling, it ${problem}`)],
   });
 }
 

@@ -17,8 +17,8 @@ export type ApplyEvent =
   /** What could not be checked and is assumed to work. */
   | { readonly kind: 'unchecked'; readonly node: string; readonly what: readonly string[] }
   | { readonly kind: 'committed'; readonly node: string; readonly revision: number; readonly seconds: number }
-  | { readonly kind: 'reverting'; readonly node: string; readonly why: readonly string[] }
-  | { readonly kind: 'reverted'; readonly node: string; readonly well: boolean }
+  | { readonly kind: 'rolling-back'; readonly node: string; readonly why: readonly string[] }
+  | { readonly kind: 'rolled-back'; readonly node: string; readonly healthy: boolean }
   /** The node is not ready, but keeps its revision: there is no previous one, or it would not work any more. */
   | { readonly kind: 'kept'; readonly node: string; readonly why: readonly string[] }
   | { readonly kind: 'object'; readonly object: string; readonly what: string };

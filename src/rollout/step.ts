@@ -121,7 +121,7 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
       if (error instanceof BootstrapError && (error.code === 'locked' || error.code === 'refused'))
         return { kind: 'failed', error };
       if (error instanceof BootstrapError && error.code === 'unreachable')
-        return { kind: 'failed', error: lost(step, error, confirmSeconds) };
+        return { kind: 'failed', error: unreachableError(step, error, confirmSeconds) };
       const pending = error instanceof NotReady ? error.pending : [withoutNodeName(node.name, error)];
       const what = `revision ${revision} does not work on ${node.name}: ${pending.join('; ')}`;
       const message = [what, ...(await rollBackNode(context, checks, step, pending))].join('\n');
@@ -136,7 +136,11 @@ const stopSeconds = ({ node: { fileSet }, plan: { pods } }: Pick<Step, 'node' | 
   Math.ceil(Math.max(shutdownDelay(manifestsOf(fileSet)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
 
 /** The error for a node that became unreachable during its step. */
-function lost({ node: { name }, revision }: Step, cause: BootstrapError, confirmSeconds: number): BootstrapError {
+function unreachableError(
+  { node: { name }, revision }: Step,
+  cause: BootstrapError,
+  confirmSeconds: number,
+): BootstrapError {
   const message = `${name} became unreachable while revision ${revision} was installed: ${withoutNodeName(name, cause)}`;
   const hint = `once it is reachable, \`bootstrap apply\` resumes${rollbackHint(name, confirmSeconds)}`;
   return new BootstrapError('unreachable', message, { hint, cause });
@@ -274,7 +278,7 @@ async function rollBackNode(
   try {
     const why = await checks.mustKeep?.(pending);
     if (why !== undefined) return [...words, `${name} was not rolled back: ${why}`];
-    onEvent({ kind: 'reverting', node: name, why: pending });
+    onEvent({ kind: 'rolling-back', node: name, why: pending });
     await rollBackStep(node, pending.join('; '));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
@@ -282,14 +286,14 @@ async function rollBackNode(
     const what = `${name} could not be rolled back: ${withoutNodeName(name, error)}`;
     return [...words, what, ...(confirmSeconds ? [later] : [])];
   }
-  const well = await isHealthyAfterRollback(checks, signal);
-  onEvent({ kind: 'reverted', node: name, well });
+  const healthy = await isHealthyAfterRollback(checks, signal);
+  onEvent({ kind: 'rolled-back', node: name, healthy });
   // reverting does not restart a kubelet that another tool had set up (node.sh)
   if (wasActive && plan.currentRevision === undefined && plan.kubelet === 'start') {
     const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';
     return [...words, `${name} has its previous files again, but ${restart}`];
   }
-  return [...words, well ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)];
+  return [...words, healthy ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)];
 }
 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
@@ -344,7 +348,7 @@ export async function keepStep(
 
 /** Rolls back the unconfirmed revision of a node. Retries if the node is unreachable. */
 export const rollBackStep = ({ name, agent }: ManagedNode, why: string): Promise<void> =>
-  withRetries(name, () => agent.revert(why));
+  withRetries(name, () => agent.rollBack(why));
 
 /** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
 async function withRetries(node: string, act: () => Promise<void>): Promise<void> {

@@ -15,8 +15,8 @@ export type ErrorCode = keyof typeof EXIT_STATUS;
 interface ErrorDetails {
   /** What the user can do about it; printed on a separate line. */
   readonly hint?: string;
-  /** The individual faults, if the error summarizes several. */
-  readonly faults?: readonly Diagnostic[];
+  /** The individual diagnostics, if the error summarizes several. */
+  readonly diagnostics?: readonly Diagnostic[];
   /** The file that does not exist, as messages show it. */
   readonly missingFile?: string | undefined;
   /** The command works without `--node`. */
@@ -29,7 +29,7 @@ export class BootstrapError extends Error {
   override readonly name = 'BootstrapError';
   readonly code: ErrorCode;
   readonly hint: string | undefined;
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
   readonly missingFile: string | undefined;
   readonly needsAllNodes: boolean;
 
@@ -37,7 +37,7 @@ export class BootstrapError extends Error {
     super(message, { cause: details.cause });
     this.code = code;
     this.hint = details.hint;
-    this.faults = details.faults ?? [];
+    this.diagnostics = details.diagnostics ?? [];
     this.missingFile = details.missingFile;
     this.needsAllNodes = details.needsAllNodes ?? false;
   }
@@ -79,10 +79,10 @@ export interface Diagnostic {
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
-/** The faults that an error consists of. */
-export function faultsOf(error: unknown): readonly Diagnostic[] {
+/** The diagnostics that an error consists of. */
+export function diagnosticsOf(error: unknown): readonly Diagnostic[] {
   if (!(error instanceof BootstrapError)) return [errorAt(undefined, errorText(error))];
-  return error.faults.length ? error.faults : [errorAt(undefined, error.message, error.hint)];
+  return error.diagnostics.length ? error.diagnostics : [errorAt(undefined, error.message, error.hint)];
 }
 
 export function errorAt(at: Located | undefined, message: string, hint?: string): Diagnostic {
@@ -95,10 +95,10 @@ export function warningAt(at: Located | undefined, message: string, hint?: strin
 
 /** An error of the cluster file, or a file that belongs to it, with a single place. */
 export function placedError(at: Located | undefined, message: string, hint?: string): BootstrapError {
-  return new BootstrapError('cluster-file', message, { faults: [errorAt(at, message, hint)] });
+  return new BootstrapError('cluster-file', message, { diagnostics: [errorAt(at, message, hint)] });
 }
 
-/** A fault without a place, which the caller adds. */
+/** A diagnostic without a place, which the caller adds. */
 export function error(message: string, hint?: string): Diagnostic {
   return errorAt(undefined, message, hint);
 }
@@ -114,19 +114,21 @@ export function describeOrigin(origin: Origin): string {
   return `${origin.place.file}:${origin.place.line}:${origin.place.column}`;
 }
 
-/** Formats a fault: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */
-export function describeFault(fault: Diagnostic): string {
-  const where = fault.at ? [describeOrigin(fault.at.origin), fault.at.path].filter(Boolean).join(': ') : '';
-  const hint = fault.hint ? `; ${fault.hint}` : '';
-  return `${where ? `${where}: ` : ''}${fault.message}${hint}`;
+/** Formats a diagnostic: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */
+export function describeDiagnostic(diagnostic: Diagnostic): string {
+  const where = diagnostic.at
+    ? [describeOrigin(diagnostic.at.origin), diagnostic.at.path].filter(Boolean).join(': ')
+    : '';
+  const hint = diagnostic.hint ? `; ${diagnostic.hint}` : '';
+  return `${where ? `${where}: ` : ''}${diagnostic.message}${hint}`;
 }
 
 /** Removes duplicates (a cluster-wide value is checked once for every node) and sorts by position. */
-export function uniqueFaults(faults: readonly Diagnostic[]): readonly Diagnostic[] {
+export function uniqueDiagnostics(diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
   const seen = new Map<string, Diagnostic>();
-  for (const fault of faults) {
-    const key = `${fault.severity} ${describeFault(fault)}`;
-    if (!seen.has(key)) seen.set(key, fault);
+  for (const diagnostic of diagnostics) {
+    const key = `${diagnostic.severity} ${describeDiagnostic(diagnostic)}`;
+    if (!seen.has(key)) seen.set(key, diagnostic);
   }
   const place = (f: Diagnostic) => (f.at && 'place' in f.at.origin ? f.at.origin.place : undefined);
   return [...seen.values()].sort((a, b) => {

@@ -90,7 +90,7 @@ export function timeline(): string {
 }
 
 /** Logs the result and duration of an action on another machine. */
-export async function logged<T>(what: string, act: () => Promise<T>, ended: (result: T) => string): Promise<T> {
+export async function logAction<T>(what: string, act: () => Promise<T>, ended: (result: T) => string): Promise<T> {
   const began = performance.now();
   const write = (how: string) => {
     recordSpan(what, began);

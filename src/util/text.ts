@@ -29,7 +29,7 @@ export function oneOf(names: readonly string[]): string {
 export const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
 
 /** Values by their key, in the order in which the keys first occur. */
-export function grouped<K, V>(entries: Iterable<readonly [key: K, value: V]>): ReadonlyMap<K, readonly V[]> {
+export function groupByKey<K, V>(entries: Iterable<readonly [key: K, value: V]>): ReadonlyMap<K, readonly V[]> {
   const groups = new Map<K, V[]>();
   for (const [key, value] of entries) {
     const group = groups.get(key);
@@ -41,7 +41,7 @@ export function grouped<K, V>(entries: Iterable<readonly [key: K, value: V]>): R
 
 /** `cp1, cp2: text`: a line for each text, with the names to which it applies. */
 export const textsByName = (entries: Iterable<readonly [text: string, name: string]>): readonly string[] =>
-  [...grouped(entries)].map(([text, names]) => `${names.join(', ')}: ${text}`);
+  [...groupByKey(entries)].map(([text, names]) => `${names.join(', ')}: ${text}`);
 
 /** Quotes a text for a message: on one line, shortened if it is long. */
 export function quote(text: string): string {

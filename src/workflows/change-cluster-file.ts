@@ -51,7 +51,7 @@ export interface Change {
   /** Write the cluster file even if the change cannot be applied now. */
   readonly staysWanted?: boolean;
   /** Allow a new minor version without a possible downgrade, which is otherwise rejected. */
-  readonly leavesMinor?: 'for good';
+  readonly endsEmulation?: boolean;
   /** The command to run after the cluster file was changed; default `bootstrap apply`. */
   readonly next?: string;
   /** The command that reverts the change, if there is one: `bootstrap pods remove default/static-web`. */
@@ -122,7 +122,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
   };
   try {
     const check: ApplyClusterRequest['check'] = (plan, rendered) => {
-      if (plan.emulationEnd && !change.leavesMinor) throw otherMinor(change);
+      if (plan.emulationEnd && !change.endsEmulation) throw otherMinor(change);
       request.check?.(plan, rendered);
     };
     const applied = await applyCluster(run, { ...request, onConfirmed, check });

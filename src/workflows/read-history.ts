@@ -8,7 +8,7 @@ import { historyIn } from '../operation/history.ts';
 import { withCluster } from '../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../operation/reader.ts';
 import type { Run } from '../operation/run.ts';
-import { grouped } from '../util/text.ts';
+import { groupByKey } from '../util/text.ts';
 
 /** A revision on a node. */
 interface NodeRevision {
@@ -25,7 +25,7 @@ export function withRevisions(
 ): readonly HistoryEntry[] {
   const isKnown = ({ node, number }: NodeRevision) => entries.some((entry) => entry.revisions?.[node] === number);
   // one change installs them on one node after the other
-  const groups = grouped(
+  const groups = groupByKey(
     revisions
       .filter((each) => !isKnown(each))
       .map((each) => [`${each.number} ${each.by} ${each.at.slice(0, 13)}`, each]),

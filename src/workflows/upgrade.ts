@@ -67,16 +67,16 @@ export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
   return { paths: new Set(own.map(({ path }) => path)), named: false, within, keepKeys: false };
 }
 
-/** Changes the version in the cluster file. @param keepsWayBack a new minor version emulates the previous one, to allow a downgrade */
-export function upgradeTo({ cluster, current }: ChangeInput, to: string, keepsWayBack: boolean): Change {
+/** Changes the version in the cluster file. @param allowsDowngrade a new minor version emulates the previous one, to allow a downgrade */
+export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsDowngrade: boolean): Change {
   const { version, upgradedFrom } = cluster;
   const parsed = parseVersion(to);
   const isNewMinor = !('error' in parsed) && parsed.minor > version.minor;
-  const from = isNewMinor ? (keepsWayBack ? version : undefined) : upgradedFrom;
+  const from = isNewMinor ? (allowsDowngrade ? version : undefined) : upgradedFrom;
   const said = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
   return {
     ...changed({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
-    ...(!keepsWayBack && { leavesMinor: 'for good' as const }),
+    endsEmulation: !allowsDowngrade,
   };
 }
 
@@ -95,7 +95,7 @@ export function finishUpgrade(input: ChangeInput, isLater = false): Change {
   }
   const said = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
   const fields = { kubernetesVersion: version.text, from: undefined, ...(isLater && { finished: version.text }) };
-  return { ...changed(input, fields, said), leavesMinor: 'for good' };
+  return { ...changed(input, fields, said), endsEmulation: true };
 }
 
 /** Returns to the previous version. @throws BootstrapError `usage` if no upgrade is in progress */
@@ -233,8 +233,8 @@ export const applyUndo: typeof applyChange = (run, request, change) =>
 /** Rejects the end of the emulation while the new minor version does not run on all control-plane nodes. */
 const rejectUntried =
   ({ version }: Cluster, hint: string) =>
-  ({ emulationEnd: leaves }: Plan): void => {
-    if (!leaves?.untried.length) return;
-    const message = `${listed(leaves.untried)} ${leaves.untried.length > 1 ? 'do' : 'does'} not run ${version.text} yet`;
+  ({ emulationEnd }: Plan): void => {
+    if (!emulationEnd?.untried.length) return;
+    const message = `${listed(emulationEnd.untried)} ${emulationEnd.untried.length > 1 ? 'do' : 'does'} not run ${version.text} yet`;
     throw new BootstrapError('refused', message, { hint });
   };

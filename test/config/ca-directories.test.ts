@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { clusterOf, faultsOf, file, THREE } from '../support/spec.ts';
+import { clusterOf, diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const LINK = '/etc/ssl/certs/corp.pem';
 const FLAG = `apiServer: {extraArgs: {oidc-ca-file: ${LINK}}}`;
@@ -9,7 +9,7 @@ describe('a file in /etc/ssl/certs, which is a link into /usr on Debian,', () =>
   test('has its target mounted on machines with a package manager', () => {
     const text = withSpec(FLAG, 'packages: {}');
     expect(clusterOf(text).hostCACertDirs).toContain('/usr/local/share/ca-certificates');
-    expect(faultsOf(text)).toEqual([]);
+    expect(diagnosticsOf(text)).toEqual([]);
   });
 
   test.each([
@@ -18,7 +18,9 @@ describe('a file in /etc/ssl/certs, which is a link into /usr on Debian,', () =>
     `files: [{path: /etc/kubernetes/hook/config, content: "certificate-authority: ${LINK}"}]`,
   ])('gets a warning if /usr may be read-only: %s', (line) => {
     expect(clusterOf(withSpec(line)).hostCACertDirs.join()).not.toContain('/usr');
-    expect(faultsOf(withSpec(line))).toEqual([expect.stringMatching(/^warning: .*corp\.pem.*spec\.hostCACertDirs/)]);
+    expect(diagnosticsOf(withSpec(line))).toEqual([
+      expect.stringMatching(/^warning: .*corp\.pem.*spec\.hostCACertDirs/),
+    ]);
   });
 
   test.each([
@@ -26,6 +28,6 @@ describe('a file in /etc/ssl/certs, which is a link into /usr on Debian,', () =>
     `${FLAG}\nfiles: [{path: ${LINK}, content: a}]`,
     FLAG.replace('corp.pem', 'ca-certificates.crt'),
   ])('gets no warning if it is not a link, or the directories are set: %j', (lines) => {
-    expect(faultsOf(withSpec(lines))).toEqual([]);
+    expect(diagnosticsOf(withSpec(lines))).toEqual([]);
   });
 });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { locate } from '../../src/config/tree.ts';
 import { describeOrigin } from '../../src/util/errors.ts';
-import { clusterOf, faultsOf, file } from '../support/spec.ts';
+import { clusterOf, diagnosticsOf, file } from '../support/spec.ts';
 
 const NODE = 'kubernetesVersion: v1.36.2\nnodes: [{name: cp1, addresses: [10.0.0.11]}]\n';
 
@@ -43,9 +43,9 @@ describe('spec.dns and spec.proxy', () => {
       'spec.proxy.config.ipvs.strictArp: KubeProxyConfiguration of 1.36 has no field "strictArp"; did you mean "strictARP"?',
     ],
   ])('rejects %s', (text, expected) => {
-    const faults = faultsOf(file(NODE + text));
-    expect(faults).toHaveLength(1);
-    expect(faults[0]).toContain(expected);
+    const diagnostics = diagnosticsOf(file(NODE + text));
+    expect(diagnostics).toHaveLength(1);
+    expect(diagnostics[0]).toContain(expected);
   });
 });
 

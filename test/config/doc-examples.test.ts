@@ -9,7 +9,7 @@ describe('YAML examples in the documentation', () => {
   const examples = PAGES.flatMap((page) => blocksOf(page, 'yaml').map((text) => ({ page, text })));
 
   test('are valid YAML, and parts of cluster files match the schema', () => {
-    const faults = examples.flatMap(({ page, text }) =>
+    const diagnostics = examples.flatMap(({ page, text }) =>
       parseAllDocuments(text).flatMap((document) => {
         if (document.errors.length) return [`${page}: ${document.errors[0]?.message}`];
         // an indented example is a part of the spec
@@ -24,22 +24,22 @@ describe('YAML examples in the documentation', () => {
       }),
     );
     expect(examples.length).toBeGreaterThan(20);
-    expect(faults).toEqual([]);
+    expect(diagnostics).toEqual([]);
   });
 
   test('with nodes pass `config validate`, except that the files they refer to are missing', () => {
-    const faults = examples.flatMap(({ page, text }) => {
+    const diagnostics = examples.flatMap(({ page, text }) => {
       const [value] = parseAllDocuments(text).map((document) => document.toJS());
       if (!Array.isArray(value.spec?.nodes)) return [];
       const dir = clusterDir(stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...value }));
       const { error } = JSON.parse(bootstrap(dir, 'config', 'validate', '-o', 'json').stdout);
-      return (error?.faults ?? [])
+      return (error?.diagnostics ?? [])
         .filter(
           ({ severity, message }: Record<string, string>) =>
             severity === 'error' && !/cannot be read|not found/.test(message ?? ''),
         )
         .map(({ path, message }: Record<string, string>) => `${page}: ${path}: ${message}`);
     });
-    expect(faults).toEqual([]);
+    expect(diagnostics).toEqual([]);
   });
 });

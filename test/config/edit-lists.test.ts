@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { type EntryFields, type NewEntry, withEntry, withFields, withoutEntry } from '../../src/config/edit-lists.ts';
-import { BootstrapError, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 
 const named = (text: string) => ({ shown: 'cluster.yaml', text });
 const add = (text: string, entry: NewEntry = { source: 'new.yaml', nodes: ['cp1', 'cp2'] }) =>
@@ -17,7 +17,7 @@ function refusal(action: () => string): string {
     return action();
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return [...error.faults.map(describeFault), error.message, error.hint].join('\n');
+    return [...error.diagnostics.map(describeDiagnostic), error.message, error.hint].join('\n');
   }
 }
 

@@ -4,17 +4,17 @@ import { Ajv2020 } from 'ajv/dist/2020.js';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { editorSchemaText } from '../../src/config/editor-schema.ts';
-import { CLUSTER_SCHEMA, definition, resolved, type SchemaNode } from '../../src/config/schema.ts';
+import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
 
 const validate = new Ajv2020({ strictSchema: false, allowUnionTypes: true }).compile(JSON.parse(editorSchemaText()));
 const accepts = (spec: string) => validate(parse(`apiVersion: bootstrap/v1alpha1\nkind: Cluster\nspec:\n${spec}`));
 
 function undescribed(node: SchemaNode, path: string): readonly string[] {
-  const { properties = {}, items } = resolved(node);
+  const { properties = {}, items } = resolveReference(node);
   return [
     ...Object.entries(properties).flatMap(([key, field]) => [
-      ...(resolved(field).description ? [] : [`${path}.${key}`]),
+      ...(resolveReference(field).description ? [] : [`${path}.${key}`]),
       ...undescribed(field, `${path}.${key}`),
     ]),
     ...(items ? undescribed(items, `${path}[]`) : []),

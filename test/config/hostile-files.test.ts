@@ -2,9 +2,9 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { loadCluster } from '../../src/config/load.ts';
-import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../src/config/schema.ts';
+import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
-import { BootstrapError, type Diagnostic, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';
 import { contextFor, fakePki } from '../support/render-fixtures.ts';
 
@@ -75,7 +75,7 @@ interface Choices {
 }
 
 function valueFor(node: SchemaNode, depth: number): fc.Arbitrary<Json> {
-  const here = resolved(node);
+  const here = resolveReference(node);
   const wrong: fc.Arbitrary<Json> = fc.oneof(scalar, fc.constant([]), fc.constant({}));
   const right = rightFor(here as SchemaNode & Choices, depth);
   return fc.oneof({ weight: 9, arbitrary: right }, { weight: 1, arbitrary: wrong });
@@ -107,9 +107,9 @@ function rightFor(here: SchemaNode & Choices, depth: number): fc.Arbitrary<Json>
 const folders = [{ path: new URL('../../profiles', import.meta.url).pathname, shown: 'profiles' }];
 const PLACED = /^(cluster\.yaml|profiles\/[\w-]+\.yaml):\d+:\d+: \S/s;
 
-function expectPlaced(faults: readonly Diagnostic[]): void {
-  for (const fault of faults) {
-    const line = describeFault(fault);
+function expectPlaced(diagnostics: readonly Diagnostic[]): void {
+  for (const diagnostic of diagnostics) {
+    const line = describeDiagnostic(diagnostic);
     expect(line).toMatch(PLACED);
     expect(line).not.toMatch(/undefined|\[object|NaN/);
   }
@@ -128,15 +128,15 @@ test('an invalid cluster file never causes a crash, and every error has a place'
         });
         expectPlaced(warnings);
         const context = await contextFor(cluster);
-        const faults = checkCluster(cluster, context);
-        expectPlaced(faults.filter((fault) => fault.at?.origin.kind !== 'default'));
-        if (faults.some((fault) => fault.severity === 'error')) return;
+        const diagnostics = checkCluster(cluster, context);
+        expectPlaced(diagnostics.filter((diagnostic) => diagnostic.at?.origin.kind !== 'default'));
+        if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) return;
         renderCluster(cluster, fakePki(cluster), context);
       } catch (error) {
         if (!(error instanceof BootstrapError)) throw error;
         expect(error.code).toBe('cluster-file');
-        expect(error.faults.length).toBeGreaterThan(0);
-        expectPlaced(error.faults);
+        expect(error.diagnostics.length).toBeGreaterThan(0);
+        expectPlaced(error.diagnostics);
       }
     }),
     { numRuns: 900 },

@@ -2,13 +2,13 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { clusterOf, faultsOf, file, THREE } from '../support/spec.ts';
+import { clusterOf, diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 
-describe('faults of a cluster file', () => {
-  test('every fault is reported in one run, each with line, column and path', () => {
-    const faults = faultsOf(
+describe('diagnostics of a cluster file', () => {
+  test('every diagnostic is reported in one run, each with line, column and path', () => {
+    const diagnostics = diagnosticsOf(
       file(`
 kubernetesVersion: v1.36
 controlPlaneEndpoint: api.example.com
@@ -24,7 +24,7 @@ apiServer:
   bindPort: 70000
   certSANs: [a..b]`),
     );
-    expect(faults).toEqual([
+    expect(diagnostics).toEqual([
       expect.stringMatching(/^cluster\.yaml:4:22: spec\.kubernetesVersion: .*1\.36/),
       'cluster.yaml:6:3: spec.netwroking: unknown field; did you mean "networking"?',
       'cluster.yaml:10:13: spec.nodes[1].name: "CP2" is not a node name (lowercase letters, digits, "-" and "."); write "cp2"',
@@ -153,16 +153,18 @@ apiServer:
     ],
     ['a relative path', `${ONE}\nfiles: [{path: etc/a, content: x}]`, '"etc/a" is not an absolute path'],
   ])('%s is reported with its place', (_, spec, message) => {
-    const faults = faultsOf(file(spec));
-    expect(faults.join('\n')).toContain(message);
-    expect(faults.filter((f) => !/^(warning: )?cluster\.yaml:\d+:\d+: /.test(f))).toEqual([]);
+    const diagnostics = diagnosticsOf(file(spec));
+    expect(diagnostics.join('\n')).toContain(message);
+    expect(diagnostics.filter((f) => !/^(warning: )?cluster\.yaml:\d+:\d+: /.test(f))).toEqual([]);
   });
 
-  test('faults in a --set option or a profile are reported there', () => {
-    expect(faultsOf(file(ONE), { sets: ['spec.networking.podSubnet=10.0.0.0'] })).toEqual([
+  test('diagnostics in a --set option or a profile are reported there', () => {
+    expect(diagnosticsOf(file(ONE), { sets: ['spec.networking.podSubnet=10.0.0.0'] })).toEqual([
       '--set spec.networking.podSubnet=10.0.0.0: spec.networking.podSubnet: "10.0.0.0" is not an IP network such as 10.96.0.0/12',
     ]);
-    expect(faultsOf(file(ONE), { profiles: ['hb'] }).join()).toContain('--profile hb: profile "hb" does not exist');
+    expect(diagnosticsOf(file(ONE), { profiles: ['hb'] }).join()).toContain(
+      '--profile hb: profile "hb" does not exist',
+    );
   });
 });
 
@@ -181,9 +183,9 @@ describe('input that is not a cluster file', () => {
     ['two documents', `${file(ONE)}---\nkind: Cluster\n`, 'a second document starts here'],
     ['another kind', 'apiVersion: v1\nkind: Pod\nspec: {}\n', 'is a Pod of v1, not a cluster file'],
   ])('%s gives a clear error', (_, text, message) => {
-    const faults = faultsOf(text);
-    expect(faults.join('\n')).toContain(message);
-    expect(faults.join('\n')).not.toMatch(/ at .*\.ts:/);
+    const diagnostics = diagnosticsOf(text);
+    expect(diagnostics.join('\n')).toContain(message);
+    expect(diagnostics.join('\n')).not.toMatch(/ at .*\.ts:/);
   });
 });
 
@@ -288,7 +290,7 @@ describe('special cases', () => {
     const text = file(
       `${THREE}\napiServer: {bindPort: x}\nfiles: [{path: /etc/a, mode: "9"}, {path: /etc/b, source: no-such-file}]`,
     );
-    expect(faultsOf(text).length).toBe(4);
+    expect(diagnosticsOf(text).length).toBe(4);
   });
 
   test('a profile can extend the built-in one with the same name', () => {
@@ -308,7 +310,7 @@ describe('special cases', () => {
       'registry.lab.example',
       { requests: { cpu: '25m', memory: '32Mi' } },
     ]);
-    expect(faultsOf(file(ONE), { profiles: ['a'], profileFolders }).join()).toContain(
+    expect(diagnosticsOf(file(ONE), { profiles: ['a'], profileFolders }).join()).toContain(
       'extend each other in a cycle: a → b → a',
     );
   });
@@ -333,6 +335,6 @@ describe('special cases', () => {
       'warning: cluster.yaml:8:30: spec.nodes[2].addresses: has no IPv6 address',
     ],
   ])('%s is reported', (_, spec, message) => {
-    expect(faultsOf(file(spec)).join('\n')).toContain(message);
+    expect(diagnosticsOf(file(spec)).join('\n')).toContain(message);
   });
 });

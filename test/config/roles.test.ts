@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { clusterOf, faultsOf, file, THREE } from '../support/spec.ts';
+import { clusterOf, diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const HOST = '{name: node01, role: worker, addresses: [10.0.0.21]}';
 const hosts = (more = '', host = HOST) => file(`nodes:\n  - ${host}\n${more}`);
@@ -8,7 +8,7 @@ const FOUR = file(`${THREE}\n  - ${HOST}`);
 
 describe('a host with "role: worker"', () => {
   test('is not a control-plane node, has no taint, and does not count as an etcd member', () => {
-    expect(faultsOf(FOUR)).toEqual([]);
+    expect(diagnosticsOf(FOUR)).toEqual([]);
     const { controlPlaneNodes: nodes, workers } = clusterOf(FOUR);
     expect(nodes.map(({ name, index }) => [name, index])).toEqual([
       ['cp1', 0],
@@ -37,16 +37,16 @@ staticPods:
   });
 
   test('can exist without control-plane nodes', () => {
-    expect(faultsOf(hosts())).toEqual([]);
+    expect(diagnosticsOf(hosts())).toEqual([]);
     expect(clusterOf(hosts('files: [{path: /etc/motd, content: "hello"}]')).workers[0]?.files).toHaveLength(1);
   });
 
   test('rejects settings of control plane components', () => {
     const host = '{name: node01, role: worker, addresses: [10.0.0.21], apiServer: {bindPort: 7443}}';
-    expect(faultsOf(hosts('', host))).toEqual([
+    expect(diagnosticsOf(hosts('', host))).toEqual([
       expect.stringMatching(/spec\.nodes\[0\]\.apiServer: has no effect: a node with "role: worker" runs no/),
     ]);
-    expect(faultsOf(hosts('controlPlaneEndpoint: api.example.com'))).toEqual([
+    expect(diagnosticsOf(hosts('controlPlaneEndpoint: api.example.com'))).toEqual([
       expect.stringMatching(/spec\.controlPlaneEndpoint: has no effect: all nodes have "role: worker"/),
     ]);
   });

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
 import { readYaml } from '../../src/config/read-yaml.ts';
 import { parsePath } from '../../src/config/set-option.ts';
-import { faultsOf, file, THREE } from '../support/spec.ts';
+import { diagnosticsOf, file, THREE } from '../support/spec.ts';
 
-const messagesOf = (text: string) => readYaml({ file: 'a.yaml', text }).faults.map(({ message }) => message);
+const messagesOf = (text: string) => readYaml({ file: 'a.yaml', text }).diagnostics.map(({ message }) => message);
 
 test.each([
   ['aliases of a long text', `a: &a ${'x'.repeat(50_000)}\nb: [${'*a,'.repeat(400)}]`],
@@ -15,12 +15,12 @@ test.each([
 
 test('each of many unknown keys is reported', () => {
   const keys = Array.from({ length: 2000 }, (_, i) => `unknown${i}: 1`);
-  expect(faultsOf(file([THREE, ...keys].join('\n')))).toHaveLength(2000);
+  expect(diagnosticsOf(file([THREE, ...keys].join('\n')))).toHaveLength(2000);
 });
 
 test('more flags than any component has are one error', () => {
   const flags = Array.from({ length: 1001 }, (_, i) => `flag-${i}: 1`);
-  expect(faultsOf(file(`${THREE}\nscheduler: {extraArgs: {${flags.join(', ')}}}`))).toEqual([
+  expect(diagnosticsOf(file(`${THREE}\nscheduler: {extraArgs: {${flags.join(', ')}}}`))).toEqual([
     expect.stringContaining('spec.scheduler.extraArgs: has more than 1000 entries'),
   ]);
 });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { faultsOf, file, THREE } from '../support/spec.ts';
+import { diagnosticsOf, file, THREE } from '../support/spec.ts';
 
-const entry = (yaml: string) => faultsOf(file(`${THREE}\nstaticPods:\n  - ${yaml}`));
+const entry = (yaml: string) => diagnosticsOf(file(`${THREE}\nstaticPods:\n  - ${yaml}`));
 
 describe('an entry of spec.staticPods', () => {
   test('has either a source or a manifest', () => {
@@ -42,8 +42,8 @@ describe('an entry of spec.staticPods', () => {
     const served = file(
       `${THREE}\nserve: {endpoint: pods.example.com}\nstaticPods:\n  - {manifest: {kind: Pod}, via: http}`,
     );
-    expect(faultsOf(served)).toEqual([]);
-    expect(faultsOf(file(`${THREE}\nserve: {endpoint: pods.example.com, httpCheckFrequency: 10ms}`))).toEqual([
+    expect(diagnosticsOf(served)).toEqual([]);
+    expect(diagnosticsOf(file(`${THREE}\nserve: {endpoint: pods.example.com, httpCheckFrequency: 10ms}`))).toEqual([
       'cluster.yaml:9:59: spec.serve.httpCheckFrequency: 10ms is too frequent; use 1s or more; the default is 20s',
     ]);
   });

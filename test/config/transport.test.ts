@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { clusterOf, faultsOf, file, THREE } from '../support/spec.ts';
+import { clusterOf, diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const here = fileURLToPath(new URL('../..', import.meta.url));
 const nodesOf = (spec: string) => clusterOf(file(spec), { trusted: true }).controlPlaneNodes;
@@ -37,14 +37,14 @@ nodes:
   test.each(['-oProxyCommand=x', 'a;touch x', '$(id)', 'a b', 'user@host', 'ssh://host', 'a`id`'])(
     'rejects the host %j',
     (host) => {
-      expect(faultsOf(file(`nodes: [{name: a, addresses: [10.0.0.1], ssh: {host: ${JSON.stringify(host)}}}]`))).toEqual(
-        [expect.stringContaining(`${JSON.stringify(host)} is not a host name`)],
-      );
+      expect(
+        diagnosticsOf(file(`nodes: [{name: a, addresses: [10.0.0.1], ssh: {host: ${JSON.stringify(host)}}}]`)),
+      ).toEqual([expect.stringContaining(`${JSON.stringify(host)} is not a host name`)]);
     },
   );
 
   test('is local for at most one node', () => {
-    expect(faultsOf(file(`${THREE}\ntransport: local`))).toEqual([
+    expect(diagnosticsOf(file(`${THREE}\ntransport: local`))).toEqual([
       expect.stringContaining(
         'spec.nodes[0] and spec.nodes[1] both have transport "local", which is only for the machine that bootstrap runs on',
       ),

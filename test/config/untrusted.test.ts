@@ -2,7 +2,7 @@ import { cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { type LoadOptions, loadCluster } from '../../src/config/load.ts';
-import { BootstrapError, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 import { emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
@@ -28,12 +28,12 @@ function load(dir: string, spec: string, more: Partial<LoadOptions> = {}) {
     .cluster;
 }
 
-function faults(dir: string, spec: string): readonly string[] {
+function diagnostics(dir: string, spec: string): readonly string[] {
   try {
     load(dir, spec);
     return [];
   } catch (error) {
-    if (error instanceof BootstrapError) return error.faults.map(describeFault);
+    if (error instanceof BootstrapError) return error.diagnostics.map(describeDiagnostic);
     throw error;
   }
 }
@@ -62,7 +62,7 @@ describe('an untrusted cluster file', () => {
       ]) {
         // the position of the file name, without its quotes
         const column = spec.lastIndexOf(name) + 3;
-        expect(faults(dir, spec), spec).toEqual([
+        expect(diagnostics(dir, spec), spec).toEqual([
           expect.stringMatching(
             new RegExp(
               `^cluster\\.yaml:5:${column}: .* is outside of the cluster directory; copy it to .*--trust-cluster-file`,
@@ -72,7 +72,7 @@ describe('an untrusted cluster file', () => {
       }
     }
     for (const name of ['policy.yaml', 'inner-link', 'pki/ca.crt', join(dir, 'policy.yaml'), './pki/../policy.yaml'])
-      expect(faults(dir, `files: [{path: /etc/a, source: ${name}}]`), name).toEqual([]);
+      expect(diagnostics(dir, `files: [{path: /etc/a, source: ${name}}]`), name).toEqual([]);
   });
 
   test("cannot refer to bootstrap's own secrets", () => {
@@ -85,7 +85,7 @@ describe('an untrusted cluster file', () => {
     ];
     const dir = site({ 'super-admin.conf': 'hush' });
     for (const name of names) {
-      expect(faults(dir, `files: [{path: /etc/a, source: ${name}}]`), name).toEqual([
+      expect(diagnostics(dir, `files: [{path: /etc/a, source: ${name}}]`), name).toEqual([
         expect.stringContaining(`"${name}" is one of bootstrap's own secrets`),
       ]);
     }
@@ -106,11 +106,11 @@ describe('an untrusted cluster file', () => {
       'a/../a/./pki//ca.key',
       join(dir, 'a/pki/ca.key'),
     ])
-      expect(faults(dir, `files: [{path: /x, source: ${name}}]`), name).toEqual([
+      expect(diagnostics(dir, `files: [{path: /x, source: ${name}}]`), name).toEqual([
         expect.stringContaining(`"${name}" is one of bootstrap's own secrets`),
       ]);
     for (const name of ['a/pki/ca.crt', 'a/notes'])
-      expect(faults(dir, `files: [{path: /x, source: ${name}}]`), name).toEqual([]);
+      expect(diagnostics(dir, `files: [{path: /x, source: ${name}}]`), name).toEqual([]);
   });
 
   test('can do all of this with --trust-cluster-file', () => {
@@ -129,7 +129,7 @@ describe('an untrusted cluster file', () => {
 });
 
 describe('an ssh_config that a cluster file refers to', () => {
-  const said = (text: string) => faults(site({ ssh_config: text }), 'ssh: {configFile: ssh_config}');
+  const said = (text: string) => diagnostics(site({ ssh_config: text }), 'ssh: {configFile: ssh_config}');
 
   test('is passed to ssh with the content that was checked', () => {
     const text = `# the bastion's "own" keys; $HOME
@@ -207,7 +207,7 @@ Host gcloud
 test.each(['$(id)', 'a%h', "a'b", 'a;b', 'a`b`', '${HOME}/id', 'a"b'])(
   'cannot have a key file with the name %j',
   (name) => {
-    expect(faults(site(), `ssh: {identityFile: ${JSON.stringify(name)}}`)).toEqual([
+    expect(diagnostics(site(), `ssh: {identityFile: ${JSON.stringify(name)}}`)).toEqual([
       expect.stringContaining('is not a file name without special characters of ssh or a shell'),
     ]);
   },

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { findStaleDirectory, type GenerationRecord, staleDirectoryLines } from '../../src/health/generations.ts';
+import { findOutdatedDirectory, type GenerationRecord, outdatedDirectoryLines } from '../../src/health/generations.ts';
 import type { Generation } from '../../src/pki/generation.ts';
 
 const generation = (n: number): Generation => ({
@@ -27,36 +27,36 @@ const OWN = {
 
 describe('a cluster directory', () => {
   test('is accepted if no node has newer records', () => {
-    expect(findStaleDirectory(OWN, [witness('cp1', one, two), witness('cp2', one), witness('w1')])).toBeUndefined();
+    expect(findOutdatedDirectory(OWN, [witness('cp1', one, two), witness('cp2', one), witness('w1')])).toBeUndefined();
   });
 
   test('lists everything that it lacks, and who changed it', () => {
-    const outdated = findStaleDirectory(OWN, [
+    const outdated = findOutdatedDirectory(OWN, [
       witness('cp1', one, two),
       witness('cp2', one, two, three),
       witness('cp3', one),
     ]);
-    expect(outdated && staleDirectoryLines(outdated)).toEqual([
+    expect(outdated && outdatedDirectoryLines(outdated)).toEqual([
       'this cluster directory is out of date: cp2 has newer records',
       '2030-01-03 10:00 UTC by ann@desk: change 3',
     ]);
   });
 
   test('belongs to a different cluster if it has no CA in common with a node', () => {
-    expect(findStaleDirectory(OWN, [witness('cp1', one, two), witness('cp2', three)])).toMatchObject({
+    expect(findOutdatedDirectory(OWN, [witness('cp1', one, two), witness('cp2', three)])).toMatchObject({
       kind: 'unrelated',
       who: ['cp2'],
     });
   });
 
   test('of a cluster without recorded generations is identified by its CAs', () => {
-    expect(findStaleDirectory(OWN, [older('kubernetes trusts a', 'etcd trusts e')])).toBeUndefined();
-    expect(findStaleDirectory(OWN, [older('kubernetes trusts a', 'front-proxy trusts f')])).toBeUndefined();
+    expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'etcd trusts e')])).toBeUndefined();
+    expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'front-proxy trusts f')])).toBeUndefined();
     // somebody has replaced one of them with an earlier version, from another copy
-    expect(findStaleDirectory(OWN, [older('kubernetes trusts a', 'etcd trusts new')])).toMatchObject({
+    expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'etcd trusts new')])).toMatchObject({
       kind: 'unrelated',
     });
-    expect(findStaleDirectory(OWN, [older('kubernetes trusts c', 'etcd trusts e')])).toMatchObject({
+    expect(findOutdatedDirectory(OWN, [older('kubernetes trusts c', 'etcd trusts e')])).toMatchObject({
       kind: 'unrelated',
     });
   });

@@ -29,8 +29,8 @@ describe('the manifests and configurations of kubeadm', () => {
       metadata: { name: Component };
       spec: { containers: [{ command: [string, ...string[]] }] };
     };
-    const { faults } = readPodTrees([fromJson(read(file), '', { kind: 'default', rule: file })]);
-    expect(faults.filter(({ severity }) => severity === 'error')).toEqual([]);
+    const { diagnostics } = readPodTrees([fromJson(read(file), '', { kind: 'default', rule: file })]);
+    expect(diagnostics.filter(({ severity }) => severity === 'error')).toEqual([]);
     const [component, ...args] = pod.spec.containers[0].command;
     expect(component).toBe(pod.metadata.name);
     const flags = readFlags(args);

@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest';
-import { ETCD_MINORS, etcdFlaws, etcdNeededBefore, newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
+import { ETCD_MINORS, etcdNeededBefore, etcdViolations, newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
 import { isOlder, releaseOf } from '../../src/kubernetes/version.ts';
 
 describe('the default etcd', () => {
   it.each(ETCD_MINORS)('of %s has no known vulnerability', (minor) => {
-    expect(etcdFlaws(newestEtcdTag(minor))).toEqual([]);
+    expect(etcdViolations(newestEtcdTag(minor))).toEqual([]);
   });
 
   it('can be upgraded to the next minor version', () => {
@@ -25,7 +25,7 @@ describe('an etcd with a known denial of service', () => {
     ['v3.6.13', '3.6.16-0'],
     ['3.7.0-0', '3.7.3-0'],
   ])('%s gets a warning that recommends %s', (tag, better) => {
-    expect(etcdFlaws(tag)).toEqual([
+    expect(etcdViolations(tag)).toEqual([
       {
         severity: 'warning',
         message: expect.stringContaining(`etcd ${tag} has a known vulnerability`),
@@ -35,23 +35,23 @@ describe('an etcd with a known denial of service', () => {
   });
 
   it.each(['3.5.33-0', '3.6.14-0', '3.7.1-0', '3.8.0-0', 'my-build'])('does not include %s', (tag) => {
-    expect(etcdFlaws(tag)).toEqual([]);
+    expect(etcdViolations(tag)).toEqual([]);
   });
 });
 
 it('an etcd without the health checks that its pod needs is rejected with the reason', () => {
   for (const tag of ['3.5.0-0', '3.5.10-0', 'v3.5.9'])
-    expect(etcdFlaws(tag)).toEqual([
+    expect(etcdViolations(tag)).toEqual([
       expect.objectContaining({
         severity: 'error',
         message: expect.stringContaining(`etcd ${tag} never becomes ready`),
       }),
     ]);
-  expect(etcdFlaws('3.5.11-0')).toMatchObject([{ severity: 'warning' }]);
+  expect(etcdViolations('3.5.11-0')).toMatchObject([{ severity: 'warning' }]);
 });
 
 it('an image that cannot restore snapshots gets a warning', () => {
-  const lacksEtcdutl = (tag: string) => etcdFlaws(tag).some(({ message }) => message.includes('has no etcdutl'));
+  const lacksEtcdutl = (tag: string) => etcdViolations(tag).some(({ message }) => message.includes('has no etcdutl'));
   const tags = ['3.5.21-0', '3.6.1-1', '3.6.4-0', 'v3.6.4', '3.6.5-0', '3.6.10-0'];
   expect(tags.filter(lacksEtcdutl)).toEqual(['3.6.1-1', '3.6.4-0']);
 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest';
 import { firstDocument } from '../../src/kubernetes/yaml/data.ts';
 import { readAddon } from '../../src/render/cluster/addons.ts';
 import { readPods } from '../../src/render/static-pods/read-pods.ts';
-import { BootstrapError, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';
 import { needTool } from '../support/tools.ts';
 
@@ -66,7 +66,7 @@ function addonError(text: string): string {
     return '';
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return error.faults.map(describeFault).join('\n');
+    return error.diagnostics.map(describeDiagnostic).join('\n');
   }
 }
 
@@ -92,7 +92,9 @@ describe('an addon', () => {
 
   test('gets a warning for text that kubectl ignores', () => {
     const { warnings } = addon(`${HEAD.replace(/^(?=.)/gm, ' ')}v: 1`);
-    expect(warnings.map(describeFault)).toEqual([expect.stringContaining('4:1: the rest of this document is ignored')]);
+    expect(warnings.map(describeDiagnostic)).toEqual([
+      expect.stringContaining('4:1: the rest of this document is ignored'),
+    ]);
   });
 });
 
@@ -109,8 +111,8 @@ spec:
     --cache, off
     ]
 `;
-  const { pods, faults } = readPods({ file: 'web.yaml', text });
-  expect(faults.map(describeFault)).toEqual(['web.yaml:3:23: duplicate key "name": the last one applies']);
+  const { pods, diagnostics } = readPods({ file: 'web.yaml', text });
+  expect(diagnostics.map(describeDiagnostic)).toEqual(['web.yaml:3:23: duplicate key "name": the last one applies']);
   expect(pods[0]?.manifest).toMatchObject({
     metadata: { name: 'web' },
     spec: { hostNetwork: true, containers: [{ image: 'nginx', args: ['--cache', 'off'] }] },

@@ -22,7 +22,7 @@ async function errorsOf(test: Case) {
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    const errors = error.faults.filter(({ severity }) => severity === 'error');
+    const errors = error.diagnostics.filter(({ severity }) => severity === 'error');
     return errors.length ? errors.map(({ message }) => message) : [error.message];
   } finally {
     rmSync(dir, { recursive: true, force: true });

@@ -6,7 +6,7 @@ import { makeRequests } from '../../src/pki/external/requests.ts';
 import { type Inventory, pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
-import { describeFault } from '../../src/util/errors.ts';
+import { describeDiagnostic } from '../../src/util/errors.ts';
 import { authorityOf, makeAuthorities, put, sign } from '../support/external-ca.ts';
 import { testCluster } from '../support/pki-clusters.ts';
 import { contents, DAY, ensure, openssl, opensslVerify, refusal, temporaryDirectory } from '../support/pki-tools.ts';
@@ -170,7 +170,7 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
     const [request = ''] = (await requests([APISERVER])).values();
     const { warnings, leaves } = accept([found('a.crt', sign(authority(APISERVER), request, '-days', '10'))]);
     expect(leaves).toHaveLength(1);
-    expect(warnings.map(describeFault).join()).toMatch(
+    expect(warnings.map(describeDiagnostic).join()).toMatch(
       /^a\.crt: the certificate for nodes\/master-0\/apiserver expires on .*, in (9|10) days$/,
     );
   });

@@ -4,7 +4,7 @@ import {
   type Endpoints,
   endpointsText,
   keptEndpoints,
-  merged,
+  mergeEndpoints,
   movedTo,
   parseEndpoints,
   readEndpoints,
@@ -47,24 +47,24 @@ describe('the API endpoints', () => {
     const moved = movedTo({ current: a, former: [] }, b, MONDAY);
 
     test('are merged', () => {
-      expect(merged({ current: b, former: [] }, moved, TUESDAY)).toEqual(moved);
-      expect(merged(moved, { current: b, former: [] }, TUESDAY)).toEqual(moved);
-      const back = merged({ current: a, former: [] }, movedTo(moved, c, TUESDAY), TUESDAY);
+      expect(mergeEndpoints({ current: b, former: [] }, moved, TUESDAY)).toEqual(moved);
+      expect(mergeEndpoints(moved, { current: b, former: [] }, TUESDAY)).toEqual(moved);
+      const back = mergeEndpoints({ current: a, former: [] }, movedTo(moved, c, TUESDAY), TUESDAY);
       expect(back.former.map(({ host }) => host).sort()).toEqual(['b.example.com', 'c.example.com']);
     });
 
     test('do not change on the nodes if only the dates differ', () => {
-      expect(merged(movedTo({ current: a, former: [] }, b, TUESDAY), moved, TUESDAY)).toEqual(moved);
+      expect(mergeEndpoints(movedTo({ current: a, former: [] }, b, TUESDAY), moved, TUESDAY)).toEqual(moved);
     });
 
     test('follow the latest change if only one side has removed one', () => {
       const gone = withoutFormer(moved, [a], TUESDAY);
       expect(keptEndpoints(gone)).toEqual([]);
-      expect(merged(moved, gone, TUESDAY)).toEqual(gone);
-      expect(merged(gone, moved, TUESDAY)).toEqual(gone);
+      expect(mergeEndpoints(moved, gone, TUESDAY)).toEqual(gone);
+      expect(mergeEndpoints(gone, moved, TUESDAY)).toEqual(gone);
       const again = withFormer(gone, [a], new Date('2026-12-16T08:00:00Z'));
       expect(keptEndpoints(again)).toHaveLength(1);
-      expect(merged(gone, again, TUESDAY)).toEqual(again);
+      expect(mergeEndpoints(gone, again, TUESDAY)).toEqual(again);
       expect(parseEndpoints(endpointsText(gone))).toEqual(gone);
     });
   });

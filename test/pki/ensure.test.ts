@@ -8,7 +8,7 @@ import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { availablePki } from '../../src/pki/list.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
-import { BootstrapError, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 import { SecretPem } from '../../src/util/secret.ts';
 import { testCluster, threeMasters } from '../support/pki-clusters.ts';
 import { contents, DAY, ensure, modes, refusal, temporaryDirectory } from '../support/pki-tools.ts';
@@ -107,7 +107,7 @@ describe('on the second run', () => {
       'etcd/ca.key': before['etcd/ca.key'],
       'sa.key': before['sa.key'],
     });
-    expect(warnings.map(describeFault)).toEqual([
+    expect(warnings.map(describeDiagnostic)).toEqual([
       `${pki('ca.crt')}: the key of the CA is still ECDSA-P256, but spec.pki.algorithm is ECDSA-P384`,
       `${pki('etcd/ca.crt')}: the key of the CA is still ECDSA-P256, but spec.pki.algorithm is ECDSA-P384`,
       `${pki('front-proxy-ca.crt')}: the key of the CA is still ECDSA-P256, but spec.pki.algorithm is ECDSA-P384`,
@@ -390,7 +390,7 @@ describe('a CA without its key', () => {
     rmSync(pki('ca.key'));
     const { changes, warnings } = await ensure(inventory, dir, { now: new Date(Date.now() + 340 * DAY) });
     expect(paths(changes).filter((path) => !/etcd|front-proxy/.test(path))).toEqual([]);
-    expect(warnings.map(describeFault)).toContainEqual(
+    expect(warnings.map(describeDiagnostic)).toContainEqual(
       expect.stringContaining(
         `${APISERVER}.crt: has unneeded names: the DNS name old.example.com; the key of its CA is not here`,
       ),
@@ -527,7 +527,7 @@ test('a key that other users can read causes a warning with the fix, and is not 
   await ensure(inventory, dir);
   chmodSync(pki('ca.key'), 0o644);
   const { warnings } = await ensure(inventory, dir);
-  expect(warnings.map(describeFault)).toEqual([
+  expect(warnings.map(describeDiagnostic)).toEqual([
     `${pki('ca.key')}: readable by other users (mode 0644); chmod 600 ${pki('ca.key')}`,
   ]);
   expect(modes(pki())['ca.key']).toBe('644');

@@ -6,7 +6,7 @@ import type { EnsuredPki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { availablePki } from '../../src/pki/list.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
-import { describeFault } from '../../src/util/errors.ts';
+import { describeDiagnostic } from '../../src/util/errors.ts';
 import { testCluster } from '../support/pki-clusters.ts';
 import { contents, ensure, modes, refusal, temporaryDirectory } from '../support/pki-tools.ts';
 
@@ -105,7 +105,7 @@ describe('tokens for static pods by URL', () => {
     await ensure(inventory, dir);
     chmodSync(pki(FILE), 0o644);
     const { warnings } = await ensure(inventory, dir);
-    expect(warnings.map(describeFault)).toEqual([
+    expect(warnings.map(describeDiagnostic)).toEqual([
       `${pki(FILE)}: readable by other users (mode 0644); chmod 600 ${pki(FILE)}`,
     ]);
   });

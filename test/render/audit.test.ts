@@ -8,7 +8,7 @@ import { issueAuthority } from '../../src/pki/x509.ts';
 import { type Audited, auditNodeFiles, remedyFor, type Verdict } from '../../src/render/audit.ts';
 import { withNames } from '../../src/render/etcd-user.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
-import { describeFault } from '../../src/util/errors.ts';
+import { describeDiagnostic } from '../../src/util/errors.ts';
 import { contextFor, fakePki } from '../support/render-fixtures.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
 
@@ -245,7 +245,7 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
 describe('the profile hardened', () => {
   test.each(KNOWN_MINORS)('is one that nothing is wrong with in 1.%i', async (minor) => {
     const cluster = clusterOf(file(`profiles: [ha, hardened]\nkubernetesVersion: v1.${minor}.0\n${THREE}`));
-    const told = checkCluster(cluster, await contextFor(cluster)).map(describeFault);
+    const told = checkCluster(cluster, await contextFor(cluster)).map(describeDiagnostic);
     expect(told.filter((text) => !/etcd|kubernetesVersion/.test(text))).toEqual([]);
   });
 });

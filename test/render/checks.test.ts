@@ -1,9 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { faultsOf, specOf } from '../support/render-fixtures.ts';
+import { diagnosticsOf, specOf } from '../support/render-fixtures.ts';
 
 /** Faults of one control-plane node with `more`, without line and column. */
-async function faults(more: object, count = 1): Promise<readonly string[]> {
-  return (await faultsOf(specOf(count, more))).map((fault) => fault.replace(/cluster\.yaml:\d+:\d+: /, ''));
+async function diagnostics(more: object, count = 1): Promise<readonly string[]> {
+  return (await diagnosticsOf(specOf(count, more))).map((diagnostic) =>
+    diagnostic.replace(/cluster\.yaml:\d+:\d+: /, ''),
+  );
 }
 
 const authn = (content: string, extraArgs: object = {}) => ({
@@ -22,23 +24,23 @@ const authn = (content: string, extraArgs: object = {}) => ({
 });
 
 describe('a cluster with default settings', () => {
-  it.each([33, 34, 35, 36, 37])('has no faults in Kubernetes 1.%s', async (minor) => {
-    expect(await faults({ kubernetesVersion: `v1.${minor}.1` }, 3)).toEqual([]);
+  it.each([33, 34, 35, 36, 37])('has no diagnostics in Kubernetes 1.%s', async (minor) => {
+    expect(await diagnostics({ kubernetesVersion: `v1.${minor}.1` }, 3)).toEqual([]);
   });
 
   it('has none in a patch release that is newer than this program', async () => {
-    expect(await faults({ kubernetesVersion: 'v1.37.9' })).toEqual([]);
+    expect(await diagnostics({ kubernetesVersion: 'v1.37.9' })).toEqual([]);
   });
 
   it('has none with an etcd of another minor than the default', async () => {
-    expect(await faults({ kubernetesVersion: 'v1.33.1', etcd: { local: { imageTag: '3.6.16-0' } } })).toEqual([]);
-    expect(await faults({ kubernetesVersion: 'v1.36.2', etcd: { local: { imageTag: '3.5.33-0' } } })).toEqual([]);
+    expect(await diagnostics({ kubernetesVersion: 'v1.33.1', etcd: { local: { imageTag: '3.6.16-0' } } })).toEqual([]);
+    expect(await diagnostics({ kubernetesVersion: 'v1.36.2', etcd: { local: { imageTag: '3.5.33-0' } } })).toEqual([]);
   });
 });
 
-describe('an etcd with a known fault', () => {
+describe('an etcd with a known diagnostic', () => {
   it('is reported at its tag, with the recommended one', async () => {
-    expect(await faults({ etcd: { local: { imageTag: '3.6.8-0' } } }, 3)).toEqual([
+    expect(await diagnostics({ etcd: { local: { imageTag: '3.6.8-0' } } }, 3)).toEqual([
       'warning spec.etcd.local.imageTag: etcd 3.6.8-0 has a known vulnerability: any client that can connect to its port can make it hang, without a certificate (GHSA-6vch-q96h-7gc3); use 3.6.16-0',
     ]);
   });
@@ -46,7 +48,7 @@ describe('an etcd with a known fault', () => {
 
 describe('flags', () => {
   it('are placed where they stand in the cluster file', async () => {
-    expect(await faultsOf(specOf(1, { apiServer: { extraArgs: { 'no-such-flag': 1 } } }))).toEqual([
+    expect(await diagnosticsOf(specOf(1, { apiServer: { extraArgs: { 'no-such-flag': 1 } } }))).toEqual([
       expect.stringMatching(
         /^error cluster\.yaml:1:\d+: spec\.apiServer\.extraArgs\.no-such-flag: kube-apiserver 1\.36 has no flag --no-such-flag/,
       ),
@@ -55,7 +57,7 @@ describe('flags', () => {
 
   it('are reported all at once, for all components, once for all nodes', async () => {
     const bad = { extraArgs: { 'max-requests-inflight': 'banana' } };
-    const found = await faults(
+    const found = await diagnostics(
       {
         apiServer: bad,
         scheduler: { extraArgs: { nope: 1 } },
@@ -68,7 +70,7 @@ describe('flags', () => {
   });
 
   it('that are deprecated warn', async () => {
-    expect(await faults({ kubelet: { extraArgs: { 'max-pods': 50 } } })).toEqual([
+    expect(await diagnostics({ kubelet: { extraArgs: { 'max-pods': 50 } } })).toEqual([
       'warning spec.kubelet.extraArgs.max-pods: kubelet 1.36: --max-pods is deprecated; set spec.kubelet.config.maxPods instead',
     ]);
   });
@@ -81,29 +83,31 @@ describe('flags', () => {
         patch: [{ op: 'add', path: '/spec/containers/0/command/-', value: '--nope=1' }],
       },
     ];
-    expect(await faults({ patches })).toEqual(['error spec.patches[0].patch: kube-scheduler 1.36 has no flag --nope']);
+    expect(await diagnostics({ patches })).toEqual([
+      'error spec.patches[0].patch: kube-scheduler 1.36 has no flag --nope',
+    ]);
   });
 });
 
 describe('files that flags name', () => {
   it('must be on a volume; the hint shows the one to add', async () => {
     expect(
-      await faults({ apiServer: { extraArgs: { 'audit-policy-file': '/etc/kubernetes/audit/policy.yaml' } } }),
+      await diagnostics({ apiServer: { extraArgs: { 'audit-policy-file': '/etc/kubernetes/audit/policy.yaml' } } }),
     ).toEqual([
       'error spec.apiServer.extraArgs.audit-policy-file: --audit-policy-file: no volume of kube-apiserver is mounted at /etc/kubernetes/audit/policy.yaml; add to spec.apiServer.extraVolumes: {name: etc-kubernetes-audit, hostPath: /etc/kubernetes/audit, mountPath: /etc/kubernetes/audit, readOnly: true, pathType: Directory}; and the file to spec.files: {path: /etc/kubernetes/audit/policy.yaml, source: policy.yaml}',
     ]);
   });
 
   it('warn where what is written is lost, and must not be written on a read-only volume', async () => {
-    expect(await faults({ apiServer: { extraArgs: { 'audit-log-path': '/var/log/k8s/audit.log' } } })).toEqual([
+    expect(await diagnostics({ apiServer: { extraArgs: { 'audit-log-path': '/var/log/k8s/audit.log' } } })).toEqual([
       expect.stringMatching(
         /^warning spec\.apiServer\.extraArgs\.audit-log-path: what kube-apiserver writes to .* is lost/,
       ),
     ]);
-    expect(await faults({ apiServer: { extraArgs: { 'audit-log-path': '/etc/kubernetes/pki/audit.log' } } })).toEqual([
-      expect.stringContaining('the volume "k8s-certs" is mounted read-only at /etc/kubernetes/pki'),
-    ]);
-    expect(await faults({ apiServer: { extraArgs: { 'audit-log-path': '-' } } })).toEqual([]);
+    expect(
+      await diagnostics({ apiServer: { extraArgs: { 'audit-log-path': '/etc/kubernetes/pki/audit.log' } } }),
+    ).toEqual([expect.stringContaining('the volume "k8s-certs" is mounted read-only at /etc/kubernetes/pki')]);
+    expect(await diagnostics({ apiServer: { extraArgs: { 'audit-log-path': '-' } } })).toEqual([]);
   });
 
   it('that are read again should not be mounted one by one', async () => {
@@ -117,14 +121,14 @@ describe('files that flags name', () => {
       'apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers: [{type: RBAC, name: rbac}]\n';
     const apiServer = { extraArgs: { 'authorization-config': '/etc/kubernetes/authn.yaml' }, extraVolumes: [volume] };
     const files = [{ path: '/etc/kubernetes/authn.yaml', content: authorization }];
-    expect(await faults({ apiServer, files })).toEqual([
+    expect(await diagnostics({ apiServer, files })).toEqual([
       expect.stringMatching(
         /^warning spec\.apiServer\.extraVolumes\[0\]: .*would not see a new file.*; move it to a separate directory/,
       ),
     ]);
     const own = '/etc/kubernetes/authn/config.yaml';
     const alone = { name: 'authn', hostPath: own, mountPath: own, pathType: 'File' };
-    const found = await faults({
+    const found = await diagnostics({
       apiServer: { extraArgs: { 'authorization-config': own }, extraVolumes: [alone] },
       files: [{ path: own, content: authorization }],
     });
@@ -135,12 +139,12 @@ describe('files that flags name', () => {
 
   it('may be missing where the process makes them: the directory for FlexVolume drivers', async () => {
     const extraArgs = { 'flex-volume-plugin-dir': '/usr/libexec/kubernetes/kubelet-plugins/volume/exec' };
-    expect(await faults({ controllerManager: { extraArgs } })).toEqual([]);
+    expect(await diagnostics({ controllerManager: { extraArgs } })).toEqual([]);
   });
 
   it('must not be mounted at a path that is taken', async () => {
     const extraVolumes = [{ name: 'mine', hostPath: '/opt/certs', mountPath: '/etc/ssl/certs/' }];
-    expect(await faults({ apiServer: { extraVolumes } })).toEqual([
+    expect(await diagnostics({ apiServer: { extraVolumes } })).toEqual([
       expect.stringMatching(
         /^error spec\.apiServer\.extraVolumes\[0\]: .*"ca-certs" and "mine" are both mounted at .*; to replace the other volume, use its name \("ca-certs"\)/,
       ),
@@ -171,13 +175,13 @@ describe('ports', () => {
       'spec.etcd.local.extraArgs.listen-metrics-urls: etcd (--listen-metrics-urls): port 10248 is already used by kubelet (healthzPort)',
     ],
   ])('that two processes want are an error: %j', async (more, message) => {
-    expect((await faults(more)).filter((fault) => fault.includes('is already used by'))).toEqual([
+    expect((await diagnostics(more)).filter((diagnostic) => diagnostic.includes('is already used by'))).toEqual([
       expect.stringContaining(`error ${message}`),
     ]);
   });
 
   it('of kube-proxy are only a warning: it may not be there', async () => {
-    expect(await faults({ controllerManager: { extraArgs: { 'secure-port': 10249 } } })).toEqual([
+    expect(await diagnostics({ controllerManager: { extraArgs: { 'secure-port': 10249 } } })).toEqual([
       expect.stringContaining(
         'warning spec.controllerManager.extraArgs.secure-port: kube-controller-manager (--secure-port): port 10249 is already used by kube-proxy (metrics)',
       ),
@@ -186,7 +190,7 @@ describe('ports', () => {
 
   it('may be the same on different addresses', async () => {
     const etcd = { local: { extraArgs: { 'listen-metrics-urls': 'http://10.0.0.11:10259' } } };
-    expect(await faults({ etcd })).toEqual([]);
+    expect(await diagnostics({ etcd })).toEqual([]);
   });
 });
 
@@ -245,40 +249,40 @@ describe('probes', () => {
       'its probes refer to a container port that does not exist',
     ],
   ])('that can never succeed are an error: %j', async (more, message) => {
-    expect(await faults(more)).toEqual([expect.stringContaining(message)]);
+    expect(await diagnostics(more)).toEqual([expect.stringContaining(message)]);
   });
 
   it('of the API server need anonymous requests; the hint says how to allow just them', async () => {
-    expect(await faults({ apiServer: { extraArgs: { 'anonymous-auth': false } } })).toEqual([
+    expect(await diagnostics({ apiServer: { extraArgs: { 'anonymous-auth': false } } })).toEqual([
       expect.stringMatching(
         /^error spec\.apiServer\.extraArgs\.anonymous-auth: --anonymous-auth: the kubelet's probes of \/livez and \/readyz would be rejected.*AuthenticationConfiguration \(apiserver\.config\.k8s\.io\/v1\): anonymous: \{enabled: true, conditions: \[\{path: \/livez\}, \{path: \/readyz\}\]\}$/,
       ),
     ]);
-    expect(await faults(authn('anonymous: {enabled: true, conditions: [{path: /livez}]}'))).toEqual([
+    expect(await diagnostics(authn('anonymous: {enabled: true, conditions: [{path: /livez}]}'))).toEqual([
       expect.stringContaining("the kubelet's probes of /readyz would be rejected"),
     ]);
-    expect(await faults(authn('anonymous: {enabled: false}'))).toEqual([
+    expect(await diagnostics(authn('anonymous: {enabled: false}'))).toEqual([
       expect.stringContaining("the kubelet's probes of /livez and /readyz would be rejected"),
     ]);
-    expect(await faults(authn('anonymous: {enabled: true}', { 'anonymous-auth': true }))).toEqual([
+    expect(await diagnostics(authn('anonymous: {enabled: true}', { 'anonymous-auth': true }))).toEqual([
       expect.stringContaining('cannot be used together'),
     ]);
-    expect(await faults(authn('anonymous: {enabled: true, conditions: [{path: /livez}, {path: /readyz}]}'))).toEqual(
-      [],
-    );
-    expect(await faults(authn('jwt: []'))).toEqual([]);
+    expect(
+      await diagnostics(authn('anonymous: {enabled: true, conditions: [{path: /livez}, {path: /readyz}]}')),
+    ).toEqual([]);
+    expect(await diagnostics(authn('jwt: []'))).toEqual([]);
   });
 });
 
 describe('processes of one node', () => {
   it('must find etcd where it listens', async () => {
     const listen = (url: string) => ({ etcd: { local: { extraArgs: { 'listen-client-urls': url } } } });
-    expect(await faults(listen('https://10.0.0.11:2379'))).toEqual([
+    expect(await diagnostics(listen('https://10.0.0.11:2379'))).toEqual([
       'error spec.etcd.local.extraArgs.listen-client-urls: kube-apiserver connects to etcd at https://127.0.0.1:2379, but it listens for them at https://10.0.0.11:2379',
     ]);
-    expect(await faults(listen('https://0.0.0.0:2379'))).toEqual([]);
+    expect(await diagnostics(listen('https://0.0.0.0:2379'))).toEqual([]);
     const peers = { etcd: { local: { extraArgs: { 'listen-peer-urls': 'https://10.0.0.11:3380' } } } };
-    expect(await faults(peers)).toEqual([
+    expect(await diagnostics(peers)).toEqual([
       expect.stringContaining(
         'other members connect to etcd at https://10.0.0.11:2380, but it listens for them at https://10.0.0.11:3380',
       ),
@@ -286,7 +290,7 @@ describe('processes of one node', () => {
   });
 
   it('are warned about where the API server hides from them', async () => {
-    expect(await faults({ apiServer: { extraArgs: { 'bind-address': '127.0.0.1' } } })).toEqual([
+    expect(await diagnostics({ apiServer: { extraArgs: { 'bind-address': '127.0.0.1' } } })).toEqual([
       expect.stringMatching(
         /^warning spec\.apiServer\.extraArgs\.bind-address: kube-apiserver listens on 127\.0\.0\.1 only/,
       ),
@@ -307,7 +311,7 @@ describe('settings that are merged into a pod', () => {
         patch: [{ op: 'replace', path: '/spec/containers/0/imag', value: 'x' }],
       },
     ];
-    expect(await faults({ patches })).toEqual([
+    expect(await diagnostics({ patches })).toEqual([
       'error spec.patches[1].patch: kube-apiserver: spec.hostNetwrk: unknown field; the kubelet would silently ignore it; did you mean "hostNetwork"?',
       'error spec.patches[1].patch: kube-apiserver: spec.dnsPolicy: "clusterfirst" is not one of ClusterFirst, ClusterFirstWithHostNet, Default, None; did you mean "ClusterFirst"?',
       'error spec.patches[2].patch: etcd: metadata.name must stay "etcd"',
@@ -318,22 +322,22 @@ describe('settings that are merged into a pod', () => {
   });
 
   it('must not limit it to less than it requests', async () => {
-    expect(await faults({ apiServer: { resources: { limits: { cpu: '100m' } } } })).toEqual([
+    expect(await diagnostics({ apiServer: { resources: { limits: { cpu: '100m' } } } })).toEqual([
       'error spec.apiServer.resources.limits.cpu: kube-apiserver: the limit of cpu is 100m, less than the 250m that it requests; also set requests.cpu',
     ]);
-    expect(await faults({ etcd: { local: { resources: { limits: { cpu: 1, memory: '0.1Gi' } } } } })).toEqual([]);
+    expect(await diagnostics({ etcd: { local: { resources: { limits: { cpu: 1, memory: '0.1Gi' } } } } })).toEqual([]);
   });
 
   it('must hold environment as static pods can have it', async () => {
     const extraEnvs = [{ name: 'A', valueFrom: { secretKeyRef: { name: 'x', key: 'y' } } }];
-    expect(await faults({ scheduler: { extraEnvs } })).toEqual([
+    expect(await diagnostics({ scheduler: { extraEnvs } })).toEqual([
       'error spec.scheduler.extraEnvs: kube-scheduler: spec.containers[0].env[0].valueFrom.secretKeyRef: a static pod cannot use a Secret: the kubelet of 1.36 rejects the pod; write the value, or let the program read a file of the node',
     ]);
   });
 
   it('reports that it has no effect', async () => {
     const etcd = { external: { endpoints: ['https://10.9.9.9:2379'], caFile: '/etc/etcd/ca.crt' } };
-    expect(await faults({ etcd, patches: [{ target: 'etcd', patch: {} }] })).toEqual([
+    expect(await diagnostics({ etcd, patches: [{ target: 'etcd', patch: {} }] })).toEqual([
       'warning spec.patches[0].patch: has no effect, because etcd is external',
     ]);
   });
@@ -341,7 +345,7 @@ describe('settings that are merged into a pod', () => {
 
 describe("the kubelet's configuration", () => {
   it('is checked field by field', async () => {
-    expect(await faults({ kubelet: { config: { maxPod: 5, evictionHard: 3, staticPodPath: '/x' } } })).toEqual([
+    expect(await diagnostics({ kubelet: { config: { maxPod: 5, evictionHard: 3, staticPodPath: '/x' } } })).toEqual([
       'error spec.kubelet.config.maxPod: KubeletConfiguration of 1.36 has no field "maxPod"; did you mean "maxPods"?',
       'error spec.kubelet.config.evictionHard: 3 is not a map',
       'error spec.kubelet.config.staticPodPath: must stay "/etc/kubernetes/manifests": the manifests are installed there',
@@ -350,7 +354,7 @@ describe("the kubelet's configuration", () => {
 
   it('has its errors reported where the value is set', async () => {
     const kubelet = { config: { imageGCLowThresholdPercent: 90 }, extraArgs: { 'eviction-hard': 'memory.avail<1Gi' } };
-    expect((await faults({ kubelet })).filter((fault) => fault.startsWith('error'))).toEqual([
+    expect((await diagnostics({ kubelet })).filter((diagnostic) => diagnostic.startsWith('error'))).toEqual([
       expect.stringMatching(/^error spec\.kubelet\.config\.imageGCLowThresholdPercent: .* must be less than/),
       expect.stringMatching(
         /^error spec\.kubelet\.extraArgs.*: --eviction-hard \(memory\.avail\): "memory\.avail" is not allowed/,
@@ -359,7 +363,7 @@ describe("the kubelet's configuration", () => {
   });
 
   it('names the field that a patch has spoilt', async () => {
-    expect(await faults({ patches: [{ target: 'kubeletconfiguration', patch: { maxPods: 'x' } }] })).toEqual([
+    expect(await diagnostics({ patches: [{ target: 'kubeletconfiguration', patch: { maxPods: 'x' } }] })).toEqual([
       expect.stringMatching(/^error spec\.patches\[0\]\.patch: maxPods: "x" is not/),
     ]);
   });
@@ -375,7 +379,7 @@ describe('files of the user', () => {
     ['/etc/kubernetes/admin.conf/x', 'and the rendered file /etc/kubernetes/admin.conf cannot both exist'],
     ['/var/lib/bootstrap/current', '/var/lib/bootstrap is reserved for the revisions of the node'],
   ])('must not be at %s', async (path, message) => {
-    expect(await faults({ files: [{ path, content: 'x' }] })).toEqual([
+    expect(await diagnostics({ files: [{ path, content: 'x' }] })).toEqual([
       expect.stringMatching(new RegExp(`^error spec\\.files\\[0\\][^:]*: .*${message.replaceAll('/', '\\/')}`)),
     ]);
   });

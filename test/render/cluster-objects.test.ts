@@ -5,7 +5,7 @@ import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectName } from '../../src/render/cluster/object.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';
-import { BootstrapError, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, mapOf, withEntries } from '../../src/util/json.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
@@ -31,11 +31,12 @@ async function configOf(spec: object, name: string, key: string): Promise<JsonMa
   return parse(String(text)) as JsonMap;
 }
 
-async function faultsOf(spec: object, own: Readonly<Record<string, string>>): Promise<readonly string[]> {
+async function diagnosticsOf(spec: object, own: Readonly<Record<string, string>>): Promise<readonly string[]> {
   try {
     await objectsOf(spec, own);
   } catch (error) {
-    if (error instanceof BootstrapError) return error.faults.length ? error.faults.map(describeFault) : [error.message];
+    if (error instanceof BootstrapError)
+      return error.diagnostics.length ? error.diagnostics.map(describeDiagnostic) : [error.message];
     throw error;
   }
   return [];
@@ -370,13 +371,13 @@ describe("templates of the user's", () => {
       'the templates contain ServiceAccount kube-system/coredns twice',
     ],
   ])('are refused with their place where they make something else: %j', async (text, expected) => {
-    expect((await faultsOf(specOf(1), { 'cluster/access.yaml': text })).join('\n')).toContain(expected);
+    expect((await diagnosticsOf(specOf(1), { 'cluster/access.yaml': text })).join('\n')).toContain(expected);
   });
 
   it('must leave a map where settings of the cluster file go', async () => {
     const text =
       'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kubelet-config, namespace: kube-system}\ndata: {kubelet: "a: b"}\n';
-    expect(await faultsOf(specOf(1), { 'cluster/kubelet-config.yaml': text })).toEqual([
+    expect(await diagnosticsOf(specOf(1), { 'cluster/kubelet-config.yaml': text })).toEqual([
       'templates/cluster/kubelet-config.yaml.hbs:1:1: after filling: ConfigMap kubelet-config must have a map at data["kubelet"]',
     ]);
   });
@@ -386,7 +387,7 @@ describe("templates of the user's", () => {
     ['{{yaml dnsDomain}}\n', '{{yaml}} does not quote its value; the helpers are word'],
     ['{{dnsDomain}}\n', '{{dnsDomain}} does not quote its value; write {{word dnsDomain}}'],
   ])('cannot put half a word into a Corefile: %j', async (text, expected) => {
-    expect((await faultsOf(specOf(1), { 'cluster/Corefile': text })).join('\n')).toContain(expected);
+    expect((await diagnosticsOf(specOf(1), { 'cluster/Corefile': text })).join('\n')).toContain(expected);
   });
 });
 

@@ -1,10 +1,20 @@
 import { describe, expect, it } from 'vitest';
 import { explainKubeletField } from '../../src/render/explain.ts';
-import { clusterOf, containerOf, contextFor, faultsOf, render, specOf, textOf } from '../support/render-fixtures.ts';
+import {
+  clusterOf,
+  containerOf,
+  contextFor,
+  diagnosticsOf,
+  render,
+  specOf,
+  textOf,
+} from '../support/render-fixtures.ts';
 
 /** Faults of control-plane nodes with `more`, without line and column. */
-async function faults(more: object, count = 1): Promise<readonly string[]> {
-  return (await faultsOf(specOf(count, more))).map((fault) => fault.replace(/cluster\.yaml:\d+:\d+: /, ''));
+async function diagnostics(more: object, count = 1): Promise<readonly string[]> {
+  return (await diagnosticsOf(specOf(count, more))).map((diagnostic) =>
+    diagnostic.replace(/cluster\.yaml:\d+:\d+: /, ''),
+  );
 }
 
 const args = (block: string, extraArgs: object) =>
@@ -33,10 +43,10 @@ describe('a flag that a control-plane node cannot be without', () => {
     ['etcd', 'trusted-ca-file'],
   ])('of %s cannot be taken away: %s', async (block, flag) => {
     const path = `error spec.${block === 'etcd' ? 'etcd.local' : block}.extraArgs.${flag}`;
-    const found = await faults(args(block, { [flag]: null }));
+    const found = await diagnostics(args(block, { [flag]: null }));
     expect(found).toContainEqual(expect.stringContaining(`${path}: --${flag} is missing: `));
     if (block !== 'kubelet') {
-      expect(await faults(args(block, { [flag]: '' }))).toContainEqual(
+      expect(await diagnostics(args(block, { [flag]: '' }))).toContainEqual(
         expect.stringContaining(`--${flag} is missing: `),
       );
     }
@@ -50,14 +60,14 @@ describe('a flag that a control-plane node cannot be without', () => {
         'service-account-signing-endpoint': '@signer',
       },
     };
-    expect((await faults({ apiServer: signer })).join()).not.toContain('is missing');
-    expect((await faults(args('etcd', { 'initial-cluster': null }))).join()).not.toContain('is missing');
-    expect((await faults(args('etcd', { 'initial-cluster': null }), 3)).join()).toContain('its own cluster');
+    expect((await diagnostics({ apiServer: signer })).join()).not.toContain('is missing');
+    expect((await diagnostics(args('etcd', { 'initial-cluster': null }))).join()).not.toContain('is missing');
+    expect((await diagnostics(args('etcd', { 'initial-cluster': null }), 3)).join()).toContain('its own cluster');
   });
 
   it('is placed at the patch that takes it away', async () => {
     const patch = [{ op: 'replace', path: '/spec/containers/0/command', value: ['kube-scheduler'] }];
-    const found = await faults({
+    const found = await diagnostics({
       patches: [
         { target: 'kube-scheduler', patch: { metadata: { labels: { a: 'b' } } } },
         { target: 'kube-scheduler', type: 'json', patch },
@@ -78,7 +88,9 @@ describe('a flag that says something else than the cluster file', () => {
     ['kubelet', 'kubeconfig', '/etc/kubelet.conf', '/etc/kubernetes/kubelet.conf'],
     ['kubelet', 'hostname-override', 'other', 'system:node:cp1'],
   ])('of %s is an error: %s=%s', async (block, flag, value, text) => {
-    const found = (await faults(args(block, { [flag]: value }))).filter((fault) => fault.startsWith('error'));
+    const found = (await diagnostics(args(block, { [flag]: value }))).filter((diagnostic) =>
+      diagnostic.startsWith('error'),
+    );
     expect(found).toHaveLength(1);
     expect(found[0]).toContain(text);
   });
@@ -88,30 +100,30 @@ describe('a flag that says something else than the cluster file', () => {
       certSANs: ['10.9.9.9'],
       extraArgs: { 'service-cluster-ip-range': '10.96.0.1/12', 'advertise-address': '10.9.9.9' },
     };
-    expect(await faults({ apiServer, controllerManager: { extraArgs: { 'cluster-cidr': '10.244.1.0/16' } } })).toEqual(
-      [],
-    );
+    expect(
+      await diagnostics({ apiServer, controllerManager: { extraArgs: { 'cluster-cidr': '10.244.1.0/16' } } }),
+    ).toEqual([]);
     const own = { 'cluster-cidr': '10.10.0.0/16', 'allocate-node-cidrs': true };
-    expect(await faults({ networking: {}, controllerManager: { extraArgs: own } })).toEqual([]);
-    expect(await faults(args('etcd', { name: 'member-1' }))).toEqual([]);
+    expect(await diagnostics({ networking: {}, controllerManager: { extraArgs: own } })).toEqual([]);
+    expect(await diagnostics(args('etcd', { name: 'member-1' }))).toEqual([]);
   });
 
   it('is an error where several members of etcd have one name', async () => {
-    expect((await faults(args('etcd', { name: 'same' }), 3)).join()).toContain('every member needs a unique name');
+    expect((await diagnostics(args('etcd', { name: 'same' }), 3)).join()).toContain('every member needs a unique name');
   });
 
   it.each([
     ['kubelet', 'node-ip'],
     ['apiServer', 'advertise-address'],
   ])('is a warning where an address is not one of the node: %s %s', async (block, flag) => {
-    expect(await faults(args(block, { [flag]: '10.0.0.99' }))).toEqual([
+    expect(await diagnostics(args(block, { [flag]: '10.0.0.99' }))).toEqual([
       expect.stringMatching(/^warning .*10\.0\.0\.99.* is not an address of the node/),
     ]);
   });
 
   it('is an error where a patch advertises an address that the certificate is not for', async () => {
     const patch = [{ op: 'add', path: '/spec/containers/0/command/-', value: '--advertise-address=10.0.0.99' }];
-    expect(await faults({ patches: [{ target: 'kube-apiserver', type: 'json', patch }] })).toContainEqual(
+    expect(await diagnostics({ patches: [{ target: 'kube-apiserver', type: 'json', patch }] })).toContainEqual(
       expect.stringMatching(/^error .*10\.0\.0\.99 is not in the certificate/),
     );
   });
@@ -119,7 +131,9 @@ describe('a flag that says something else than the cluster file', () => {
 
 describe('volumes', () => {
   const volume = (block: string, value: object) =>
-    faults(block === 'etcd' ? { etcd: { local: { extraVolumes: [value] } } } : { [block]: { extraVolumes: [value] } });
+    diagnostics(
+      block === 'etcd' ? { etcd: { local: { extraVolumes: [value] } } } : { [block]: { extraVolumes: [value] } },
+    );
 
   it('that take the place of a rendered one must bring the rendered files', async () => {
     expect(
@@ -155,7 +169,7 @@ describe('volumes', () => {
 
   it('are never suggested for the root or a directory of the system', async () => {
     for (const file of ['/policy.yaml', '/etc/policy.yaml']) {
-      const [found] = await faults(args('apiServer', { 'audit-policy-file': file }));
+      const [found] = await diagnostics(args('apiServer', { 'audit-policy-file': file }));
       expect(found).toContain('move it to a separate directory, such as /etc/kubernetes/audit-policy-file');
     }
   });
@@ -175,13 +189,13 @@ describe('the data directory of etcd', () => {
     '/tmp/etcd',
     '/var/lib/',
   ])('cannot be %s', async (dataDir) => {
-    expect(await faults({ etcd: { local: { dataDir } } })).toContainEqual(
+    expect(await diagnostics({ etcd: { local: { dataDir } } })).toContainEqual(
       expect.stringMatching(/^error spec\.etcd\.local\.dataDir: .* cannot be the data directory/),
     );
   });
 
   it.each(['/srv/etcd', '/data', '/var/lib/etcd-2', '/mnt/disk'])('can be %s', async (dataDir) => {
-    expect(await faults({ etcd: { local: { dataDir } } })).toEqual([]);
+    expect(await diagnostics({ etcd: { local: { dataDir } } })).toEqual([]);
   });
 });
 
@@ -190,7 +204,7 @@ describe('a patch', () => {
 
   it.each(targets)('cannot take %s out of the network of the host', async (target) => {
     for (const hostNetwork of [false, null]) {
-      expect(await faults({ patches: [{ target, patch: { spec: { hostNetwork } } }] })).toEqual([
+      expect(await diagnostics({ patches: [{ target, patch: { spec: { hostNetwork } } }] })).toEqual([
         expect.stringContaining(`error spec.patches[0].patch: ${target}: spec.hostNetwork must stay true`),
       ]);
     }
@@ -201,7 +215,7 @@ describe('a patch', () => {
       { op: 'replace', path: '/spec/containers/0/name', value: 'x' },
       { op: 'replace', path: '/spec/containers/0/command/0', value: 'sh' },
     ];
-    expect(await faults({ patches: [{ target: 'kube-scheduler', type: 'json', patch }] })).toEqual([
+    expect(await diagnostics({ patches: [{ target: 'kube-scheduler', type: 'json', patch }] })).toEqual([
       expect.stringContaining(
         'spec.patches[0].patch: kube-scheduler: spec.containers[0].name must stay "kube-scheduler"',
       ),
@@ -212,9 +226,11 @@ describe('a patch', () => {
   it('is named for what it breaks, not the default that it breaks', async () => {
     const harmless = { target: 'kube-apiserver', patch: { metadata: { labels: { a: 'b' } } } };
     const patch = [{ op: 'replace', path: '/spec/containers/0/volumeMounts', value: [] }];
-    const found = await faults({ patches: [harmless, { target: 'kube-apiserver', type: 'json', patch }, harmless] });
+    const found = await diagnostics({
+      patches: [harmless, { target: 'kube-apiserver', type: 'json', patch }, harmless],
+    });
     expect(found.length).toBeGreaterThan(0);
-    expect(found.filter((fault) => !fault.includes(' spec.patches[1].patch: '))).toEqual([]);
+    expect(found.filter((diagnostic) => !diagnostic.includes(' spec.patches[1].patch: '))).toEqual([]);
   });
 });
 
@@ -224,20 +240,20 @@ describe('flags that a program accepts, but that are mistakes', () => {
     ['etcd', 'force-new-cluster', true],
     ['etcd', 'client-cert-auth', false],
   ])('warns: %s %s=%s', async (block, flag, value) => {
-    expect(await faults(args(block, { [flag]: value }))).toEqual([
+    expect(await diagnostics(args(block, { [flag]: value }))).toEqual([
       expect.stringMatching(new RegExp(`^warning spec\\.${block}(\\.local)?\\.extraArgs\\.${flag}: `)),
     ]);
   });
 
   it.each(['Node,RBAC,AlwaysAllow', null])('is an error where the probes are refused for it: %s', async (mode) => {
-    expect(await faults(args('apiServer', { 'authorization-mode': mode }))).toEqual([
+    expect(await diagnostics(args('apiServer', { 'authorization-mode': mode }))).toEqual([
       expect.stringMatching(/^error spec\.apiServer\.extraArgs\.authorization-mode: .*AlwaysAllow.*probes/),
     ]);
   });
 
   it('warns in the configuration of the kubelet too', async () => {
     const config = { authentication: { anonymous: { enabled: true } }, authorization: { mode: 'AlwaysAllow' } };
-    expect(await faults({ kubelet: { config } })).toEqual([
+    expect(await diagnostics({ kubelet: { config } })).toEqual([
       expect.stringMatching(/^warning spec\.kubelet\.config\.authentication\.anonymous\.enabled: /),
       expect.stringMatching(/^warning spec\.kubelet\.config\.authorization\.mode: /),
     ]);
@@ -247,7 +263,7 @@ describe('flags that a program accepts, but that are mistakes', () => {
 describe('the name of a flag', () => {
   it.each(['service-account-issuer=https://a', '--v', 'v x', '..', '-v', ' '])('is refused: %j', async (name) => {
     for (const block of ['apiServer', 'kubelet']) {
-      const found = await faults({ [block]: { extraArgs: { [name]: 'b' } } });
+      const found = await diagnostics({ [block]: { extraArgs: { [name]: 'b' } } });
       expect(found).toContainEqual(expect.stringContaining(`error spec.${block}.extraArgs[${JSON.stringify(name)}]: `));
     }
   });
@@ -260,7 +276,7 @@ describe('an environment variable', () => {
       { name: 'B', value: '2' },
       { name: 'A', value: '3' },
     ];
-    expect(await faults({ apiServer: { extraEnvs } })).toEqual([
+    expect(await diagnostics({ apiServer: { extraEnvs } })).toEqual([
       'warning spec.apiServer.extraEnvs[2].name: "A" is set twice, also at [0]; only the last value applies',
     ]);
   });

@@ -77,7 +77,7 @@ test.each([
       clusterOf(specOf(1, more));
       return [];
     } catch (error) {
-      return error instanceof BootstrapError ? error.faults.map(({ message }) => message) : [];
+      return error instanceof BootstrapError ? error.diagnostics.map(({ message }) => message) : [];
     }
   };
   expect(told()).toEqual([expect.stringContaining(said)]);

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { inspectCluster } from '../../src/config/load.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
-import { clusterOf, contextFor, fakePki, faultsOf, render, specOf, textOf } from '../support/render-fixtures.ts';
+import { clusterOf, contextFor, diagnosticsOf, fakePki, render, specOf, textOf } from '../support/render-fixtures.ts';
 
 const held = (more: object = {}) =>
   specOf(3, { controlPlaneEndpoint: '10.0.0.10', loadBalancer: { type: 'kube-vip', interface: 'eth1' }, ...more });
@@ -72,7 +72,9 @@ test('by BGP every control-plane node has the address, and announces it as long 
     vip_interface: 'lo',
   });
   expect(Object.keys(env).filter((name) => /arp|lease|election/i.test(name))).toEqual([]);
-  const elsewhere = await faultsOf(held({ loadBalancer: { type: 'external', bgp } })).catch((error) => error.faults);
+  const elsewhere = await diagnosticsOf(held({ loadBalancer: { type: 'external', bgp } })).catch(
+    (error) => error.diagnostics,
+  );
   expect(JSON.stringify(elsewhere)).toContain('only kube-vip supports BGP');
 });
 
@@ -109,7 +111,7 @@ test('kube-vip may use only so much memory, and checks its apiserver every 5 s',
 });
 
 test('a router that would never hear of the address is rejected', () => {
-  const faults = (...routers: readonly string[]) => {
+  const diagnostics = (...routers: readonly string[]) => {
     const bgp = { as: 65000, peers: routers.map((address) => ({ address, as: 65001 })) };
     const spec = held({ loadBalancer: { type: 'kube-vip', bgp } });
     const text = JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec });
@@ -118,12 +120,12 @@ test('a router that would never hear of the address is rejected', () => {
       shown: 'cluster.yaml',
       profileFolders: [],
       text,
-    }).faults.map(({ severity, at }) => `${severity} ${at?.path}`);
+    }).diagnostics.map(({ severity, at }) => `${severity} ${at?.path}`);
   };
-  expect(faults('10.0.0.1')).toEqual([]);
-  expect(faults('fd00::1')).toEqual(['error spec.loadBalancer.bgp.peers[0].address']);
+  expect(diagnostics('10.0.0.1')).toEqual([]);
+  expect(diagnostics('fd00::1')).toEqual(['error spec.loadBalancer.bgp.peers[0].address']);
   // the other router gets it
-  expect(faults('10.0.0.1', 'fd00::1')).toEqual(['warning spec.loadBalancer.bgp.peers[1].address']);
+  expect(diagnostics('10.0.0.1', 'fd00::1')).toEqual(['warning spec.loadBalancer.bgp.peers[1].address']);
 });
 
 test('an endpoint that kube-vip cannot hold is refused', async () => {
@@ -132,11 +134,13 @@ test('an endpoint that kube-vip cannot hold is refused', async () => {
       clusterOf(held({ controlPlaneEndpoint: endpoint }));
       return '';
     } catch (error) {
-      return String((error as { faults?: readonly { message: string }[] }).faults?.map(({ message }) => message));
+      return String(
+        (error as { diagnostics?: readonly { message: string }[] }).diagnostics?.map(({ message }) => message),
+      );
     }
   };
   expect(why('api.example.com')).toContain('kube-vip needs an IP address, not a name');
   expect(why('10.0.0.12')).toContain('kube-vip needs an unused one');
   expect(why('10.0.0.10:8443')).toContain('port 8443 must be that of the API servers (6443)');
-  expect(await faultsOf(held())).toEqual([]);
+  expect(await diagnosticsOf(held())).toEqual([]);
 });

@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import {
   clusterOf,
-  faultsOf,
+  diagnosticsOf,
   fileOf,
   flagValues,
   type Output,
@@ -156,8 +156,8 @@ test('an address that HAProxy and keepalived cannot serve is refused, with one t
       clusterOf(held(spec));
       return '';
     } catch (error) {
-      const { faults = [] } = error as { faults?: readonly { message: string; hint?: string }[] };
-      return faults.map(({ message, hint }) => `${message}; ${hint}`).join();
+      const { diagnostics = [] } = error as { diagnostics?: readonly { message: string; hint?: string }[] };
+      return diagnostics.map(({ message, hint }) => `${message}; ${hint}`).join();
     }
   };
   expect(why({ controlPlaneEndpoint: '10.0.0.10' })).toContain('port 6443 is in use');
@@ -165,8 +165,8 @@ test('an address that HAProxy and keepalived cannot serve is refused, with one t
   expect(why({ controlPlaneEndpoint: '10.0.0.10:443' })).toMatch(/port 443 is privileged.*use 10\.0\.0\.10:8443/);
   expect(why({ controlPlaneEndpoint: 'api.example.com:8443' })).toContain('keepalived needs an IP address, not a name');
   expect(why({ controlPlaneEndpoint: '[fd00::10]:8443' })).toContain('has no IPv6 address');
-  expect(await faultsOf(held())).toEqual([]);
-  expect(await faultsOf(held({ controlPlaneEndpoint: '10.0.0.10:10257' }))).toEqual([
+  expect(await diagnosticsOf(held())).toEqual([]);
+  expect(await diagnosticsOf(held({ controlPlaneEndpoint: '10.0.0.10:10257' }))).toEqual([
     expect.stringContaining('port 10257 is already used by'),
   ]);
 });

@@ -11,13 +11,13 @@ import {
   clusterOf,
   containerOf,
   contextFor,
+  diagnosticsOf,
   fakePki,
-  faultsOf,
   flagValues,
   render,
   specOf,
 } from '../support/render-fixtures.ts';
-import { faultsOf as configFaults, file } from '../support/spec.ts';
+import { diagnosticsOf as configFaults, file } from '../support/spec.ts';
 
 const ON = { monitoring: { serviceAccounts: ['monitoring/prometheus'] } };
 const EXTERNAL = {
@@ -57,7 +57,7 @@ describe('spec.monitoring', () => {
       expect(flagValues(on, component, 'bind-address', 1)).toEqual(['10.0.0.12']);
       expect(containerOf(on, component, 1)).toMatchObject({ livenessProbe: { httpGet: { host: '10.0.0.12' } } });
     }
-    expect(await faultsOf(specOf(3, ON))).toEqual([]);
+    expect(await diagnosticsOf(specOf(3, ON))).toEqual([]);
   });
 
   it("keeps the user's own bind-address", async () => {
@@ -141,7 +141,7 @@ describe('spec.monitoring', () => {
       `"${name}" is not the namespace and name of a ServiceAccount`,
     ]),
   ])('rejects %s', (value, expected) => {
-    const faults = configFaults(file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\nmonitoring: ${value}`));
-    expect(faults).toEqual([expect.stringContaining(expected)]);
+    const diagnostics = configFaults(file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\nmonitoring: ${value}`));
+    expect(diagnostics).toEqual([expect.stringContaining(expected)]);
   });
 });

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { podFaults } from '../../src/render/pod-schema.ts';
+import { podProblems } from '../../src/render/pod-schema.ts';
 import { render, specOf } from '../support/render-fixtures.ts';
 
 const external = {
@@ -38,7 +38,7 @@ describe('the templates of this program', () => {
       if (!node) throw new Error('no node');
       for (const { path, content } of output.fileSets[0]?.files ?? []) {
         if (!path.includes('/manifests/')) continue;
-        expect([path, podFaults({ cluster: output.cluster, node }, parse(content.toString()))]).toEqual([path, []]);
+        expect([path, podProblems({ cluster: output.cluster, node }, parse(content.toString()))]).toEqual([path, []]);
       }
     }
   });

@@ -5,7 +5,7 @@ import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../src/render/template/user.ts';
-import { describeFault } from '../../src/util/errors.ts';
+import { describeDiagnostic } from '../../src/util/errors.ts';
 import { contextFor, fakePki } from '../support/render-fixtures.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
 
@@ -15,7 +15,7 @@ const hardened = (more = '') => clusterOf(file(`profiles: [ha, hardened]\n${THRE
 async function bundleOf(more = ''): Promise<NodeFiles> {
   const cluster = hardened(more);
   const { fileSets, warnings } = renderCluster(cluster, fakePki(cluster), await contextFor(cluster));
-  expect(warnings.map(describeFault)).toEqual([]);
+  expect(warnings.map(describeDiagnostic)).toEqual([]);
   return fileSets[0] as NodeFiles;
 }
 
@@ -25,7 +25,7 @@ async function faultsWith(name: string, text: string): Promise<readonly string[]
   const template = { name: `policy/${name}.yaml`, file: `templates/policy/${name}.yaml.hbs`, text };
   const cluster = hardened();
   const context = await contextFor(cluster, await withUserTemplates(builtinTemplates(), [template]));
-  return checkCluster(cluster, context).map(describeFault);
+  return checkCluster(cluster, context).map(describeDiagnostic);
 }
 
 describe('the documents of templates/policy', () => {
@@ -173,7 +173,7 @@ files: [{path: /etc/kubernetes/hook/a.conf, content: ${JSON.stringify(hook)}}]`,
     const cluster = hardened(
       'files: [{path: /etc/kubernetes/pki/tokens.csv, content: x}]\napiServer: {extraArgs: {token-auth-file: /etc/kubernetes/pki/tokens.csv}}',
     );
-    const told = checkCluster(cluster, await contextFor(cluster)).map(describeFault);
+    const told = checkCluster(cluster, await contextFor(cluster)).map(describeDiagnostic);
     expect(told.join('\n')).toMatch(
       /kube-apiserver cannot read \/etc\/kubernetes\/pki\/tokens\.csv .*move the file to a separate directory/,
     );

@@ -5,8 +5,8 @@ import { clusterKubeconfigs } from '../../src/render/render.ts';
 import {
   clusterOf,
   contextFor,
+  diagnosticsOf,
   fakePki,
-  faultsOf,
   type Output,
   render,
   specOf,
@@ -136,7 +136,7 @@ registerWithTaints:
     });
     expect(textOf(output, DROP_IN, 1)).toContain('--node-labels=example.com/rack=r1 \\\n');
     expect(textOf(output, DROP_IN, 1)).toContain('--v=4\n');
-    expect(await faultsOf(spec)).toEqual([]);
+    expect(await diagnosticsOf(spec)).toEqual([]);
   });
 
   it('reports labels that kubelets must not set, and patches for components that it does not run', async () => {
@@ -144,7 +144,7 @@ registerWithTaints:
       { labels: { 'node-role.kubernetes.io/worker': '', a: 'b' } },
       { patches: [{ target: 'etcd', type: 'merge', patch: {}, nodes: ['w1'] }] },
     );
-    expect(await faultsOf(spec)).toEqual([
+    expect(await diagnosticsOf(spec)).toEqual([
       expect.stringMatching(
         /^warning .*spec\.nodes\[0\]\.labels\["node-role\.kubernetes\.io\/worker"\]: is not set on w1: .*; kubectl label node w1 node-role\.kubernetes\.io\/worker=$/,
       ),
@@ -229,7 +229,8 @@ ExecStart=/usr/bin/kubelet \\
   it('has the port of the kubelet free for a pod, until that answers', async () => {
     const ports = (...all: readonly number[]) =>
       manifest({ containers: [container({ ports: all.map((port) => ({ containerPort: port, hostPort: port })) })] });
-    const said = (more: object) => faultsOf(alone({}, { staticPods: [{ manifest: ports(10250, 10256) }], ...more }));
+    const said = (more: object) =>
+      diagnosticsOf(alone({}, { staticPods: [{ manifest: ports(10250, 10256) }], ...more }));
     expect(await said({})).toEqual([]);
     expect(await said({ kubelet: { config: { enableServer: true } } })).toEqual([
       expect.stringContaining('port 10250 is already used by kubelet (port)'),
@@ -237,32 +238,32 @@ ExecStart=/usr/bin/kubelet \\
     ]);
     expect(await said({ kubelet: { extraArgs: { 'enable-server': true } } })).toHaveLength(3);
     // its health it always tells, on loopback
-    expect(await faultsOf(alone({}, { staticPods: [{ manifest: ports(10248) }] }))).toEqual([
+    expect(await diagnosticsOf(alone({}, { staticPods: [{ manifest: ports(10248) }] }))).toEqual([
       expect.stringContaining('port 10248 is already used by kubelet (healthzPort)'),
     ]);
   });
 
   it('cannot have a kubelet that authorizes requests through the API', async () => {
     const config = { authentication: { webhook: { enabled: true } }, authorization: { mode: null } };
-    expect(await faultsOf(alone({}, { kubelet: { config } }))).toEqual([
+    expect(await diagnosticsOf(alone({}, { kubelet: { config } }))).toEqual([
       expect.stringMatching(
         /^error .*authentication\.webhook\.enabled: the kubelet does not start: this setting needs an API/,
       ),
       expect.stringMatching(/^error .*authorization\.mode: the kubelet does not start/),
     ]);
-    expect(await faultsOf(joined({}, { kubelet: { config } }))).toEqual([]);
+    expect(await diagnosticsOf(joined({}, { kubelet: { config } }))).toEqual([]);
   });
 
   it('refuses a kubeconfig for its kubelet, and says what does nothing', async () => {
     expect(
-      await faultsOf(alone({}, { kubelet: { extraArgs: { kubeconfig: '/etc/kubernetes/kubelet.conf' } } })),
+      await diagnosticsOf(alone({}, { kubelet: { extraArgs: { kubeconfig: '/etc/kubernetes/kubelet.conf' } } })),
     ).toEqual([
       expect.stringMatching(
         /^error .*--kubeconfig: all nodes have "role: worker", so the kubelet runs without an API server/,
       ),
     ]);
     const spec = alone({ taints: [{ key: 'a', effect: 'NoSchedule' }], labels: { 'kubernetes.io/x': 'y' } });
-    expect(await faultsOf(spec)).toEqual([
+    expect(await diagnosticsOf(spec)).toEqual([
       expect.stringMatching(/^warning .*taints: have no effect: without control-plane nodes there is no scheduler/),
       expect.stringMatching(/^warning .*labels\["kubernetes\.io\/x"\]: is not set on w1: .*; remove it$/),
     ]);
@@ -271,7 +272,7 @@ ExecStart=/usr/bin/kubelet \\
 
 describe('pods of a worker', () => {
   const told = async (pod: object, spec: typeof joined | typeof alone) =>
-    (await faultsOf(spec({}, { staticPods: [{ manifest: pod, nodes: ['w1'] }] }))).map((line) =>
+    (await diagnosticsOf(spec({}, { staticPods: [{ manifest: pod, nodes: ['w1'] }] }))).map((line) =>
       line.replace(/cluster\.yaml:\d+:\d+: spec\.staticPods\[0\]\.manifest\./, ''),
     );
 

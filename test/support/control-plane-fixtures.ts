@@ -14,7 +14,7 @@ import { BootstrapError } from '../../src/util/errors.ts';
 export const GOOD: ReadinessInput = {
   kubelet: undefined,
   runtime: undefined,
-  trouble: new Map(),
+  startErrors: new Map(),
   pods: [],
   crashes: new Map(),
   mirrors: new Map(),
@@ -114,7 +114,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     activate: (revision, { confirmSeconds }) =>
       act(node, `activate ${revision} ${confirmSeconds}`, { placed: ['/x'], removed: [] }),
     commit: (revision, how) => act(node, `commit ${revision}${how ? ` ${how}` : ''}`, undefined),
-    revert: () => act(node, 'revert', undefined),
+    rollBack: () => act(node, 'revert', undefined),
     claim: () => act(node, 'claim', undefined),
     forget: (revisions) => act(node, `forget ${revisions.join(' ')}`, undefined),
     kubelet: () => act(node, 'kubelet', 'active'),

@@ -1,4 +1,4 @@
-import type { RefusedField } from '../../src/config/field-changes.ts';
+import type { RejectedField } from '../../src/config/field-changes.ts';
 import type { Json } from '../../src/util/json.ts';
 
 export type Block = Readonly<Record<string, Json>>;
@@ -364,7 +364,7 @@ export const ALONE: readonly string[] = [
 ];
 
 /** More changes that are rejected in a running cluster, with the field that the error must name. */
-export const DANGERS: readonly (readonly [site: Site, path: string, value: Json, field: RefusedField])[] = [
+export const DANGERS: readonly (readonly [site: Site, path: string, value: Json, field: RejectedField])[] = [
   [
     'plain',
     'spec.nodes',

@@ -8,7 +8,7 @@ import { type EnsuredPki, type EnsureOptions, ensurePki } from '../../src/pki/en
 import type { Inventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
-import { BootstrapError, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 
 const HOUR = 3_600_000;
 export const DAY = 24 * HOUR;
@@ -109,5 +109,5 @@ export async function refusal(action: Promise<unknown>): Promise<string> {
     (thrown: unknown) => thrown,
   );
   if (!(error instanceof BootstrapError)) throw new Error(`expected a BootstrapError, got ${String(error)}`);
-  return [error.message, error.hint ?? '', ...error.faults.map(describeFault)].join('\n');
+  return [error.message, error.hint ?? '', ...error.diagnostics.map(describeDiagnostic)].join('\n');
 }

@@ -9,7 +9,7 @@ import type { PodComponent, ServedNode } from '../../src/render/layout.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
 import type { TemplateSet } from '../../src/render/template/template.ts';
-import { type Diagnostic, describeFault } from '../../src/util/errors.ts';
+import { type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 import { type Pem, SecretPem, SecretText } from '../../src/util/secret.ts';
 
 /** A PEM block in form only: what stands in it is the name of what it stands for. */
@@ -113,11 +113,11 @@ export async function render(spec: object | string, generation = ''): Promise<Ou
   return { cluster, context, ...renderCluster(cluster, fakePki(cluster, generation), context) };
 }
 
-/** The faults of a spec, each as the user sees it: `error cluster.yaml:1:20: spec.x: message; hint`. */
-export async function faultsOf(spec: object | string): Promise<readonly string[]> {
+/** The diagnostics of a spec, each as the user sees it: `error cluster.yaml:1:20: spec.x: message; hint`. */
+export async function diagnosticsOf(spec: object | string): Promise<readonly string[]> {
   const cluster = clusterOf(spec);
-  const faults = checkCluster(cluster, await contextFor(cluster));
-  return faults.map((fault) => `${fault.severity} ${describeFault(fault)}`);
+  const diagnostics = checkCluster(cluster, await contextFor(cluster));
+  return diagnostics.map((diagnostic) => `${diagnostic.severity} ${describeDiagnostic(diagnostic)}`);
 }
 
 /** One file of the first node, or of another. */

@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { inspectCluster, type LoadOptions, loadCluster } from '../../src/config/load.ts';
-import { BootstrapError, type Diagnostic, describeFault } from '../../src/util/errors.ts';
+import { BootstrapError, type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 
@@ -21,20 +21,20 @@ export function clusterOf(text: string, extra: Extra = {}): Cluster {
   return loadCluster(options(text, extra)).cluster;
 }
 
-/** All faults of a cluster file. */
+/** All diagnostics of a cluster file. */
 export function clusterFaults(text: string, extra: Extra = {}): readonly Diagnostic[] {
-  return inspectCluster(options(text, extra)).faults;
+  return inspectCluster(options(text, extra)).diagnostics;
 }
 
-/** The faults of a cluster file as text, warnings with the prefix "warning". */
-export function faultsOf(text: string, extra: Extra = {}): readonly string[] {
-  const show = (faults: BootstrapError['faults']) =>
-    faults.map((f) => (f.severity === 'warning' ? `warning: ${describeFault(f)}` : describeFault(f)));
+/** The diagnostics of a cluster file as text, warnings with the prefix "warning". */
+export function diagnosticsOf(text: string, extra: Extra = {}): readonly string[] {
+  const show = (diagnostics: BootstrapError['diagnostics']) =>
+    diagnostics.map((f) => (f.severity === 'warning' ? `warning: ${describeDiagnostic(f)}` : describeDiagnostic(f)));
   try {
     return show(loadCluster(options(text, extra)).warnings);
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return error.faults.length ? show(error.faults) : [error.message];
+    return error.diagnostics.length ? show(error.diagnostics) : [error.message];
   }
 }
 

@@ -2,18 +2,18 @@ import { stringify } from 'yaml';
 import { checkPod, type Where } from '../../src/render/static-pods/check-pod.ts';
 import { readPods } from '../../src/render/static-pods/read-pods.ts';
 import type { StaticPod } from '../../src/render/static-pods/static-pod.ts';
-import { type Diagnostic, describeFault } from '../../src/util/errors.ts';
+import { type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
 
 export const WHERE: Where = { via: 'file', node: 'node01', minor: 36 };
 
 /** `error pod.yaml:1:2: path: message; hint`, without the place where `short`. */
-export function lines(faults: readonly Diagnostic[]): readonly string[] {
-  return faults.map((fault) => `${fault.severity} ${describeFault(fault)}`);
+export function lines(diagnostics: readonly Diagnostic[]): readonly string[] {
+  return diagnostics.map((diagnostic) => `${diagnostic.severity} ${describeDiagnostic(diagnostic)}`);
 }
 
-export function short(faults: readonly Diagnostic[]): readonly string[] {
-  return lines(faults).map((line) => line.replace(/pod\.yaml:\d+:\d+: /, ''));
+export function short(diagnostics: readonly Diagnostic[]): readonly string[] {
+  return lines(diagnostics).map((line) => line.replace(/pod\.yaml:\d+:\d+: /, ''));
 }
 
 export function read(text: string) {
@@ -40,14 +40,14 @@ export function container(more: object = {}): object {
 }
 
 export function podOf(object: object): StaticPod {
-  const { pods, faults } = read(stringify(object));
+  const { pods, diagnostics } = read(stringify(object));
   const [pod] = pods;
-  if (!pod || pods.length > 1) throw new Error(`${pods.length} pods: ${lines(faults).join('\n')}`);
+  if (!pod || pods.length > 1) throw new Error(`${pods.length} pods: ${lines(diagnostics).join('\n')}`);
   return pod;
 }
 
 /** All that is said of an object on its way to one node, in short. */
 export function told(object: object, where: Partial<Where> = {}): readonly string[] {
-  const { pods, faults } = read(stringify(object));
-  return short([...faults, ...pods.flatMap((pod) => checkPod(pod, { ...WHERE, ...where }))]);
+  const { pods, diagnostics } = read(stringify(object));
+  return short([...diagnostics, ...pods.flatMap((pod) => checkPod(pod, { ...WHERE, ...where }))]);
 }

@@ -187,7 +187,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
           number = revision;
           transaction = undefined;
         }),
-      revert: () =>
+      rollBack: () =>
         act('revert', () => {
           transaction = undefined;
         }),

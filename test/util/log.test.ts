@@ -2,7 +2,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, expect, test } from 'vitest';
-import { log, logFile, logged, startLog, timeline } from '../../src/util/log.ts';
+import { log, logAction, logFile, startLog, timeline } from '../../src/util/log.ts';
 import { waitFor } from '../../src/util/wait.ts';
 
 const made: string[] = [];
@@ -24,12 +24,12 @@ test('actions are logged with their time and result, readable only by the owner'
   startLog({ dir, command: 'certs renew', level: 'debug', live: (line) => live.push(line) });
   expect(logFile()).toBeUndefined();
   log('info', 'control-plane nodes');
-  await logged(
+  await logAction(
     'cp1: node.sh facts',
     async () => 0,
     (status) => `exit ${status}`,
   );
-  const broken = logged('cp2: node.sh facts', () => Promise.reject(new Error('no route to host')), String);
+  const broken = logAction('cp2: node.sh facts', () => Promise.reject(new Error('no route to host')), String);
   await expect(broken).rejects.toThrow('no route to host');
   const file = logFile() ?? '';
   expect(file).toMatch(/\/logs\/\d{8}T\d{6}Z-\d+-certs-renew\.log$/);
@@ -71,7 +71,7 @@ test('output of a node in the log cannot affect the terminal', () => {
 test('the timeline shows long actions and waits in the order of their start', async () => {
   startLog({ dir: undefined, command: 'apply', level: 'off' });
   const act = (what: string, ms: number) =>
-    logged(what, () => new Promise((resolve) => setTimeout(resolve, ms)), String);
+    logAction(what, () => new Promise((resolve) => setTimeout(resolve, ms)), String);
   await Promise.all([act('cp1: node.sh facts', 120), act('cp2: node.sh facts', 80)]);
   const looks = ['pending', 'good'] as const;
   let look = 0;

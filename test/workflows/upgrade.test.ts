@@ -73,7 +73,7 @@ spec:
   const to = (version: string) => checkChange(workspace({ dir }), {}, (input) => upgradeTo(input, version, true));
   expect((await to('v1.35.10')).isEdit).toBe(true);
   await expect(to('v1.36.2')).rejects.toMatchObject({
-    faults: [
+    diagnostics: [
       {
         message:
           '--runtime-config: kube-apiserver 1.36 has no API version scheduling.k8s.io/v1alpha1: it was removed in 1.36',

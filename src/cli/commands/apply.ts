@@ -11,7 +11,7 @@ import { applyWithEmulation, guardEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
 import { appliedData, appliedText } from '../output/apply-text.ts';
-import { reportFaults, wrap } from '../output/format.ts';
+import { reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { objectsAlone } from '../rollout/apply-objects.ts';
 import {
@@ -75,19 +75,19 @@ export async function applyOpened(
     onKey: keyProgress(io),
     showRendered: (rendered) => {
       io.progress('');
-      reportFaults([...loaded.warnings, ...rendered.warnings], io);
+      reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
       if (!frozen) noteRendered(io, rendered);
     },
   };
   const applied = await withRollout(opened, 'bootstrap apply', frozen === true, (run) => workflow(run, request));
   // if there are changes, their plan lists these files
-  if (!planChanges(applied.plan)) warnOfStrays(io, applied.plan);
+  if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));
   if (applied.lacksSchedulableNode) io.note(wrap(NO_SCHEDULABLE_NODE, io).join('\n'));
   return exitStatusWithSkipped(io, applied.unreached, 0);
 }
 
-function warnOfStrays(io: Io, plan: Plan): void {
+function warnOfUnmanagedPods(io: Io, plan: Plan): void {
   for (const { node, strays } of allPlans(plan))
     for (const path of strays) io.warn(`${node}: the kubelet runs ${path}, which was not installed by bootstrap`);
 }

@@ -11,7 +11,7 @@ import { didYouMean } from '../../util/text.ts';
 import { type AuditFinding, auditNodes, auditRendered } from '../../workflows/audit.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { type AuditLine, auditText, junitText, sarifText } from '../output/audit-text.ts';
-import { placeData, reportFaults } from '../output/format.ts';
+import { placeData, reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';
 import { whyFlag, words } from './explain.ts';
@@ -27,7 +27,7 @@ export async function audit(options: AuditOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const skipped = new Set(options.skip?.map(knownCheck));
-  const onRendered = ({ warnings }: RenderedDirectory) => reportFaults([...loaded.warnings, ...warnings], io);
+  const onRendered = ({ warnings }: RenderedDirectory) => reportDiagnostics([...loaded.warnings, ...warnings], io);
   const request = { space, loaded, chosen, onRendered };
   const all = await (options.live
     ? withRun(io, { command: 'bootstrap audit' }, (run) => auditNodes(run, request))

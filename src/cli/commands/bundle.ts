@@ -4,7 +4,7 @@ import { bytesInWords, count } from '../../util/text.ts';
 import { createBundle } from '../../workflows/offline/create-bundle.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
-import { reportFaults } from '../output/format.ts';
+import { reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
 import { workspace } from '../workspace.ts';
@@ -19,7 +19,7 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
   const io = processIo(options);
   const space = workspace(options);
   const loaded = await loadChecked(space, options, undefined, 'keep');
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   await unlockAddons(io, space);
   const { arch: architectures = ['amd64'], distribution: distributions = [] } = options;
   const images = await withRun(io, { command: 'bootstrap bundle create' }, (run) =>

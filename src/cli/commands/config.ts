@@ -1,14 +1,14 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { editorSchemaText } from '../../config/editor-schema.ts';
-import { masked } from '../../config/masked.ts';
+import { maskSecrets } from '../../config/masked.ts';
 import { toJson } from '../../config/tree.ts';
 import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
 import { notChecked } from '../../render/render.ts';
-import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
+import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
-import { faultData, placeData, reportFaults } from '../output/format.ts';
+import { diagnosticData, placeData, reportDiagnostics } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
 
 /** `config validate`: finds all errors that can be found without keys or nodes. */
@@ -18,21 +18,21 @@ export async function validate(options: CommonOptions): Promise<number> {
   const found = await loadChecked(space, options, undefined, 'validate')
     .then(withAddonWarnings)
     .catch((error: unknown) => {
-      if (io.isData && error instanceof BootstrapError && error.faults.length) return error;
+      if (io.isData && error instanceof BootstrapError && error.diagnostics.length) return error;
       throw error;
     });
   if (found instanceof BootstrapError) {
-    io.result({ valid: false, faults: found.faults.map(faultData), notChecked: [] }, () => '');
+    io.result({ valid: false, faults: found.diagnostics.map(diagnosticData), notChecked: [] }, () => '');
     return EXIT_STATUS[found.code];
   }
   const open = notChecked(found.cluster, found.context);
   if (!io.isData) {
-    reportFaults(found.warnings, io);
-    for (const each of open) io.note(`${io.color.dim('not checked:')} ${describeFault(each)}`);
+    reportDiagnostics(found.warnings, io);
+    for (const each of open) io.note(`${io.color.dim('not checked:')} ${describeDiagnostic(each)}`);
   }
   const data = {
     valid: true,
-    faults: found.warnings.map(faultData),
+    faults: found.warnings.map(diagnosticData),
     notChecked: open.map(({ message, at }) => ({ message, ...(at && placeData(at)) })),
   };
   io.result(data, () => `${space.show(space.clusterFile)} is valid: ${describe(found.cluster)}`);
@@ -47,12 +47,12 @@ function describe({ controlPlaneNodes: nodes, version, profiles }: Cluster): str
 export function showConfig(options: CommonOptions): number {
   const io = processIo({ ...options, output: options.output === 'json' ? 'json' : 'yaml' });
   const { cluster, warnings } = load(workspace(options), options);
-  reportFaults(warnings, io);
+  reportDiagnostics(warnings, io);
   const data = {
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',
     metadata: { name: cluster.name },
-    spec: toJson(masked(cluster.spec)),
+    spec: toJson(maskSecrets(cluster.spec)),
   };
   io.result(data, () => '');
   return 0;

@@ -1,6 +1,6 @@
 import { exportToKubeadm, lostWithKubeadm } from '../../workflows/kubeadm/export-kubeadm.ts';
 import { appliedData } from '../output/apply-text.ts';
-import { reportFaults, wrap } from '../output/format.ts';
+import { reportDiagnostics, wrap } from '../output/format.ts';
 import { type RolloutOptions, rolloutRequest, withRollout } from '../rollout/rollout-request.ts';
 import { keyProgress, openCluster } from '../workspace.ts';
 
@@ -8,7 +8,7 @@ import { keyProgress, openCluster } from '../workspace.ts';
 export async function exportKubeadm(options: RolloutOptions): Promise<number> {
   const opened = await openCluster(options);
   const { io, loaded, cluster } = opened;
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   const lost = lostWithKubeadm(cluster);
   io.note(['kubeadm does not manage:', ...lost.flatMap((text) => wrap(text, io.columns, '  '))].join('\n'));
 

@@ -18,7 +18,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { isoSeconds, isoTime, listed } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { parseTime, reportFaults } from '../output/format.ts';
+import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { openCluster } from '../workspace.ts';
 
 interface KubeconfigOptions extends CommonOptions {
@@ -45,7 +45,7 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
     });
   const opened = await renderInMemory(await openCluster(options, 'keep'));
   const { io, space, loaded, rendered } = opened;
-  reportFaults([...loaded.warnings, ...rendered.warnings], io);
+  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
   const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);
   if (merge) {
     const [file, added = {}] = [join(homedir(), '.kube', 'config'), readManifest(text)];

@@ -19,7 +19,7 @@ import type { TasksFor } from '../../workflows/apply/task.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
 import { EmulationEnds, guardEmulation, keepEmulation, noDowngrade } from '../../workflows/upgrade.ts';
 import type { ReaderOptions } from '../command-parts.ts';
-import { reportFaults } from '../output/format.ts';
+import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { type ApplyOptions, exitStatusWithSkipped } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
@@ -31,7 +31,7 @@ type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & { readonly 
 export async function plan({ kubeconfig, ...options }: PlanOptions & ReaderOptions): Promise<number> {
   if (kubeconfig === undefined) return planKeepingEmulation(await openCluster(options), options);
   const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   const chosen = chosenNodes(cluster, options.node);
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) =>
     planThroughApi(run, { space, loaded, chosen, kubeconfig }),
@@ -70,7 +70,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions): P
   const { out, frozen } = options;
 
   const showRendered = ({ warnings, pki }: RenderedDirectory) => {
-    reportFaults([...loaded.warnings, ...warnings], io);
+    reportDiagnostics([...loaded.warnings, ...warnings], io);
     if (!pki.length || frozen) return;
     const what = `${count(pki.length, 'certificate or key', 'certificates or keys')} must be issued first`;
     const hint = 'run `bootstrap render`, then plan again';

@@ -6,7 +6,7 @@ import { preflight as lookAhead } from '../../workflows/preflight.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
-import { reportFaults, severityLines, wrap } from '../output/format.ts';
+import { reportDiagnostics, severityLines, wrap } from '../output/format.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
@@ -19,7 +19,7 @@ export async function preflight(options: CommonOptions & SshOptions & { readonly
   const chosen = chosenNodes(cluster, options.node);
   const consent = consentFor(space, cluster, chosen, options.yes);
   if (options.fix) rejectIfCannotAsk(io, consent);
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   await awaitNewMachines(opened, options);
   const confirmFixes = async (fixable: readonly PreflightFinding[]) => {
     io.note(findingLines(fixable, io).join('\n'));

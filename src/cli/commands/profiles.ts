@@ -5,7 +5,7 @@ import { BootstrapError, errorAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
-import { faultData, reportFaults, table } from '../output/format.ts';
+import { diagnosticData, reportDiagnostics, table } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
 
 /** `profiles list`: lists name, description and file. A profile with errors does not hide the others. */
@@ -13,12 +13,14 @@ export function listProfiles(options: CommonOptions): number {
   const io = processIo(options);
   const { profileFolders } = workspace(options);
   const listed = profileNames(profileFolders).map((name) => described(name, profileFolders));
-  const data = listed.map(({ faults, ...profile }) => ({
+  const data = listed.map(({ diagnostics, ...profile }) => ({
     ...profile,
-    ...(faults.length > 0 && { faults: faults.map(faultData) }),
+    ...(diagnostics.length > 0 && { faults: diagnostics.map(diagnosticData) }),
   }));
-  const warnings = listed.flatMap(({ faults }) => faults.map((fault) => ({ ...fault, severity: 'warning' as const })));
-  reportFaults(warnings, io);
+  const warnings = listed.flatMap(({ diagnostics }) =>
+    diagnostics.map((diagnostic) => ({ ...diagnostic, severity: 'warning' as const })),
+  );
+  reportDiagnostics(warnings, io);
   const rows = listed.map(({ name, description, file }) => [name, description, file]);
   io.result(data, () => table(['NAME', 'DESCRIPTION', 'FILE'], rows));
   return 0;
@@ -27,11 +29,11 @@ export function listProfiles(options: CommonOptions): number {
 function described(name: string, folders: readonly ProfileFolder[]) {
   try {
     const { description, file } = readProfile(name, folders);
-    return { name, description, file, faults: [] };
+    return { name, description, file, diagnostics: [] };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    const faults = error.faults.length ? error.faults : [errorAt(undefined, error.message)];
-    return { name, description: '(invalid)', file: '', faults };
+    const diagnostics = error.diagnostics.length ? error.diagnostics : [errorAt(undefined, error.message)];
+    return { name, description: '(invalid)', file: '', diagnostics };
   }
 }
 

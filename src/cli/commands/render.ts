@@ -3,7 +3,7 @@ import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { judgeErrors } from '../../workflows/rendered-errors.ts';
 import type { CommonOptions } from '../command-parts.ts';
-import { parseTime, reportFaults } from '../output/format.ts';
+import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
 
@@ -28,7 +28,7 @@ export async function render(options: CommonOptions & { readonly renewBefore?: s
     throw rejection;
   }
   if (!dryRun) await storeCharts(loaded.charts(), false);
-  reportFaults([...loaded.warnings, ...rendered.warnings], io);
+  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
   const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
   io.result(renderedData(rendered), () => {
     const lines = renderedLines(rendered, { dryRun, summary: false });

@@ -2,7 +2,7 @@ import { dirname } from 'node:path/posix';
 import { allNodes } from '../../config/cluster.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { bytesInWords, count, grouped, listed } from '../../util/text.ts';
+import { bytesInWords, count, groupByKey, listed } from '../../util/text.ts';
 import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } from '../../workflows/nodes/reset.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
@@ -116,7 +116,7 @@ export function resetText({ found, unreachable, unmanaged }: ResetResult, keepDa
 
 function foundText(name: string, found: FoundOnNode, keepData: boolean, io: TextOptions): string {
   const label = (what: string, text: string) => wrap(text, io.columns, `  ${what.padEnd(9)}`);
-  const folders = [...grouped(found.files.map((path) => [dirname(path), path]))];
+  const folders = [...groupByKey(found.files.map((path) => [dirname(path), path]))];
   return [
     `${io.color.bold(name)}: this will be removed`,
     ...found.needs.flatMap((why) => label('needed', why)),

@@ -3,7 +3,7 @@ import { planData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback.ts';
 import { appliedData } from '../output/apply-text.ts';
-import { reportFaults } from '../output/format.ts';
+import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import {
   exitStatusWithSkipped,
@@ -21,7 +21,7 @@ export async function rollback(options: RolloutOptions & { readonly to?: string 
   const to = revisionNumber(options.to);
   const opened = await openCluster(options, 'keep');
   const { io, space, loaded, cluster } = opened;
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   const { dryRun = false } = options;
   const request: RollbackRequest = {
     ...rolloutRequest(opened, options),

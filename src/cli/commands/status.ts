@@ -7,7 +7,7 @@ import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/observe-cluster.ts';
 import type { ReaderOptions } from '../command-parts.ts';
 import { type Data, pick } from '../io.ts';
-import { reportFaults } from '../output/format.ts';
+import { reportDiagnostics } from '../output/format.ts';
 import { metricsText } from '../output/status-metrics.ts';
 import { statusText } from '../output/status-text.ts';
 import { withRun } from '../run.ts';
@@ -19,7 +19,7 @@ export async function status(options: ReaderOptions): Promise<number> {
   const { chosen, machines } = selectNodes(cluster, options.node);
   const { kubeconfig } = options;
   const onRendered = ({ warnings }: Pick<RenderedDirectory, 'warnings'>) =>
-    reportFaults([...loaded.warnings, ...warnings], io);
+    reportDiagnostics([...loaded.warnings, ...warnings], io);
   if (kubeconfig !== undefined) onRendered({ warnings: [] });
   const observed = await withRun(io, { command: 'bootstrap status' }, (run) =>
     kubeconfig === undefined

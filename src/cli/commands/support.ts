@@ -6,7 +6,7 @@ import { renderInMemory } from '../../operation/cluster-directory.ts';
 import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { selectNodes } from '../../operation/nodes.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, describeFault, faultsOf } from '../../util/errors.ts';
+import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
 import { packFiles } from '../../util/tar.ts';
 import { count } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
@@ -42,7 +42,7 @@ export async function support(options: CommonOptions & { readonly out?: string }
     .then(renderInMemory)
     .catch((error: unknown) => {
       if (!(error instanceof BootstrapError) || !existsSync(space.clusterFile)) throw error;
-      files.push(['cluster.yaml.error', faultsOf(error).map(describeFault).join('\n')]);
+      files.push(['cluster.yaml.error', diagnosticsOf(error).map(describeDiagnostic).join('\n')]);
     });
   if (opened) {
     const { cluster, rendered } = opened;

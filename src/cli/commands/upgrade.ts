@@ -1,6 +1,6 @@
 import { releaseOf } from '../../kubernetes/version.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
-import { BootstrapError, describeFault, EXIT_STATUS } from '../../util/errors.ts';
+import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
@@ -165,7 +165,7 @@ async function obstaclesTo(space: Workspace, options: UpgradeOptions, release: s
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return error.faults.length ? error.faults.map(describeFault) : [error.message];
+    return error.diagnostics.length ? error.diagnostics.map(describeDiagnostic) : [error.message];
   }
 }
 

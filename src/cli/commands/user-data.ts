@@ -28,10 +28,10 @@ import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, systemErrorReason, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
-import { grouped, listed } from '../../util/text.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { Data } from '../io.ts';
-import { parseTime, reportFaults, table, wrap } from '../output/format.ts';
+import { parseTime, reportDiagnostics, table, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { withRun } from '../run.ts';
 import { keyProgress, type OpenedCluster, openCluster, withLock, workspace } from '../workspace.ts';
@@ -93,7 +93,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
     ...olderFiles(written, out, space),
     ...(settings.own?.warnings ?? []),
   ];
-  reportFaults(warnings, io);
+  reportDiagnostics(warnings, io);
   if (isPiped) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(written, settings, token), () => userDataText(written, settings));
   for (const line of adviceText(written, settings, holds, io.columns)) io.note(line);
@@ -132,7 +132,7 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
 };
 
 function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Diagnostic[] {
-  const nodes = grouped(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
+  const nodes = groupByKey(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
   const fix = secrets.kind === 'inline' ? 'use --secrets fetch' : 'make it smaller';
   return [...nodes].map(([addition, names]) => {
     const [what, otherwise] = LEFT_OUT[addition];
@@ -184,31 +184,31 @@ interface UserDataOptions extends CommonOptions {
 /** @throws BootstrapError `usage` if options cannot be used together */
 function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSettings {
   const { format, provider, compress, secrets, url, iso, out, workers, ttl } = options;
-  const refuse = (message: string, hint: string): never => {
+  const reject = (message: string, hint: string): never => {
     throw new BootstrapError('usage', message, { hint });
   };
   if (secrets === 'fetch' && url === undefined)
-    refuse(
+    reject(
       '--secrets fetch needs --url',
       'add --url https://…/, the address to which you will upload the encrypted files',
     );
   if (secrets !== 'fetch' && url !== undefined)
-    refuse(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
+    reject(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
   if (secrets === 'fetch' && out === '-')
-    refuse('--out - cannot be used with --secrets fetch, which creates two files for each node', 'choose a directory');
+    reject('--out - cannot be used with --secrets fetch, which creates two files for each node', 'choose a directory');
   if (own && format !== 'cloud-config')
-    refuse(`--merge only works with --format cloud-config, not ${format}`, 'remove one of them');
+    reject(`--merge only works with --format cloud-config, not ${format}`, 'remove one of them');
   if (format === 'tar' && provider !== 'none')
-    refuse(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
-  if (iso && provider !== 'nocloud') refuse('--iso only works with --provider nocloud', 'add --provider nocloud');
-  if (iso && out === '-') refuse('--out - cannot be used with --iso', 'choose a directory');
+    reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
+  if (iso && provider !== 'nocloud') reject('--iso only works with --provider nocloud', 'add --provider nocloud');
+  if (iso && out === '-') reject('--out - cannot be used with --iso', 'choose a directory');
   if (iso && format !== 'cloud-config')
-    refuse(`--iso only works with --format cloud-config, not ${format}`, 'remove one of them');
-  if (ttl !== undefined && workers === undefined) refuse('--ttl only works with --workers', 'remove it');
+    reject(`--iso only works with --format cloud-config, not ${format}`, 'remove one of them');
+  if (ttl !== undefined && workers === undefined) reject('--ttl only works with --workers', 'remove it');
   if (workers !== undefined && secrets !== 'inline')
-    refuse(`--workers cannot be used with --secrets ${secrets}`, 'remove --secrets: the user-data contains no keys');
+    reject(`--workers cannot be used with --secrets ${secrets}`, 'remove --secrets: the user-data contains no keys');
   if (workers !== undefined && provider === 'nocloud')
-    refuse('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
+    reject('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
   return {
     isGroup: workers !== undefined,
     allowsMetadata: options.allowMetadata,

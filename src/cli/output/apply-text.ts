@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { podNetworkHint } from '../../health/network/probe.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
-import { count, grouped, listed } from '../../util/text.ts';
+import { count, groupByKey, listed } from '../../util/text.ts';
 import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
@@ -43,7 +43,7 @@ export function appliedText(
 
 /** `cp1, cp2 and cp3 are at revision 2, w1 is at revision 7`. */
 export function revisionsText(revisions: readonly (readonly [node: string, revision: number])[]): string {
-  return [...grouped(revisions.map(([node, revision]) => [revision, node]))]
+  return [...groupByKey(revisions.map(([node, revision]) => [revision, node]))]
     .map(([revision, nodes]) => `${listed(nodes)} ${nodes.length === 1 ? 'is' : 'are'} at revision ${revision}`)
     .join(', ');
 }

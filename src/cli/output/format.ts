@@ -3,10 +3,10 @@ import { parseDuration } from '../../kubernetes/duration.ts';
 import {
   BootstrapError,
   type Diagnostic,
-  describeFault,
+  describeDiagnostic,
   describeOrigin,
   type Located,
-  uniqueFaults,
+  uniqueDiagnostics,
 } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -174,10 +174,10 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
   });
 }
 
-export function reportFaults(faults: readonly Diagnostic[], io: Io): void {
-  for (const fault of uniqueFaults(faults)) {
-    const label = fault.severity === 'warning' ? io.color.yellow('warning:') : io.color.red('error:');
-    io.err(`${label} ${describeFault(fault)}`);
+export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): void {
+  for (const diagnostic of uniqueDiagnostics(diagnostics)) {
+    const label = diagnostic.severity === 'warning' ? io.color.yellow('warning:') : io.color.red('error:');
+    io.err(`${label} ${describeDiagnostic(diagnostic)}`);
   }
 }
 
@@ -185,8 +185,12 @@ export function reportFaults(faults: readonly Diagnostic[], io: Io): void {
 export function reportError(error: unknown, io: Io, verbose: boolean): void {
   if (error instanceof BootstrapError) {
     // without a prefix, like compilers, so that editors can find the place
-    for (const fault of uniqueFaults(error.faults)) {
-      io.err(fault.severity === 'warning' ? `${describeFault(fault)} (warning)` : describeFault(fault));
+    for (const diagnostic of uniqueDiagnostics(error.diagnostics)) {
+      io.err(
+        diagnostic.severity === 'warning'
+          ? `${describeDiagnostic(diagnostic)} (warning)`
+          : describeDiagnostic(diagnostic),
+      );
     }
     io.err(`${io.color.red('error:')} ${error.message}`);
     const hint = withSlowHint(error.message, error.hint);
@@ -205,10 +209,15 @@ export function reportError(error: unknown, io: Io, verbose: boolean): void {
 /** Prints the error as data for `-o json` and `-o yaml`, so that scripts always find data on stdout. */
 export function reportErrorData(error: unknown, io: Io): void {
   if (!io.isData) return;
-  const { code, message, faults, ...known } =
+  const { code, message, diagnostics, ...known } =
     error instanceof BootstrapError ? error : new BootstrapError('internal', String(error));
   const hint = withSlowHint(message, known.hint);
-  const data: Json = { code, message, ...(hint && { hint }), faults: uniqueFaults(faults).map(faultData) };
+  const data: Json = {
+    code,
+    message,
+    ...(hint && { hint }),
+    faults: uniqueDiagnostics(diagnostics).map(diagnosticData),
+  };
   io.result({ error: data }, () => '');
 }
 
@@ -216,12 +225,12 @@ export function placeData({ path, origin }: Located): { readonly [key: string]: 
   return { ...(path && { path }), ...('place' in origin ? { ...origin.place } : { source: describeOrigin(origin) }) };
 }
 
-export function faultData(fault: Diagnostic): { readonly [key: string]: Json } {
+export function diagnosticData(diagnostic: Diagnostic): { readonly [key: string]: Json } {
   return {
-    severity: fault.severity,
-    message: fault.message,
-    ...(fault.hint && { hint: fault.hint }),
-    ...(fault.at && placeData(fault.at)),
+    severity: diagnostic.severity,
+    message: diagnostic.message,
+    ...(diagnostic.hint && { hint: diagnostic.hint }),
+    ...(diagnostic.at && placeData(diagnostic.at)),
   };
 }
 

@@ -5,7 +5,7 @@ import { day, daysLeft } from '../../pki/life.ts';
 import { nodeChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
 import { fingerprint, hasFingerprint } from '../../rollout/plan/plan-data.ts';
 import type { CertificatesChange, FileChange, NodePlan, PodChange } from '../../rollout/plan/types.ts';
-import { count, grouped, isoTime } from '../../util/text.ts';
+import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { paintedDiff, wrap } from './format.ts';
 
@@ -20,7 +20,7 @@ const MAX_LISTED_FILES = 8;
  */
 export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, io: TextOptions): readonly string[] {
   const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...shownParts(node, io.verbose)]);
-  const groups = grouped(nodes.map((node) => [keyOf(node), node]));
+  const groups = groupByKey(nodes.map((node) => [keyOf(node), node]));
   const shown = new Map<string, string>();
   return [...groups.values()].map((group) => section(group, isThroughApi, shown, io).join('\n'));
 }
@@ -56,7 +56,7 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
     `${color.bold(names)}  ${revisionText(plan, isThroughApi)}`,
     ...unfinishedText(plan).flatMap(warn),
     ...plan.drift.flatMap(({ path, detail }) => warn(driftText(plan, path, detail))),
-    ...strayTexts(plan).flatMap(warn),
+    ...unmanagedTexts(plan).flatMap(warn),
     ...newFileCountLines(counted, group.length > 1, io),
     ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
     ...restartTexts(plan).flatMap(say),
@@ -80,7 +80,7 @@ function driftText({ changes, currentRevision }: NodePlan, path: string, detail:
   return `changed since revision ${currentRevision}: ${path} ${detail}${isSetRight ? '; apply restores it' : ''}`;
 }
 
-function strayTexts({ strays, clashes }: NodePlan): readonly string[] {
+function unmanagedTexts({ strays, clashes }: NodePlan): readonly string[] {
   return strays.map((path) => {
     const clash = clashes.find((each) => each.path === path);
     if (!clash) return `the kubelet runs ${path}, which was not installed by bootstrap`;
@@ -99,7 +99,7 @@ function countedFiles({ changes }: NodePlan, verbose = false): readonly FileChan
 
 function newFileCountLines(changes: readonly FileChange[], onEach: boolean, { color }: TextOptions): readonly string[] {
   if (!changes.length) return [];
-  const byDirectory = grouped(changes.map(({ path }) => [posix.dirname(path), path]));
+  const byDirectory = groupByKey(changes.map(({ path }) => [posix.dirname(path), path]));
   const rows = [...byDirectory].sort(([a], [b]) => (a < b ? -1 : 1));
   const width = Math.max(...rows.map(([, paths]) => String(paths.length).length));
   return [

@@ -1,8 +1,8 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
-import { staleDirectoryHint, staleDirectoryLines } from '../../health/generations.ts';
+import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/generations.ts';
 import { allPlans, nodeChanges, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
-import { count, grouped } from '../../util/text.ts';
+import { count, groupByKey } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { wrap } from './format.ts';
@@ -46,7 +46,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
 /** If the cluster directory is out of date, that is more important than the changes. */
 function lastLine(plan: Plan, clusterFile: string): string {
   if (plan.outdated)
-    return `${staleDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${staleDirectoryHint(plan.outdated)}`;
+    return `${outdatedDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${outdatedDirectoryHint(plan.outdated)}`;
   return planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile);
 }
 
@@ -64,7 +64,7 @@ function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
 function nothingToDoText(plan: Plan, clusterFile: string): string {
   const nodes = allPlans(plan);
   if (plan.unchecked) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
-  const byRevision = [...grouped(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
+  const byRevision = [...groupByKey(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
   const [only, ...more] = byRevision;
   const are = more.length
     ? byRevision.map(([revision, names]) => `${names.join(', ')} at revision ${revision}`).join('; ')
@@ -79,7 +79,7 @@ function expiredLines({ expired }: Plan): readonly string[] {
     const own = kubelet === 'own' ? ['the client certificate that the kubelet requested'] : [];
     return [[...names, ...own].sort().join(', '), node] as const;
   });
-  return [...grouped(texts)].map(([text, nodes]) => `certificates of ${nodes.join(', ')}: ${text}`);
+  return [...groupByKey(texts)].map(([text, nodes]) => `certificates of ${nodes.join(', ')}: ${text}`);
 }
 
 function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonly string[] {
@@ -95,8 +95,8 @@ function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonl
     return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (${why})`] : [];
   }
   const names = changed.map((node) => {
-    const fault = unhealthy.get(node);
-    return fault === undefined ? node : `${node} (${fault})`;
+    const reason = unhealthy.get(node);
+    return reason === undefined ? node : `${node} (${reason})`;
   });
   if (changed.length === 1 && !unhealthy.has(changed[0] ?? '')) return [];
   const isLast = changed.length > 1 && changed.at(-1) === leader;
@@ -170,7 +170,7 @@ function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
     nodes.length > 1 && names.length === nodes.length ? 'on each' : `on ${names.join(', ')}`;
   const texts = (['start', 'restart', 'stop'] as const).flatMap((kind) => {
     const changes = found.flatMap((each) => (each.kind === kind ? [[each.what, each.node] as const] : []));
-    const byPlace = grouped([...grouped(changes)].map(([what, names]) => [where(names), what]));
+    const byPlace = groupByKey([...groupByKey(changes)].map(([what, names]) => [where(names), what]));
     const list = [...byPlace].map(([place, whats]) => `${whats.join(', ')} ${place}`).join('; ');
     return list ? [`${PODS_DO[kind]}: ${list}`] : [];
   });

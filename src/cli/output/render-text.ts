@@ -3,7 +3,7 @@ import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type CertificateFacts, factsIn } from '../../pki/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
 import type { JsonMap } from '../../util/json.ts';
-import { count, grouped, isoTime } from '../../util/text.ts';
+import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { Io } from '../io.ts';
 import { paintedDiff } from './format.ts';
 import { MARK } from './plan-nodes-text.ts';
@@ -25,7 +25,7 @@ const nodeOf = ({ path }: DirectoryChange): string => path.split('/')[0] ?? '';
 function wholeNodes({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
   const lines = new Map<string, string>();
   const size = new Map(placed.map(({ node, files }) => [node, files.length]));
-  for (const [node, kinds] of grouped(nodes.changes.map((change) => [nodeOf(change), change.kind]))) {
+  for (const [node, kinds] of groupByKey(nodes.changes.map((change) => [nodeOf(change), change.kind]))) {
     const files = (kind: DirectoryChange['kind']) => kinds.filter((each) => each === kind).length;
     if (!size.has(node))
       lines.set(node, `  - nodes/${node}: ${count(files('remove'), 'file')} ${dryRun ? 'to remove' : 'removed'}`);

@@ -3,7 +3,7 @@ import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { skewInWords } from '../../health/status/problems.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/status/status.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
-import { bytesInWords, count, grouped, listed, oneLine, timeInWords } from '../../util/text.ts';
+import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { machinesIn, table, withClusterFlags, wrap } from './format.ts';
@@ -163,7 +163,7 @@ function lockLines(nodes: readonly NodeStatus[]): readonly string[] {
     const text = lock.live ? who : `expired lock of ${lock.who} from ${lock.since}; it blocks nothing`;
     return [[text, node] as const];
   });
-  return [...grouped(holders)].map(([text, on]) => `${listed(on, 5)}: ${text}`);
+  return [...groupByKey(holders)].map(([text, on]) => `${listed(on, 5)}: ${text}`);
 }
 
 /** Details of all states in the table that are not `ok`. */
@@ -211,7 +211,7 @@ function chosenNodes({ nodes }: Status): { readonly shown: readonly NodeStatus[]
   if (nodes.length <= MAX_ROWS) return { shown: nodes, rest: [] };
   const unhealthy = nodes.filter((node) => !isHealthy(node));
   const shown = unhealthy.slice(0, MAX_ROWS);
-  const revisions = grouped(nodes.filter(isHealthy).map(({ node, revision }) => [revision.current ?? 'none', node]));
+  const revisions = groupByKey(nodes.filter(isHealthy).map(({ node, revision }) => [revision.current ?? 'none', node]));
   const hidden = unhealthy.length - shown.length;
   const noun = shown.length ? 'other node' : 'node';
   const summary = [...revisions].map(([revision, on]) => `${count(on.length, noun)} all ok at revision ${revision}`);

@@ -5,7 +5,7 @@ import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
 import { applyOnlyObjects, objectsChange, type PlannedObjects } from '../../workflows/apply/objects-only.ts';
 import type { TextOptions } from '../io.ts';
-import { reportError, reportFaults, wrap } from '../output/format.ts';
+import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
 import { objectLines } from '../output/plan-text.ts';
 import { waitingLine, withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
@@ -27,7 +27,7 @@ export async function objectsAlone(options: ApplyOptions, planFile?: string): Pr
       dryRun,
       seconds,
       showRendered: ({ pki, warnings }) => {
-        reportFaults([...loaded.warnings, ...warnings], io);
+        reportDiagnostics([...loaded.warnings, ...warnings], io);
         if (!pki.length) return;
         const what = count(pki.length, 'certificate or key has', 'certificates or keys have');
         io.note(`${what} to be renewed first: run \`bootstrap render\``);

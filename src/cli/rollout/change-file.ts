@@ -11,7 +11,7 @@ import {
 import { applyOpened } from '../commands/apply.ts';
 import { planOpened } from '../commands/plan.ts';
 import { type Io, processIo } from '../io.ts';
-import { paintedDiff, reportFaults } from '../output/format.ts';
+import { paintedDiff, reportDiagnostics } from '../output/format.ts';
 import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
 import { type ApplyOptions, rejectIfCannotAsk, rolloutTimes } from './rollout-request.ts';
@@ -60,7 +60,7 @@ export async function changeFile(
     return applyOpened(opened, { ...options, node: nodes }, (run, request) => carryOut(run, request, checked));
   }
   if (isEdit) await withLock(space.dir, `bootstrap ${name}`, io, checked.write);
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   io.result(data, () => [
     said,
     ...(isEdit && checked.copies ? [checked.copies.leftBehind] : []),

@@ -19,16 +19,19 @@ export function readConfigMaps(source: Source): YamlResult {
   const inner = read.documents.flatMap(items).map((tree): YamlResult => {
     const texts =
       asText(at(tree, ['kind'])) === 'ConfigMap' ? KEYS.flatMap((key) => at(tree, ['data', key]) ?? []) : [];
-    if (!texts.length) return { documents: [tree], faults: [] };
+    if (!texts.length) return { documents: [tree], diagnostics: [] };
     const all = texts.map((each) =>
       readConfigMaps({ file: `${source.file} (${each.path})`, text: asText(each) ?? '' }),
     );
-    return { documents: all.flatMap(({ documents }) => documents), faults: all.flatMap(({ faults }) => faults) };
+    return {
+      documents: all.flatMap(({ documents }) => documents),
+      diagnostics: all.flatMap(({ diagnostics }) => diagnostics),
+    };
   });
   return {
     documents: inner.flatMap(({ documents }) => documents),
     warnings: read.warnings ?? [],
-    faults: [...read.faults, ...inner.flatMap(({ faults }) => faults)],
+    diagnostics: [...read.diagnostics, ...inner.flatMap(({ diagnostics }) => diagnostics)],
   };
 }
 

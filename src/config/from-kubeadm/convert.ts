@@ -3,7 +3,7 @@ import { describeOrigin, errorAt, type Located, warningAt } from '../../util/err
 import { FILE_HEAD } from '../editor-schema.ts';
 import { clusterFileError } from '../load.ts';
 import { wordAsText } from '../read-yaml.ts';
-import { CLUSTER_SCHEMA, definition, resolved, type SchemaNode, schemaChild } from '../schema.ts';
+import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode, schemaChild } from '../schema.ts';
 import { applySet, parsePath, parseSet, withSets } from '../set-option.ts';
 import { asText, at, childPath, fromJson, mapValues, setAt, type Tree, toJson } from '../tree.ts';
 import { readConfigMaps, type Source } from './config-maps.ts';
@@ -34,20 +34,20 @@ export function convertKubeadm(input: KubeadmInput) {
   const documents = readDocuments(input, start);
   const { sets = [], running = [] } = input;
   const setBy = optionFor(sets);
-  const outcome: Conversion = { notCarried: [...documents.notCarried], faults: [...documents.faults], setBy };
+  const outcome: Conversion = { notCarried: [...documents.notCarried], diagnostics: [...documents.diagnostics], setBy };
   const placed = [...resolveDocuments(documents, input, start, outcome), ...running];
   const tree = adapted(assemble(placed, documents.cluster?.at ?? start), CLUSTER_SCHEMA, outcome);
   const comments = placed.filter(({ path }) => setBy(path) === undefined);
   return {
     /**
      * The cluster file: the same settings as kubeadm's, including its defaults that differ from bootstrap's, with `--set` applied. If
-     * there are faults, use it only for further checks.
+     * there are problems, use it only for further checks.
      */
     text: withSets(clusterFileText(tree, headLines(input, documents, outcome.notCarried), comments), sets),
     /** The same content; the origin of each value is its place in the kubeadm configuration. */
     tree: sets.reduce<Tree>(applySet, tree),
-    /** Values that are missing or cannot be carried over. Does not include faults found by the checks of the cluster file. */
-    faults: outcome.faults,
+    /** Values that are missing or cannot be carried over. Does not include problems found by the checks of the cluster file. */
+    diagnostics: outcome.diagnostics,
     /** Every field without a counterpart in the cluster file, and every unknown field. */
     notCarried: outcome.notCarried,
     warnings: [...documents.warnings, ...warningsOf(documents, start, setBy)],
@@ -76,19 +76,19 @@ function warningsOf({ cluster, init, proxy }: KubeadmDocuments, start: Located, 
 
 function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located) {
   const read = [{ file, text }, ...others].map(readConfigMaps);
-  const unreadable = read.flatMap(({ faults }) => faults);
+  const unreadable = read.flatMap(({ diagnostics }) => diagnostics);
   if (unreadable.length) throw clusterFileError(file, unreadable);
   const documents = sortDocuments(read.flatMap((each) => each.documents));
   const warnings = read.flatMap((each) => each.warnings ?? []);
   if (documents.cluster || documents.init) return { ...documents, warnings };
-  // a document with a fault may be the missing one
-  if (documents.faults.length) throw clusterFileError(file, [...warnings, ...documents.faults]);
-  const fault = errorAt(
+  // a document with a problem may be the missing one
+  if (documents.diagnostics.length) throw clusterFileError(file, [...warnings, ...documents.diagnostics]);
+  const diagnostic = errorAt(
     start,
     'contains no ClusterConfiguration and no InitConfiguration',
     'use the file for `kubeadm init --config`; `kubeadm config print init-defaults` prints an example',
   );
-  throw clusterFileError(file, [fault]);
+  throw clusterFileError(file, [diagnostic]);
 }
 
 /** Paths in messages refer to the kubeadm configuration; most fields have the same names there. */
@@ -104,7 +104,7 @@ function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
 
 /** Keeps words such as `on` in fields for texts. Like kubeadm, ignores unknown fields of list items. */
 function adapted(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
-  const { type, properties, items, additionalProperties } = resolved(schema);
+  const { type, properties, items, additionalProperties } = resolveReference(schema);
   if (type === 'string') return wordAsText(tree);
   // anything is allowed below
   if (!properties && !items && typeof additionalProperties !== 'object') return tree;

@@ -48,7 +48,7 @@ export function resolveDocuments(
   if (endpoint) values.set('controlPlaneEndpoint', { ...endpoint, tree: withPort(endpoint.tree, bindPort) });
   else if (nodes.count > 1 && outcome.setBy(ENDPOINT) === undefined) {
     const message = `controlPlaneEndpoint is missing: ${nodes.count} nodes need one shared address`;
-    outcome.faults.push(errorAt(place, message, 'pass --endpoint HOST:PORT, the address of your load balancer'));
+    outcome.diagnostics.push(errorAt(place, message, 'pass --endpoint HOST:PORT, the address of your load balancer'));
     values.set('controlPlaneEndpoint', { tree: textTree(place, 'endpoint.invalid'), at: place, to: ENDPOINT });
   }
   return [
@@ -163,7 +163,7 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
     // all other fields are checked against the default version, which users need anyway: most configurations are older than their cluster
     const advice = `for a new cluster pass --set ${path}=${DEFAULT_VERSION}; upgrade a running one first`;
     const hint = [version.hint, advice].filter(Boolean).join('; ');
-    outcome.faults.push(errorAt(withoutValue(field.tree), version.error, hint));
+    outcome.diagnostics.push(errorAt(withoutValue(field.tree), version.error, hint));
     return { path, tree: textTree(field.tree, DEFAULT_VERSION) };
   }
   if (alias === undefined) return { path, tree: textTree(field.tree, version.text) };

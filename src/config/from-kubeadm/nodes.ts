@@ -100,7 +100,7 @@ export function placeNodes(
   if (!nodes.length) {
     const message = `contains no node: no InitConfiguration has ${NAME} and ${ADDRESS}`;
     const hint = 'pass --node NAME=ADDRESS, once for each control-plane node';
-    if (outcome.setBy('spec.nodes') === undefined) outcome.faults.push(errorAt(place, message, hint));
+    if (outcome.setBy('spec.nodes') === undefined) outcome.diagnostics.push(errorAt(place, message, hint));
     nodes.push(placeholder(place, 0));
   }
   const [first = new Map()] = nodes;
@@ -153,7 +153,7 @@ function describedNode(
   if (missing.length && outcome.setBy('spec.nodes') === undefined) {
     const message = `needs an explicit ${missing.join(' and ')}; kubeadm would detect this on the machine that it runs on`;
     const hint = `pass --node ${name ?? 'NAME'}=${address ?? 'ADDRESS'}`;
-    outcome.faults.push(errorAt(document.at, message, hint));
+    outcome.diagnostics.push(errorAt(document.at, message, hint));
   }
   return new Map([...placeholder(document.at, index), ...fieldsOf(values), ...(extra ? namedBy(extra) : [])]);
 }

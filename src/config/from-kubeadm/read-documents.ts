@@ -24,7 +24,7 @@ const VERSIONS: ReadonlyMap<string, readonly string[]> = new Map([
 
 /** Sorts the documents of a kubeadm configuration by kind. */
 export function sortDocuments(trees: readonly Tree[]) {
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   const notCarried: NotCarried[] = [];
   const documents = new Map<string, MapTree>();
   const joins: KubeadmDocument[] = [];
@@ -33,8 +33,8 @@ export function sortDocuments(trees: readonly Tree[]) {
     const kind = asText(at(tree, ['kind'])) ?? '';
     const place = { path: kind, origin: tree.origin };
     const why = UNSUPPORTED_KINDS.get(kind);
-    const fault = kindFault(tree) ?? (documents.has(kind) ? errorAt(place, `is a second ${kind}`) : undefined);
-    if (fault) faults.push(fault);
+    const diagnostic = kindProblem(tree) ?? (documents.has(kind) ? errorAt(place, `is a second ${kind}`) : undefined);
+    if (diagnostic) diagnostics.push(diagnostic);
     else if (why !== undefined) notCarried.push({ at: place, why });
     else if (tree.kind !== 'map') continue;
     else if (kind === 'JoinConfiguration') joins.push({ kind, tree, at: place });
@@ -52,11 +52,11 @@ export function sortDocuments(trees: readonly Tree[]) {
     kubelet: documents.get('KubeletConfiguration'),
     proxy: documents.get('KubeProxyConfiguration'),
     notCarried,
-    faults,
+    diagnostics,
   };
 }
 
-function kindFault(tree: Tree): Diagnostic | undefined {
+function kindProblem(tree: Tree): Diagnostic | undefined {
   if (tree.kind !== 'map') return errorAt(tree, 'is not a map with apiVersion and kind');
   const [versionTree, kindTree] = [at(tree, ['apiVersion']), at(tree, ['kind'])];
   const [version, kind] = [asText(versionTree), asText(kindTree)];

@@ -35,7 +35,7 @@ export interface NotCarried {
 /** What the conversion reports; filled while it runs. */
 export interface Conversion {
   readonly notCarried: NotCarried[];
-  readonly faults: Diagnostic[];
+  readonly diagnostics: Diagnostic[];
   /** The command-line option that overrides a field of the cluster file. */
   readonly setBy: (path: string) => string | undefined;
 }
@@ -68,7 +68,7 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
       } else if (value.kind === 'map') {
         visit(value, path);
       } else if (!isNull(value)) {
-        outcome.faults.push(errorAt(withoutValue(value), 'must be a map'));
+        outcome.diagnostics.push(errorAt(withoutValue(value), 'must be a map'));
       }
     }
   };
@@ -112,7 +112,7 @@ function flags(value: Tree, outcome: Conversion): Tree {
   for (const item of asList(value)) {
     const name = asText(child(item, 'name'));
     if (name) args.set(name, [...(args.get(name) ?? []), flagValue(child(item, 'value') ?? textTree(item, ''))]);
-    else outcome.faults.push(errorAt(withoutValue(item), 'must be a map with the name and value of a flag'));
+    else outcome.diagnostics.push(errorAt(withoutValue(item), 'must be a map with the name and value of a flag'));
   }
   const entries = [...args].map(([name, values]): [string, Tree] => {
     const [first = value, ...others] = values;

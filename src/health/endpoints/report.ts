@@ -9,7 +9,7 @@ import {
 import {
   type Endpoints,
   keptEndpoints,
-  merged,
+  mergeEndpoints,
   parseEndpoints,
   sameEndpoint,
   withFormer,
@@ -62,7 +62,10 @@ export interface EndpointsSeen {
 
 /** Merges the endpoints recorded in the cluster directory and on the control-plane nodes. */
 export function endpointsRecorded(known: Endpoints, controlPlane: EndpointsSeen['controlPlane'], now: Date): Endpoints {
-  return [...controlPlane.values()].reduce((so, { endpoints }) => (endpoints ? merged(so, endpoints, now) : so), known);
+  return [...controlPlane.values()].reduce(
+    (so, { endpoints }) => (endpoints ? mergeEndpoints(so, endpoints, now) : so),
+    known,
+  );
 }
 
 /**

@@ -9,7 +9,7 @@ import type { ProbeOutcome } from '../../machines/probe.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
 import { type JsonMap, textAt } from '../../util/json.ts';
-import { grouped, listed, oneLine } from '../../util/text.ts';
+import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
@@ -70,7 +70,7 @@ export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedN
   // one that never joined has no pods
   const joined = nodes.filter(({ name }) => input.objects.some((each) => nameOf(each) === name.toLowerCase()));
   const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
-  const gaps = grouped(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
+  const gaps = groupByKey(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
   const unchecked = [
     ...[...gaps].map(([gap, names]) => gap.replace('\n', () => ` on ${listed([...new Set(names)])}: `)),
     ...[...absent].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`),

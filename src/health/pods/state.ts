@@ -1,7 +1,7 @@
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
 import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
-import { count, grouped, listed, oneLine } from '../../util/text.ts';
+import { count, groupByKey, listed, oneLine } from '../../util/text.ts';
 import { digestIn, manifestPod, nameOnNode, withoutNodeSuffix } from '../manifest.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import type { ClusterProblem } from '../problem.ts';
@@ -59,7 +59,7 @@ function notesOnUnknown({ nodes, mirrors }: ObservedPods): readonly string[] {
   const without = nodes.filter((node) => isReached(node) && node.runtime?.source !== 'crictl');
   const howKnown = ({ runtime }: NodeState) =>
     runtime?.source === 'cgroup' ? 'known by their cgroups only' : 'unknown';
-  const known = grouped(without.map((state) => [howKnown(state), state.node]));
+  const known = groupByKey(without.map((state) => [howKnown(state), state.node]));
   const why = without.flatMap(({ runtime }) => runtime?.problem ?? [])[0];
   const reason = why === undefined ? 'crictl is not installed' : `crictl reports "${why}"`;
   return [

@@ -15,11 +15,11 @@ import {
   managesContainerd,
   needsWritableUsr,
   pauseImage,
-  refusesSwap,
+  rejectsSwap,
 } from '../../render/machine-options.ts';
 import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
 import { below } from '../../util/json.ts';
-import { grouped, listed } from '../../util/text.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import type { ClusterProblem } from '../problem.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
@@ -97,7 +97,7 @@ export function unavailableImages(
 
 /** Combines the same problem of several machines, with all their names in `node`. */
 export function mergeFindings(found: readonly PreflightFinding[]): readonly PreflightFinding[] {
-  const groups = grouped(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
+  const groups = groupByKey(found.map((each) => [`${each.severity} ${each.what}\0${each.hint}`, each]));
   return [...groups.values()].flatMap((same) =>
     same.slice(0, 1).map((each) => ({ ...each, node: listed(same.map(({ node }) => node)) })),
   );
@@ -262,12 +262,12 @@ function checkContainerd(context: CheckContext): void {
 function checkKernel(context: CheckContext): void {
   const { cluster, node, value, has, say, error, warn } = context;
   const { plugin, podSubnets, serviceSubnets } = cluster.networking;
-  if (has('swap') && refusesSwap(node) && willInstallPackages(context))
+  if (has('swap') && rejectsSwap(node) && willInstallPackages(context))
     warn(
       'swap will be disabled permanently, because the kubelet does not start with it',
       'to keep it, set spec.kubelet.config.failSwapOn to false',
     );
-  else if (has('swap') && refusesSwap(node))
+  else if (has('swap') && rejectsSwap(node))
     error(
       'swap is enabled, so the kubelet does not start',
       'run `swapoff -a` and remove it from /etc/fstab (or set spec.kubelet.config.failSwapOn to false)',
@@ -348,7 +348,7 @@ function checkConflictsAndNetwork({ cluster, node, value, has, all, say, error, 
   }
   for (const [name = ''] of all('unknown-name'))
     error(`it cannot resolve ${name}, the name of the API endpoint`, 'add it to DNS or /etc/hosts');
-  const silent = grouped(all('silent').map(([host = '', port = '']) => [host, port]));
+  const silent = groupByKey(all('silent').map(([host = '', port = '']) => [host, port]));
   const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
   for (const [host, unsorted] of silent) {
     if (opening.has(host)) continue;
@@ -445,7 +445,7 @@ function findDuplicates(looks: readonly MachineReport[], word: keyof typeof UNIQ
     const values = new Set((lines.get(word) ?? []).flatMap(([value]) => value || []));
     return [...values].map((value) => [value, node] as const);
   });
-  return [...grouped(found)].flatMap(([value, [first = '', ...others]]) => {
+  return [...groupByKey(found)].flatMap(([value, [first = '', ...others]]) => {
     const what = `it has the same ${noun} as ${first}, ${value}`;
     return others.map((node) => ({ node, hint, fix: undefined, severity: 'warning', what }));
   });

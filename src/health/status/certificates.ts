@@ -1,7 +1,7 @@
 import { hasCertificate } from '../../pki/certificate.ts';
 import { daysLeft, lifeInWords, lifeState, renewalWindow } from '../../pki/life.ts';
 import { PKI } from '../../render/layout.ts';
-import { grouped, isoTime, listed, oneLine } from '../../util/text.ts';
+import { groupByKey, isoTime, listed, oneLine } from '../../util/text.ts';
 import { certificateName } from '../certificates/inventory.ts';
 import { SERVING } from '../certificates/served.ts';
 import type { CertificateSeen, NodeComponent, NodeState } from '../node-state.ts';
@@ -53,7 +53,7 @@ export function certificateProblems(
   const several = expiredOnSeveral(statuses, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   // shared certificates belong to no node
-  const groups = grouped(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
+  const groups = groupByKey(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
   const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
     .flatMap((node) => ofGroup(node, groups.get(node) ?? [], ends, now))
     .filter(({ code }) => code !== 'certificate-expired' || !several.length);

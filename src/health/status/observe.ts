@@ -4,7 +4,7 @@ import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import { etcdReports } from '../etcd-report.ts';
-import { revisionTrustPaths, type StaleDirectory } from '../generations.ts';
+import { type OutdatedDirectory, revisionTrustPaths } from '../generations.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import type { PodNetwork } from '../network/problems.ts';
 import type { NodeClient } from '../node-client.ts';
@@ -23,7 +23,7 @@ export interface ClusterObservation extends ClusterSummary {
   readonly members: readonly string[];
   readonly etcd: EtcdObservation;
   /** The cluster directory belongs to a different cluster, or is out of date. */
-  readonly outdated?: StaleDirectory | undefined;
+  readonly outdated?: OutdatedDirectory | undefined;
   /** Nodes with stored revisions that contain a removed CA or key. */
   readonly removedTrust?: ReadonlyMap<string, readonly number[]>;
   /** The API endpoints that clients use; undefined if no API server responds. */

@@ -2,7 +2,7 @@ import { basename } from 'node:path/posix';
 import { begunRestore, startsAtBoot } from '../../machines/node-facts.ts';
 import { BACKDATED_MS } from '../../pki/x509.ts';
 import { POD_COMPONENTS } from '../../render/layout.ts';
-import { bytesInWords, count, grouped, listed, oneLine, timeInWords } from '../../util/text.ts';
+import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeComponent, NodeState } from '../node-state.ts';
@@ -310,7 +310,7 @@ export function clockProblems(nodes: readonly NodeStatus[]): readonly Problem[] 
 
 /** A kubelet keeps its connections, so a name that is missing in a new certificate only causes errors after a restart. */
 export function clientProblems({ cutOff, lost, current }: EndpointReport): readonly Problem[] {
-  const losing = [...grouped(cutOff.map((each) => [each.endpoint, each]))].map(([endpoint, all]): Problem => {
+  const losing = [...groupByKey(cutOff.map((each) => [each.endpoint, each]))].map(([endpoint, all]): Problem => {
     const controlPlane = [...new Set(all.flatMap((each) => each.controlPlane))];
     const [use, they] = all.length > 1 ? ['use', 'they lose'] : ['uses', 'it loses'];
     const workers = all.map(({ node }) => node);

@@ -3,7 +3,7 @@ import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts'
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
 import { isRecorded } from '../drift.ts';
-import { staleDirectoryHint, staleDirectoryLines } from '../generations.ts';
+import { outdatedDirectoryHint, outdatedDirectoryLines } from '../generations.ts';
 import { ETCD_MANIFEST } from '../managed-node.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import { isOfControlPlane } from '../through-api.ts';
@@ -225,6 +225,6 @@ function trustProblems({ outdated, removedTrust = new Map() }: ClusterObservatio
     return problem('warning', 'given-up', what, hint, { node });
   });
   if (!outdated) return stored;
-  const what = `${staleDirectoryLines(outdated).join('; ')}. The reported state of the API and etcd may be wrong`;
-  return [problem('error', 'outdated', what, staleDirectoryHint(outdated)), ...stored];
+  const what = `${outdatedDirectoryLines(outdated).join('; ')}. The reported state of the API and etcd may be wrong`;
+  return [problem('error', 'outdated', what, outdatedDirectoryHint(outdated)), ...stored];
 }

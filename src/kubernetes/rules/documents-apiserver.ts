@@ -6,7 +6,7 @@ import type { Problem } from '../problem.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
-import { type FieldCheck, type FieldChecks, flaw, valuesAt } from './rule.ts';
+import { type FieldCheck, type FieldChecks, valuesAt, violation } from './rule.ts';
 import { endpointProblem } from './shared.ts';
 
 const DOMAIN_PATH = /^([^/]+)\/([A-Za-z0-9/\-._~%!$&'()*+,;=:]+)$/;
@@ -171,7 +171,7 @@ const coveredResources: FieldCheck = (_, __, root) => {
       return !isSameEntry && j < i && each.name === name && name.startsWith('*');
     });
     const problem = `${quote(name)} is already covered by ${quote(other?.name ?? '')}; remove it, or list it in an earlier entry`;
-    return other && flaw(at, problem);
+    return other && violation(at, problem);
   });
 };
 
@@ -191,7 +191,7 @@ const ENCRYPTION: FieldChecks = {
       return all.map(
         ([at], i) =>
           names.indexOf(names[i] ?? '') < i &&
-          flaw([...at, 'name'], `${quote(names[i] ?? '')} is the name of two providers`),
+          violation([...at, 'name'], `${quote(names[i] ?? '')} is the name of two providers`),
       );
     },
   ],
@@ -239,7 +239,7 @@ const EGRESS_SELECTOR: FieldChecks = {
     if (!isMap(tls)) return 'needs a tlsConfig for https://';
     return ['caBundle', 'clientCert', 'clientKey'].map((name) => {
       const path = textAt(tls, name);
-      if (!path) return name !== 'caBundle' && flaw(['tlsConfig', name], 'is missing');
+      if (!path) return name !== 'caBundle' && violation(['tlsConfig', name], 'is missing');
       return missing(path, settings, ['tlsConfig', name]);
     });
   },

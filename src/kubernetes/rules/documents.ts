@@ -6,7 +6,7 @@ import { availabilityIn, type Histories, isCompletelyKnown, type Program } from 
 import { checkFields as checkTypes, fieldTree, type KubeletField } from '../kubelet-config.ts';
 import type { Problem } from '../problem.ts';
 import { firstDocument, type Parsed } from '../yaml/data.ts';
-import { checkFields, type FieldCheck, type FieldChecks, type Flaw, flaw, valuesAt } from './rule.ts';
+import { checkFields, type FieldCheck, type FieldChecks, type Violation, valuesAt, violation } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
 
 /** How a program reads a document. */
@@ -47,27 +47,27 @@ function versionsOf(kind: string, program: Program): readonly string[] {
 }
 
 /** Checks a parsed document: version, fields, and the rules of its kind. */
-export function checkData(reading: Reading, data: Json | undefined, settings: Settings): readonly Flaw[] {
-  if (!isMap(data)) return [flaw([], 'is not a map')];
+export function checkData(reading: Reading, data: Json | undefined, settings: Settings): readonly Violation[] {
+  if (!isMap(data)) return [violation([], 'is not a map')];
   const program: Program = { name: 'kube-apiserver', major: 1, minor: settings.minor };
   const named = new Map(reading.kinds.map((kind) => [kind.split(' ').at(-1) ?? '', kind]));
   const [first = ''] = named.keys();
   const given = textAt(data, 'kind') || (reading.isUntyped ? first : '');
   const kind = named.get(given);
   if (kind === undefined)
-    return [flaw(['kind'], `${given ? `${quote(given)} is not allowed` : 'is missing'}; write kind: ${first}`)];
+    return [violation(['kind'], `${given ? `${quote(given)} is not allowed` : 'is missing'}; write kind: ${first}`)];
   const versions = versionsOf(kind, program);
   const version = textAt(data, 'apiVersion') || (reading.isUntyped ? (versions[0] ?? '') : '');
   if (!versions.includes(version)) {
     const message = version ? `${quote(version)} is not supported in 1.${settings.minor}` : 'is missing';
-    return [flaw(['apiVersion'], `${message}; write apiVersion: ${versions[0]}`)];
+    return [violation(['apiVersion'], `${message}; write apiVersion: ${versions[0]}`)];
   }
   const key = `${kind} ${version} ${settings.minor}`;
   const { takes = {}, versions: fields = {} } = kindOf(kind) ?? {};
   const tree = trees(key, () => fieldTree(program, fields[version] ?? {}, takes, first));
   const found = checkTypes(tree, settings.minor, [], data).map(
-    ({ path, severity: _, isUnknown = false, ...fault }) => ({
-      ...fault,
+    ({ path, severity: _, isUnknown = false, ...diagnostic }) => ({
+      ...diagnostic,
       at: path,
       isHarmless: isUnknown && (reading.isLenient === true || !isCompletelyKnown(program)),
     }),
@@ -89,12 +89,12 @@ export function readDocument(text: string): Json | undefined {
 }
 
 /** Checks a file in its own format. */
-export function checkFile(reading: Reading, file: KnownFile, settings: Settings): readonly Flaw[] {
+export function checkFile(reading: Reading, file: KnownFile, settings: Settings): readonly Violation[] {
   const { is, text } = file;
-  if (is !== 'other') return [flaw([], `is a ${is}; use a file with kind: ${reading.kinds[0]}`)];
+  if (is !== 'other') return [violation([], `is a ${is}; use a file with kind: ${reading.kinds[0]}`)];
   if (text === undefined) return file.data === undefined ? [] : checkData(reading, file.data, settings);
   const read = parseOnce(text, reading.isLenient === true);
-  return 'problem' in read ? [flaw([], read.problem)] : checkData(reading, read.data, settings);
+  return 'problem' in read ? [violation([], read.problem)] : checkData(reading, read.data, settings);
 }
 
 /**
@@ -109,7 +109,7 @@ export const unique =
       const own = typeof value === 'string' ? key(value) : '';
       const isSecond = own !== '' && seen.has(own);
       seen.add(own);
-      return isSecond && flaw(at.slice(1), `${quote(String(value))} is listed twice`);
+      return isSecond && violation(at.slice(1), `${quote(String(value))} is listed twice`);
     });
   };
 

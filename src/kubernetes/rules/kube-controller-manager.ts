@@ -1,6 +1,6 @@
 import { type Cidr, parseCidr } from '../addresses.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
-import { atFlag, type FlagRules, type Flaw, REQUIRED, required, warns, within } from './rule.ts';
+import { atFlag, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
@@ -57,7 +57,7 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
     'cluster-cidr': (_, settings) =>
       settings.isOn('allocate-node-cidrs') &&
       isEnabled(settings, 'node-ipam-controller', 'nodeipam') &&
-      nodeRangeFlaws(settings),
+      nodeRangeViolations(settings),
   },
 };
 
@@ -69,7 +69,7 @@ function isEnabled(settings: Settings, ...names: readonly string[]): boolean {
 }
 
 /** The range of each node must fit into the pod network of its IP family. */
-function nodeRangeFlaws(settings: Settings): readonly Flaw[] {
+function nodeRangeViolations(settings: Settings): readonly Violation[] {
   const wrong = (flag: string, problem: string) => [atFlag(flag, problem)];
   if (!settings.text('cluster-cidr'))
     return wrong('allocate-node-cidrs', 'needs --cluster-cidr; set spec.networking.podSubnet');

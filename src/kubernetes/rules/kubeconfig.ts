@@ -4,12 +4,12 @@ import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { Problem } from '../problem.ts';
 import { checkFile, type Reading } from './documents.ts';
-import { type Flaw, flaw, nested, type Path, type Problems } from './rule.ts';
+import { nested, type Path, type Problems, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
 
 /** Reports a file that does not exist, as far as this is known. */
-export const missing = (path: string, settings: Settings, at: Path = []): Flaw | false =>
-  settings.isMissing(path) && { ...flaw(at, `${path} does not exist; add it to spec.files`), dependsOnNode: true };
+export const missing = (path: string, settings: Settings, at: Path = []): Violation | false =>
+  settings.isMissing(path) && { ...violation(at, `${path} does not exist; add it to spec.files`), dependsOnNode: true };
 
 /** A kubeconfig at an absolute path (client-go/tools/clientcmd, ClientConfig). Findings are at their place in the kubeconfig. */
 export function checkKubeconfig(path: string, settings: Settings): Problems {
@@ -28,18 +28,18 @@ export const kubeconfigIn = (directory: string): Reading => ({
 function checkUse(root: Json | undefined, directory: string, settings: Settings): Problems {
   const context = textAt(root, 'current-context');
   const entry = (list: string, name: string) => listAt(root, list).findIndex((item) => textAt(item, 'name') === name);
-  if (!context) return [flaw(['current-context'], 'is missing')];
+  if (!context) return [violation(['current-context'], 'is missing')];
   const at = entry('contexts', context);
-  if (at < 0) return [flaw(['current-context'], `context ${quote(context)} does not exist`)];
+  if (at < 0) return [violation(['current-context'], `context ${quote(context)} does not exist`)];
   const used = below(root, 'contexts', at, 'context');
   const [clusterName, userName] = [textAt(used, 'cluster'), textAt(used, 'user')];
   const cluster = ['clusters', entry('clusters', clusterName), 'cluster'] as const;
   const user = ['users', entry('users', userName), 'user'] as const;
   return [
-    cluster[1] < 0 && flaw(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
+    cluster[1] < 0 && violation(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
     user[1] < 0 &&
       userName !== '' &&
-      flaw(['contexts', at, 'context', 'user'], `user ${quote(userName)} does not exist`),
+      violation(['contexts', at, 'context', 'user'], `user ${quote(userName)} does not exist`),
     ...nested(cluster, clusterProblems(below(root, ...cluster))),
     ...nested(user, userProblems(below(root, ...user))),
     ...[

@@ -3,7 +3,7 @@ import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import { parseGoBool } from '../go-values.ts';
 import type { Problem } from '../problem.ts';
 import { compareQuantities, sumOfQuantities } from '../quantity.ts';
-import { type FieldRules, type Flaw, flaw, nested } from './rule.ts';
+import { type FieldRules, nested, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
 
 /** Options of the static CPU manager policy, and the first minor versions in which they are beta and stable. */
@@ -36,13 +36,13 @@ export const MANAGERS: FieldRules = {
         (reserved) => compareQuantities(textAt(config, reserved, 'cpu') || '0', 0) === 0,
       ) &&
       'static needs reserved CPUs; set kubeReserved: {cpu: 500m}, or reservedSystemCPUs',
-    cpuManagerPolicyOptions: cpuOptionFlaws,
+    cpuManagerPolicyOptions: cpuOptionViolations,
   },
   'pkg/kubelet/cm/topologymanager/policy_options.go, NewPolicyOptions': {
-    topologyManagerPolicyOptions: topologyOptionFlaws,
+    topologyManagerPolicyOptions: topologyOptionViolations,
   },
   'pkg/kubelet/apis/config/validation/validation_reserved_memory.go; pkg/kubelet/cm/memorymanager/memory_manager.go, validateReservedMemory':
-    { '': (_, settings, config) => [...reservationFlaws(config), memoryManagerFlaw(settings, config)] },
+    { '': (_, settings, config) => [...reservationViolations(config), memoryManagerViolation(settings, config)] },
 };
 
 /** Most options are true or false. */
@@ -56,7 +56,11 @@ function optionProblem(names: readonly string[], name: string, value: string): P
   );
 }
 
-function cpuOptionFlaws(value: Json | undefined, settings: Settings, config: JsonMap): Problem | readonly Flaw[] {
+function cpuOptionViolations(
+  value: Json | undefined,
+  settings: Settings,
+  config: JsonMap,
+): Problem | readonly Violation[] {
   const options = Object.entries(textsAt(value));
   if (textAt(config, 'cpuManagerPolicy') !== 'static') return options.length > 0 && 'needs cpuManagerPolicy: static';
   const chosen = options.flatMap(([name, on]) => (parseGoBool(on) ? [name] : []));
@@ -79,7 +83,7 @@ function cpuOptionFlaws(value: Json | undefined, settings: Settings, config: Jso
   });
 }
 
-function topologyOptionFlaws(value: Json | undefined, settings: Settings, config: JsonMap): readonly Flaw[] {
+function topologyOptionViolations(value: Json | undefined, settings: Settings, config: JsonMap): readonly Violation[] {
   // the policy "none" ignores them
   if ((textAt(config, 'topologyManagerPolicy') || 'none') === 'none') return [];
   return Object.entries(textsAt(value)).flatMap(([name, on]) => {
@@ -106,23 +110,24 @@ const reservationsIn = (config: JsonMap) =>
       : [],
   );
 
-function reservationFlaws(config: JsonMap): readonly Flaw[] {
+function reservationViolations(config: JsonMap): readonly Violation[] {
   const all = reservationsIn(config);
   return all.flatMap(({ path, node, resource, amount }, i) => {
-    if (!/^(memory$|hugepages-)/.test(resource)) return flaw(path, `${quote(resource)} cannot be reserved; use memory`);
-    if (compareQuantities(amount, 0) === 0) return flaw(path, 'must not be 0; remove it');
+    if (!/^(memory$|hugepages-)/.test(resource))
+      return violation(path, `${quote(resource)} cannot be reserved; use memory`);
+    if (compareQuantities(amount, 0) === 0) return violation(path, 'must not be 0; remove it');
     const isRepeated = all.slice(0, i).some((other) => other.node === node && other.resource === resource);
-    return isRepeated ? flaw(path, `is already reserved for NUMA node ${node}`) : [];
+    return isRepeated ? violation(path, `is already reserved for NUMA node ${node}`) : [];
   });
 }
 
 /** The reservations of all NUMA nodes must add up to the memory that pods cannot use. */
-function memoryManagerFlaw(settings: Settings, config: JsonMap): Flaw | undefined {
+function memoryManagerViolation(settings: Settings, config: JsonMap): Violation | undefined {
   if (textAt(config, 'memoryManagerPolicy') !== 'Static') return undefined;
   const all = reservationsIn(config);
   const pages = all.find(({ resource }) => resource.startsWith('hugepages-'));
   // kubeReserved and systemReserved cannot contain huge pages
-  if (pages) return flaw(pages.path, 'cannot be reserved with memoryManagerPolicy: Static; remove it');
+  if (pages) return violation(pages.path, 'cannot be reserved with memoryManagerPolicy: Static; remove it');
   const threshold = evictionThreshold(settings, config);
   // a percentage depends on the memory of the machine
   if (threshold.endsWith('%')) return undefined;
@@ -131,9 +136,9 @@ function memoryManagerFlaw(settings: Settings, config: JsonMap): Flaw | undefine
     threshold,
     ...['kubeReserved', 'systemReserved'].map((field) => textAt(config, field, 'memory') || '0'),
   ]);
-  if (needed === '0') return flaw(['memoryManagerPolicy'], 'Static needs reserved memory');
+  if (needed === '0') return violation(['memoryManagerPolicy'], 'Static needs reserved memory');
   if (reserved === undefined || needed === undefined || reserved === needed) return undefined;
-  return flaw(
+  return violation(
     [config['reservedMemory'] ? 'reservedMemory' : 'memoryManagerPolicy'],
     `the limits add up to ${reserved}, but kubeReserved, systemReserved and evictionHard reserve ${needed} of memory`,
   );

@@ -7,7 +7,7 @@ import { isWholeQuantity } from '../quantity.ts';
 import { text } from './documents.ts';
 import { missing } from './kubeconfig.ts';
 import { contentProblem, keyPairProblem } from './pem.ts';
-import { type FieldCheck, type FieldRules, flaw, type Problems, since, warns } from './rule.ts';
+import { type FieldCheck, type FieldRules, type Problems, since, violation, warns } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { endpointProblem, http2Problem, previousMinor } from './shared.ts';
 
@@ -38,7 +38,7 @@ const isOn = (config: JsonMap, field: string, otherwise: boolean) => (config[fie
 
 /** A problem of two fields, reported at the first one that is set. */
 const between = (config: JsonMap, fields: readonly string[], problem: string) =>
-  flaw([fields.find((field) => (config[field] ?? null) !== null) ?? fields[0] ?? ''], problem);
+  violation([fields.find((field) => (config[field] ?? null) !== null) ?? fields[0] ?? ''], problem);
 
 /** What the kubelet checks when it starts, in the configuration merged from its file and flags. */
 export const KUBELET_FIELDS: FieldRules = {
@@ -129,7 +129,7 @@ export const KUBELET_FIELDS: FieldRules = {
     'registerWithTaints[].timeAdded': (time) => Boolean(time) && 'cannot be set; remove it',
   },
   'pkg/kubelet/images/pullmanager/image_pull_policies.go, getAllowlistImagePattern': {
-    preloadedImagesVerificationAllowlist: allowlistFlaws,
+    preloadedImagesVerificationAllowlist: allowlistViolations,
   },
   'pkg/kubelet/apis/config/validation/validation_linux.go, validateKubeletOSConfiguration': {
     'userNamespaces.idsPerPod': (ids) => Number(ids ?? 0) % 65536 !== 0 && 'must be a multiple of 65536',
@@ -163,7 +163,7 @@ export const KUBELET_FIELDS: FieldRules = {
       (size) => !isWholeQuantity(size) && `${quote(size)} is not a whole number of bytes; write it like 10Mi`,
     ),
   },
-  'cmd/kubelet/app/server.go, InitializeTLS; pkg/kubelet/server/server.go': { '': tlsFlaws },
+  'cmd/kubelet/app/server.go, InitializeTLS; pkg/kubelet/server/server.go': { '': tlsViolations },
   'pkg/kubelet/sysctl/allowlist.go, NewAllowlist': { 'allowedUnsafeSysctls[]': sysctlProblem },
   'pkg/kubelet/eviction/helpers.go, ParseThresholdConfig': {
     evictionSoft: (thresholds, _, config) =>
@@ -171,7 +171,7 @@ export const KUBELET_FIELDS: FieldRules = {
         ([signal, threshold]) =>
           !['0%', '100%'].includes(threshold) &&
           below(config, 'evictionSoftGracePeriod', signal) === undefined &&
-          flaw([signal], `needs a grace period; set evictionSoftGracePeriod: {${signal}: 1m30s}`),
+          violation([signal], `needs a grace period; set evictionSoftGracePeriod: {${signal}: 1m30s}`),
       ),
   },
   'cmd/kubelet/app/server.go, getCgroupDriverFromCRI; cmd/kubelet/app/auth.go, BuildAuth': {
@@ -230,7 +230,7 @@ function enforcementProblems(value: Json | undefined, _: Settings, config: JsonM
   ];
 }
 
-function tlsFlaws(_: Json | undefined, settings: Settings, config: JsonMap): Problems {
+function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap): Problems {
   const [certificate, key] = [textAt(config, 'tlsCertFile'), textAt(config, 'tlsPrivateKeyFile')];
   const caField = ['authentication', 'x509', 'clientCAFile'];
   const ca = textAt(config, ...caField);
@@ -240,7 +240,7 @@ function tlsFlaws(_: Json | undefined, settings: Settings, config: JsonMap): Pro
     [caField, ca] as const,
     ...(hasPair ? [[['tlsCertFile'], certificate] as const, [['tlsPrivateKeyFile'], key] as const] : []),
   ];
-  const at = (field: readonly string[], problem: Problem) => problem && flaw(field, problem);
+  const at = (field: readonly string[], problem: Problem) => problem && violation(field, problem);
   return [
     ...files.map(([field, path]) => missing(path, settings, field)),
     at(caField, ca !== '' && contentProblem(settings, ca, 'certificate')),
@@ -262,7 +262,7 @@ const IMAGE = /^(?:[A-Za-z0-9.[\]:-]+\/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:\/[a-z0
 /** Before 1.36, names must be complete (reference.ParseNormalizedNamed). */
 const COMPLETE = /^(?!(?:index\.)?docker\.io\/[^/]+$|index\.docker\.io\/)(?:[^/]*[.:][^/]*|localhost)\//;
 
-function allowlistFlaws(list: Json | undefined, settings: Settings, config: JsonMap): Problem | Problems {
+function allowlistViolations(list: Json | undefined, settings: Settings, config: JsonMap): Problem | Problems {
   const patterns = listAt(list).map(String);
   if (!patterns.length || !settings.gate('KubeletEnsureSecretPulledImages')) return undefined;
   if (config['imagePullCredentialsVerificationPolicy'] !== 'NeverVerifyAllowlistedImages')
@@ -272,7 +272,7 @@ function allowlistFlaws(list: Json | undefined, settings: Settings, config: Json
       ? /^[^\s*][^*]*\/\*$/.test(pattern) && pattern !== '/*'
       : IMAGE.test(pattern) && (settings.minor >= 36 || COMPLETE.test(pattern));
     const problem = `${quote(pattern)} is not an image name or prefix; write it like registry.example.com/app without a tag, or registry.example.com/*`;
-    return !isValid && flaw([i], problem);
+    return !isValid && violation([i], problem);
   });
 }
 

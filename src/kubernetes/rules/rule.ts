@@ -14,7 +14,7 @@ export type FlagRules = Readonly<Record<string, Readonly<Record<string, FlagChec
 export type FieldRules = Readonly<Record<string, FieldChecks>>;
 
 /** A problem at another place, or with more than a text. */
-export interface Flaw extends Pick<Diagnostic, 'message' | 'hint' | 'dependsOnNode'> {
+export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'dependsOnNode'> {
   /** Below the checked value: `['rules', 0, 'level']`. */
   readonly at: Path;
   /** The program starts anyway. */
@@ -27,9 +27,9 @@ export interface Flaw extends Pick<Diagnostic, 'message' | 'hint' | 'dependsOnNo
 
 export type Path = readonly (string | number)[];
 
-export type Problems = readonly (Problem | Flaw)[];
+export type Problems = readonly (Problem | Violation)[];
 
-type Check<Value, Place> = (value: Value, settings: Settings, place: Place) => Problem | Flaw | Problems;
+type Check<Value, Place> = (value: Value, settings: Settings, place: Place) => Problem | Violation | Problems;
 
 /** Gets the last value of the flag, which takes effect, or '' if it is not set; and the name of the flag. */
 export type FlagCheck = Check<string, string>;
@@ -48,9 +48,9 @@ export interface Finding extends Diagnostic {
   readonly file?: string;
 }
 
-const faultOf = ({ at, isHarmless, ...flaw }: Flaw): Diagnostic => ({
-  ...flaw,
-  severity: isHarmless || flaw.dependsOnNode ? 'warning' : 'error',
+const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic => ({
+  ...violation,
+  severity: isHarmless || violation.dependsOnNode ? 'warning' : 'error',
 });
 
 /** Applies tables to the flags of a process. */
@@ -58,9 +58,13 @@ export function checkFlagRules(tables: readonly FlagRules[], settings: Settings)
   const rules = tables.flatMap((table) => Object.values(table)).flatMap((checks) => Object.entries(checks));
   return rules.flatMap(([names, checks]) =>
     names.split(/\s+/).flatMap((name) =>
-      flawsOf([checks].flat().flatMap((check) => check(settings.text(name), settings, name))).map((flaw) => {
-        const { flag = name, message } = flaw;
-        return { ...faultOf(flaw), flag, message: message.startsWith('--') ? message : `--${flag}: ${message}` };
+      violationsOf([checks].flat().flatMap((check) => check(settings.text(name), settings, name))).map((violation) => {
+        const { flag = name, message } = violation;
+        return {
+          ...diagnosticOf(violation),
+          flag,
+          message: message.startsWith('--') ? message : `--${flag}: ${message}`,
+        };
       }),
     ),
   );
@@ -70,7 +74,7 @@ export function checkFlagRules(tables: readonly FlagRules[], settings: Settings)
 export const checkFieldRules = (tables: readonly FieldRules[], settings: Settings): readonly Finding[] =>
   tables
     .flatMap((table) => Object.values(table).flatMap((checks) => checkFields(checks, settings.config, settings)))
-    .map((flaw) => ({ ...faultOf(flaw), flag: '', field: flaw.at }));
+    .map((violation) => ({ ...diagnosticOf(violation), flag: '', field: violation.at }));
 
 /** A rule that does not exist in older minor versions. */
 export const since =
@@ -82,9 +86,9 @@ export const since =
 export const warns =
   <Value, Place>(check: Check<Value, Place>): Check<Value, Place> =>
   (value, settings, place) =>
-    flawsOf([check(value, settings, place)].flat()).map((flaw) => ({ ...flaw, isHarmless: true }));
+    violationsOf([check(value, settings, place)].flat()).map((violation) => ({ ...violation, isHarmless: true }));
 
-export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settings): readonly Flaw[] {
+export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settings): readonly Violation[] {
   return Object.entries(checks).flatMap(([path, own]) =>
     valuesAt(root, path).flatMap(([at, value]) => {
       const problems = [own].flat().flatMap((check) => check(value, settings, root));
@@ -93,17 +97,17 @@ export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settin
   );
 }
 
-const flawsOf = (found: Problems): readonly Flaw[] =>
-  found.flatMap((one) => (typeof one === 'string' ? (one ? flaw([], one) : []) : one || []));
+const violationsOf = (found: Problems): readonly Violation[] =>
+  found.flatMap((one) => (typeof one === 'string' ? (one ? violation([], one) : []) : one || []));
 
-export const flaw = (at: Path, problem: string): Flaw => ({ at, ...readProblem(problem) });
+export const violation = (at: Path, problem: string): Violation => ({ at, ...readProblem(problem) });
 
 /** A problem that is reported at this flag instead of the checked one. */
-export const atFlag = (flag: string, problem: string): Flaw => ({ ...flaw([], problem), flag });
+export const atFlag = (flag: string, problem: string): Violation => ({ ...violation([], problem), flag });
 
 /** Moves problems below a place. */
-export const nested = (at: Path, problems: Problems): readonly Flaw[] =>
-  flawsOf(problems).map((inner) => ({ ...inner, at: [...at, ...inner.at] }));
+export const nested = (at: Path, problems: Problems): readonly Violation[] =>
+  violationsOf(problems).map((inner) => ({ ...inner, at: [...at, ...inner.at] }));
 
 /** All values at a path such as `jwt[].issuer.url`, also missing ones if their parent exists. */
 export function valuesAt(

@@ -4,7 +4,7 @@ import { isLabelValue, isQualifiedName } from '../names.ts';
 import type { Problem } from '../problem.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
-import { type FieldCheck, type FieldChecks, flaw, nested, valuesAt } from './rule.ts';
+import { type FieldCheck, type FieldChecks, nested, valuesAt, violation } from './rule.ts';
 
 const FILTER = 'preFilter filter';
 const SCORE = 'preScore score';
@@ -58,7 +58,7 @@ const namesIn = (plugins: Json | undefined, point: string, state: 'enabled' | 'd
   listAt(plugins, point, state).map((plugin) => textAt(plugin, 'name'));
 
 /** pkg/scheduler/framework/runtime/framework.go, NewFramework. */
-const pluginFlaws: FieldCheck = (plugins, { minor }) => {
+const pluginViolations: FieldCheck = (plugins, { minor }) => {
   if (!isMap(plugins)) return undefined;
   const known = Object.keys(PLUGINS).filter((name) => (SINCE.get(name) ?? 0) <= minor);
   const problemOf = (name: string, point: string): Problem => {
@@ -74,13 +74,13 @@ const pluginFlaws: FieldCheck = (plugins, { minor }) => {
     ...Object.keys(plugins).flatMap((point) =>
       namesIn(plugins, point, 'enabled').map((name, i, names) => {
         const problem = problemOf(name, point) || (names.indexOf(name) < i && 'is listed twice');
-        return problem && flaw([point, 'enabled', i, 'name'], `${quote(name)} ${problem}`);
+        return problem && violation([point, 'enabled', i, 'name'], `${quote(name)} ${problem}`);
       }),
     ),
     ...[['queueSort', 'PrioritySort'] as const, ['bind', 'DefaultBinder'] as const].map(([point, name]) => {
       const isEnabledAgain = namesIn(plugins, 'multiPoint', 'enabled').includes(name);
       const isOff = isDisabled(point, name) || (isDisabled('multiPoint', name) && !isEnabledAgain);
-      return isOff && !namesIn(plugins, point, 'enabled').length && flaw([point], `has no plugin; enable ${name}`);
+      return isOff && !namesIn(plugins, point, 'enabled').length && violation([point], `has no plugin; enable ${name}`);
     }),
   ];
 };
@@ -171,7 +171,7 @@ function nodeRequirement(value: Json | undefined): Problem {
 
 const pluginArgs: FieldCheck = (config, settings) => {
   const [name, args] = [textAt(config, 'name'), below(config, 'args')];
-  if (REMOVED.includes(name)) return flaw(['name'], `${quote(name)} was removed; use NodeVolumeLimits`);
+  if (REMOVED.includes(name)) return violation(['name'], `${quote(name)} was removed; use NodeVolumeLimits`);
   const checks = ARGS[`${name}Args`];
   // without arguments before 1.34
   if (!checks || !isMap(args) || (name === 'DynamicResources' && settings.minor < 34)) return undefined;
@@ -193,8 +193,8 @@ export const SCHEDULER: Reading = {
     // the same plugin sorts the queue for all profiles (validation.go, validateCommonQueueSort)
     'profiles[]': (profile, _, root) =>
       !sameJson(queueSort(profile), queueSort(below(root, 'profiles', 0))) &&
-      flaw(['plugins', 'queueSort'], 'is different from the first profile; use the same plugins'),
-    'profiles[].plugins': pluginFlaws,
+      violation(['plugins', 'queueSort'], 'is different from the first profile; use the same plugins'),
+    'profiles[].plugins': pluginViolations,
     'profiles[].pluginConfig': unique('name'),
     'profiles[].pluginConfig[]': pluginArgs,
     podMaxBackoffSeconds: (most, _, root) => {

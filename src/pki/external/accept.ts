@@ -46,7 +46,7 @@ interface AcceptedLeaf {
 
 /** What is reported about the files. */
 interface Report {
-  readonly faults: Diagnostic[];
+  readonly diagnostics: Diagnostic[];
   readonly warnings: Diagnostic[];
   readonly notes: string[];
 }
@@ -59,7 +59,7 @@ interface Report {
 export function acceptGiven(inventory: Inventory, store: PkiStore, files: readonly GivenFile[], now: Date): Accepted {
   const stored = readStoredPki(inventory, store);
   failWith(obstacles(stored, now, store), store.directory);
-  const report: Report = { faults: [], warnings: [...stored.warnings], notes: [] };
+  const report: Report = { diagnostics: [], warnings: [...stored.warnings], notes: [] };
   const { certificates, keys } = readGiven(files, report);
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
   const demands = { algorithm: inventory.algorithm, certValidity: inventory.certValidity, now };
@@ -75,10 +75,10 @@ export function acceptGiven(inventory: Inventory, store: PkiStore, files: readon
   const { leaves, strangers } = acceptLeaves(signed, stored, store, demands, report);
   for (const { file, content } of strangers) {
     const text = `${file.name}: ${subjectText(content)} matches no key of this cluster`;
-    if (file.named || !(leaves.length + authorities.length)) report.faults.push(error(text));
+    if (file.named || !(leaves.length + authorities.length)) report.diagnostics.push(error(text));
     else report.notes.push(`${text}, ignored`);
   }
-  failWith(report.faults, 'the given files');
+  failWith(report.diagnostics, 'the given files');
   return { leaves, authorities, notes: report.notes, warnings: report.warnings };
 }
 
@@ -87,14 +87,14 @@ function acceptKey(
   { file, content: key }: Given<SecretPem>,
   { authorities }: Stored,
   store: PkiStore,
-  { faults }: Report,
+  { diagnostics }: Report,
 ): Accepted['authorities'] {
   const known = [...authorities.values()].filter(({ certificate }) => certificate);
   const found = known.find(({ certificate }) => certificate && matchesCertificate(certificate, key));
   if (found) return [{ entry: found.entry, key, isThere: found.key !== undefined }];
   const here = known.map(({ entry }) => store.shown(`${entry.path}.crt`)).join(', ') || 'none';
   const text = `${file.name}: contains a private key that matches no CA here`;
-  faults.push(error(text, `CA certificates: ${here}`));
+  diagnostics.push(error(text, `CA certificates: ${here}`));
   return [];
 }
 
@@ -104,7 +104,7 @@ function acceptLeaves(
   stored: Stored,
   store: PkiStore,
   demands: CertificateRequirements,
-  { faults, warnings, notes }: Report,
+  { diagnostics, warnings, notes }: Report,
 ): { readonly leaves: readonly AcceptedLeaf[]; readonly strangers: readonly Given<Certificate>[] } {
   const candidates = candidatesByKey(stored, store);
   const matches = certificates.flatMap(({ file, content: certificate }) => {
@@ -125,7 +125,7 @@ function acceptLeaves(
     }
     for (const { text, harmful } of wrong) {
       const message = `${file.name}: the certificate for ${entry.path} ${text}`;
-      if (harmful) faults.push(error(message));
+      if (harmful) diagnostics.push(error(message));
       else warnings.push(warning(message));
     }
     const isThere =
@@ -191,12 +191,12 @@ interface Given<T> {
 }
 
 /** Reads certificates and private keys from PEM files. Signing requests are skipped. */
-function readGiven(files: readonly GivenFile[], { faults }: Report) {
+function readGiven(files: readonly GivenFile[], { diagnostics }: Report) {
   const certificates: Given<Certificate>[] = [];
   const keys: Given<SecretPem>[] = [];
   for (const file of files) {
     const before = certificates.length + keys.length;
-    const damaged = ({ message, hint }: PemError) => faults.push(error(`${file.name}: ${message}`, hint));
+    const damaged = ({ message, hint }: PemError) => diagnostics.push(error(`${file.name}: ${message}`, hint));
     unlessDamaged(() => {
       const blocks = pemBlocks(file.text);
       for (const { label, pem } of blocks) {

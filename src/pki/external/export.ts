@@ -28,12 +28,12 @@ export async function exportAuthorities(
   directory: string,
 ): Promise<readonly ExportedAuthority[]> {
   const stored = readStoredPki(inventory, store);
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   const sources = names.flatMap((name) => {
     const { entry, certificate, key } = stored.authorities.get(name) ?? {};
     if (entry && certificate && key) return [{ entry, certificate, key }];
     const path = `${entry?.path ?? name}.${certificate ? 'key' : 'crt'}`;
-    faults.push(error(`${store.shown(path)}: is missing`));
+    diagnostics.push(error(`${store.shown(path)}: is missing`));
     return [];
   });
   const files = sources.flatMap(({ entry, certificate, key }) => [
@@ -43,10 +43,14 @@ export async function exportAuthorities(
   const wanting = files.filter(({ path, content }) => {
     const there = readStored(path)?.text;
     if (there !== undefined && there !== (typeof content === 'string' ? content : content.reveal()))
-      faults.push(error(`${path}: exists and is different`));
+      diagnostics.push(error(`${path}: exists and is different`));
     return there === undefined;
   });
-  failWith(faults, directory, 'existing files are not overwritten, and all files must exist in the cluster directory');
+  failWith(
+    diagnostics,
+    directory,
+    'existing files are not overwritten, and all files must exist in the cluster directory',
+  );
 
   for (const parent of new Set([directory, ...files.map(({ path }) => dirname(path))]))
     await makeDirectory(parent, 0o700);

@@ -3,7 +3,7 @@ import type { Served } from './server.ts';
 import type { DirectoryWatcher } from './snapshot.ts';
 
 export interface ServeMetrics {
-  countRefused(): void;
+  countRejected(): void;
   count(served: Served): void;
   /** In the format of Prometheus. */
   text(reading: DirectoryWatcher, connections: number): string;
@@ -16,7 +16,7 @@ export function serveMetrics(started: Date): ServeMetrics {
   const polls = new Map<string, { readonly at: number; readonly revision: string | undefined }>();
   let refused = 0;
   return {
-    countRefused: () => {
+    countRejected: () => {
       refused += 1;
     },
     count({ at, answer: { status, node, revision } }) {

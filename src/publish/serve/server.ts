@@ -37,7 +37,7 @@ interface ServerOptions {
   readonly pollSeconds: number;
   readonly onServed: (served: Served) => void;
   /** Called for a failed handshake with the client's address and the OpenSSL error. */
-  readonly onRefused: (from: string, why: string) => void;
+  readonly onRejected: (from: string, why: string) => void;
 }
 
 /** Milliseconds for a client to send its request, and the interval at which this is checked. */
@@ -92,7 +92,7 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
   });
   // for example a client that does not trust the CA
   server.on('tlsClientError', (error: NodeJS.ErrnoException & { readonly reason?: string }, socket) => {
-    options.onRefused(socket.remoteAddress ?? '-', error.reason ?? error.code ?? 'no reason given');
+    options.onRejected(socket.remoteAddress ?? '-', error.reason ?? error.code ?? 'no reason given');
   });
   const at = await listen(server, options, 'choose a different address with --listen');
   return {

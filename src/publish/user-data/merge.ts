@@ -52,15 +52,15 @@ export function readOwn(file: string, content: Buffer): Own {
 
 /** cloud-init ignores an invalid cloud-config, and merges lists only with lists (cloudinit/mergers). */
 function readCloudConfig(file: string, text: string): MapTree {
-  const { documents, faults: syntax } = readYaml({ file, text });
+  const { documents, diagnostics: syntax } = readYaml({ file, text });
   const [config, second] = documents;
-  const faults = [...syntax, ...(config ? typeFaults(config) : [])];
-  if (second) faults.push(errorAt(second, 'contains another document; cloud-init reads one'));
-  if (config?.kind === 'map' && !faults.length) return config;
-  throw new BootstrapError('usage', `${file}: cannot be used as a cloud-config`, { faults });
+  const diagnostics = [...syntax, ...(config ? typeProblems(config) : [])];
+  if (second) diagnostics.push(errorAt(second, 'contains another document; cloud-init reads one'));
+  if (config?.kind === 'map' && !diagnostics.length) return config;
+  throw new BootstrapError('usage', `${file}: cannot be used as a cloud-config`, { diagnostics });
 }
 
-function* typeFaults(config: Tree): Generator<Diagnostic> {
+function* typeProblems(config: Tree): Generator<Diagnostic> {
   if (config.kind !== 'map') yield errorAt(config, 'a cloud-config is a map, `key: value`');
   for (const key of ['bootcmd', 'runcmd', 'write_files']) {
     const value = at(config, [key]);
@@ -94,10 +94,10 @@ function isCommand(item: Tree): boolean {
  */
 export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>, isGroup = false): string {
   if (!own.config) return withParts(cloudConfigText(ours), [own]);
-  const faults = [...conflicts(ours, own.config, paths), ...(isGroup ? fixedNames(own.config) : [])];
-  const [first] = faults;
+  const diagnostics = [...conflicts(ours, own.config, paths), ...(isGroup ? fixedNames(own.config) : [])];
+  const [first] = diagnostics;
   if (first?.at && 'place' in first.at.origin)
-    throw new BootstrapError('usage', `${first.at.origin.place.file}: conflicts with the cluster`, { faults });
+    throw new BootstrapError('usage', `${first.at.origin.place.file}: conflicts with the cluster`, { diagnostics });
   const { bootcmd, fqdn, ...rest } = ours;
   // any domain works, because a flag sets the node name of the kubelet
   const later = fqdn === undefined || at(own.config, ['fqdn']) ? rest : { ...rest, fqdn };

@@ -67,13 +67,14 @@ export function checkUrl(template: string, nodes: readonly string[]): void {
 export function urlFor(template: string, node: string, name: string): string {
   const filled = template.replaceAll(NODE, node).replaceAll(FILE, name);
   const url = template.endsWith('/') && !template.includes(FILE) ? filled + name : filled;
-  const fault = urlFault(url);
-  if (fault) throw new BootstrapError('usage', `--url: ${fault.message}`, fault.hint ? { hint: fault.hint } : {});
+  const diagnostic = urlProblem(url);
+  if (diagnostic)
+    throw new BootstrapError('usage', `--url: ${diagnostic.message}`, diagnostic.hint ? { hint: diagnostic.hint } : {});
   return url;
 }
 
 /** Allows only characters that RFC 3986 allows in a URL, so that neither curl nor its configuration file can misinterpret it. */
-function urlFault(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefined {
+function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefined {
   const [foreign] = /[^\w\-.~:/?[\]@!$&'()*+,;=%]/u.exec(url) ?? [];
   if (foreign) {
     const hint = `write it as ${encodeURIComponent(foreign)}; placeholders are ${NODE} and ${FILE}`;

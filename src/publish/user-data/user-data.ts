@@ -4,7 +4,7 @@ import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '.
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR } from '../../render/layout.ts';
-import { prepareArguments, refusesSwap } from '../../render/machine-options.ts';
+import { prepareArguments, rejectsSwap } from '../../render/machine-options.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { ADDITIONS, type Addition, additionalFiles, packageInstaller } from './additions.ts';
@@ -128,7 +128,7 @@ function machineOf(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles, isGr
     digest: nodeFilesDigest(fileSet),
     hostname: isTold || isGroup ? undefined : (node.hostname ?? node.name),
     etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
-    prepare: prepareArguments(cluster, node, refusesSwap(node)).join(' '),
+    prepare: prepareArguments(cluster, node, rejectsSwap(node)).join(' '),
     offline: cluster.bundle?.url
       ? { bundle: cluster.bundle.url, sums: sha256(openOfflineBundle(cluster.bundle.file).read(CHECKSUMS_FILE)) }
       : undefined,

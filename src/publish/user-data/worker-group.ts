@@ -29,22 +29,22 @@ const USER = 'tls-bootstrap-token-user';
  */
 export function groupEntry(cluster: Cluster, group: string): string {
   const nodes = allNodes(cluster);
-  const refuse = (why: string, hint: string) => new BootstrapError('usage', `--workers ${group}: ${why}`, { hint });
+  const reject = (why: string, hint: string) => new BootstrapError('usage', `--workers ${group}: ${why}`, { hint });
   if (!/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/.test(group))
-    throw refuse('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
+    throw reject('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
   if (nodes.some(({ name }) => name === group))
-    throw refuse('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
+    throw reject('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
   if (!cluster.controlPlaneNodes.length)
-    throw refuse('needs a cluster with an API server', 'use --node for each worker');
+    throw reject('needs a cluster with an API server', 'use --node for each worker');
   const defined = at(cluster.spec, ['nodeGroups', group]);
   const groups = entriesOf(at(cluster.spec, ['nodeGroups'])).map(([name]) => name);
   if (groups.length && !defined)
-    throw refuse('is not in spec.nodeGroups', didYouMean(group, groups) ?? `add \`${group}: {}\` there`);
+    throw reject('is not in spec.nodeGroups', didYouMean(group, groups) ?? `add \`${group}: {}\` there`);
   const setting = (...path: readonly string[]) =>
     at(defined, ['kubelet', ...path]) ?? at(cluster.spec, ['kubelet', ...path]);
   const nodeIp = asText(setting('extraArgs', 'node-ip'));
   if (nodeIp !== undefined && !isWildcard(nodeIp))
-    throw refuse(`all its machines would have the node-ip ${nodeIp}`, 'remove it, or set only a family: 0.0.0.0 or ::');
+    throw reject(`all its machines would have the node-ip ${nodeIp}`, 'remove it, or set only a family: 0.0.0.0 or ::');
   const entry = {
     name: group,
     ...(defined && { group }),

@@ -3,7 +3,7 @@ import { lastFlag } from '../../kubernetes/command-line.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import { minorFacts } from '../../kubernetes/facts.ts';
 import type { Problem } from '../../kubernetes/problem.ts';
-import { type FlagCheck, type FlagRules, type Flaw, flaw, warns } from '../../kubernetes/rules/rule.ts';
+import { type FlagCheck, type FlagRules, type Violation, violation, warns } from '../../kubernetes/rules/rule.ts';
 import type { Settings } from '../../kubernetes/rules/settings.ts';
 import { below, type Json, listAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
@@ -17,7 +17,7 @@ import { probesOf } from './probes.ts';
 const JOURNAL = '/run/systemd/journal/socket';
 
 /** Only the node can show whether it is an error. */
-const onNode = (problem: string): Flaw => ({ ...flaw([], problem), dependsOnNode: true });
+const onNode = (problem: string): Violation => ({ ...violation([], problem), dependsOnNode: true });
 
 const canonical = (address: string) => canonicalAddress(address.trim()) ?? address.trim();
 
@@ -49,7 +49,7 @@ export function clusterRules(input: NodeInput, component: Component, flags: read
     if (lastFlag(flags, flag)?.by === 'patch')
       return `${value} is not in the certificate of kube-apiserver, because patches do not change the certificate; set the flag in spec.apiServer.extraArgs`;
     const problem = `pods reach the API at ${value}, which is not an address of the node (${shownAddresses}); make sure that they can connect to it, or set spec.nodes[].addresses and remove the flag`;
-    return { ...flaw([], problem), isHarmless: true };
+    return { ...violation([], problem), isHarmless: true };
   };
 
   const checks: Readonly<Record<Component, Readonly<Record<string, FlagCheck>>>> = {
@@ -170,7 +170,9 @@ export const anonymousProbes = (pod: PlannedPod): FlagRules => ({
       const { authenticationConfigVersion } = minorFacts(settings.minor);
       const conditions = paths.map((path) => `{path: ${path}}`).join(', ');
       const problem = `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly; allow only these paths, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`;
-      return refused.length > 0 && { ...flaw([], problem), flag: settings.has(flag) ? flag : 'authentication-config' };
+      return (
+        refused.length > 0 && { ...violation([], problem), flag: settings.has(flag) ? flag : 'authentication-config' }
+      );
     },
   },
 });

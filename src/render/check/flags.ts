@@ -22,7 +22,7 @@ export function checkFlags(
   const catalogue = catalogueFor(input);
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   for (const [name, given] of values) {
     const use = lastFlag(flags, name);
     // --runtime-config can enable APIs that the emulated version does not have yet
@@ -33,21 +33,21 @@ export function checkFlags(
     const told = use?.by === 'template' ? findings.filter((finding) => finding.severity === 'error') : findings;
     if (!told.length) continue;
     const at = use?.by === 'template' ? placeOfDefault(input, component, use) : placeOfFlag(input, component, use);
-    faults.push(...told.map((finding) => ({ ...finding, at })));
+    diagnostics.push(...told.map((finding) => ({ ...finding, at })));
   }
   for (const arg of args) {
     const isName = FLAG_NAME.test(arg.name);
     if (arg.values?.length && isName) continue;
     const findings = catalogue.checkFlag(component, arg.name, []);
     const told = findings.length || isName ? findings : [error(`${JSON.stringify(arg.name)} is not a valid flag name`)];
-    faults.push(...told.map((finding) => ({ ...finding, at: arg.at })));
+    diagnostics.push(...told.map((finding) => ({ ...finding, at: arg.at })));
   }
   for (const { name, value, at } of flags) {
     if (at && NOT_AN_ARGUMENT.test(value ?? '')) {
-      faults.push(errorAt(at, `--${name} contains an invalid character (NUL, or half of a surrogate pair)`));
+      diagnostics.push(errorAt(at, `--${name} contains an invalid character (NUL, or half of a surrogate pair)`));
     }
   }
-  return faults;
+  return diagnostics;
 }
 
 /** Names that the shell and Go's flag parser cannot misinterpret. */

@@ -2,7 +2,7 @@ import type { NodeFile } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
-import { etcdFlaws } from '../../kubernetes/etcd-releases.ts';
+import { etcdViolations } from '../../kubernetes/etcd-releases.ts';
 import { isQualifiedName } from '../../kubernetes/names.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
@@ -156,7 +156,7 @@ export function checkWorker({ cluster, node }: NodeInput): readonly Diagnostic[]
 export function checkEtcdImage({ cluster, node }: NodeInput): readonly Diagnostic[] {
   if (cluster.etcd.kind === 'external') return [];
   const at = locate(node.blocks, ['etcd', 'imageTag']);
-  return etcdFlaws(node.etcd.imageTag).map((finding) => ({ ...finding, at }));
+  return etcdViolations(node.etcd.imageTag).map((finding) => ({ ...finding, at }));
 }
 
 /** Directories of the system or of other programs, which etcd must not use. */

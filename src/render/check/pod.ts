@@ -70,24 +70,24 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
   ]);
   const own = new Set(node.files.map((file) => file.path));
   // one for each volume
-  const faults = new Map<string, Diagnostic>();
+  const diagnostics = new Map<string, Diagnostic>();
   for (const { use, path, mount, source } of flagFiles(pod)) {
-    if (!mount?.hostPath || faults.has(mount.name)) continue;
+    if (!mount?.hostPath || diagnostics.has(mount.name)) continue;
     const at = placeOfVolume(input, pod, mount.name);
     if ([PKI_PARTS, ETCD_PART].some((parts) => isWithin(source, parts))) {
       if (rendered.has(path)) continue;
       const message = `${component} cannot read ${path} (--${use.name}): with spec.leastPrivilege, it only has access to the rendered files in ${PKI} that it needs`;
       const hint = `move the file to a separate directory, such as ${KUBERNETES}/${use.name}, and mount that with ${settingPath(component, 'extraVolumes')}`;
-      faults.set(mount.name, errorAt(placeOfFlag(input, component, use), message, hint));
+      diagnostics.set(mount.name, errorAt(placeOfFlag(input, component, use), message, hint));
     } else if (rendered.has(path) && source !== path && !rendered.has(source) && !own.has(source)) {
       const message = `${component}: ${path} (--${use.name}) is rendered on the host at this path, but the volume "${mount.name}" mounts ${source} there, which is not rendered`;
-      faults.set(mount.name, errorAt(at, message, `set its hostPath to ${mount.mountPath}`));
+      diagnostics.set(mount.name, errorAt(at, message, `set its hostPath to ${mount.mountPath}`));
     } else if (component === 'etcd' && use.name === 'data-dir' && path === node.etcd.dataDir && source !== path) {
       const message = `etcd: its data would be in ${source}, but spec.etcd.local.dataDir is ${path}`;
-      faults.set(mount.name, warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`));
+      diagnostics.set(mount.name, warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`));
     }
   }
-  return [...faults.values()];
+  return [...diagnostics.values()];
 }
 
 /**
@@ -95,28 +95,28 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
  * @param check returns the errors after the first `count` patches
  */
 export function blamePatches(
-  faults: readonly Diagnostic[],
+  diagnostics: readonly Diagnostic[],
   applied: readonly Patch[],
   check: (count: number) => readonly Diagnostic[],
 ): readonly Diagnostic[] {
-  if (!faults.length || !applied.length) return faults;
+  if (!diagnostics.length || !applied.length) return diagnostics;
   const steps = new Map<number, ReadonlySet<string>>();
-  const isIn = (count: number, fault: Diagnostic) => {
+  const isIn = (count: number, diagnostic: Diagnostic) => {
     const step = steps.get(count) ?? new Set(check(count).map(key));
     steps.set(count, step);
-    return step.has(key(fault));
+    return step.has(key(diagnostic));
   };
-  return faults.map((fault) => {
-    if (isIn(0, fault)) return fault;
+  return diagnostics.map((diagnostic) => {
+    if (isIn(0, diagnostic)) return diagnostic;
     // binary search, because there can be thousands of patches
     let [without, including] = [0, applied.length];
     while (including - without > 1) {
       const middle = Math.floor((without + including) / 2);
-      if (isIn(middle, fault)) including = middle;
+      if (isIn(middle, diagnostic)) including = middle;
       else without = middle;
     }
     const patch = applied[without];
-    return patch ? { ...fault, at: patch.at } : fault;
+    return patch ? { ...diagnostic, at: patch.at } : diagnostic;
   });
 }
 

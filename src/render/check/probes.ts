@@ -50,12 +50,12 @@ export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Dia
   const port = lastFlag(pod.flags, 'secure-port')?.value;
   // the catalogue has already reported an invalid port
   if (!listeners.length && port !== undefined && !/^0+$/.test(port)) return [];
-  const faults = new Map<string, Diagnostic>();
+  const diagnostics = new Map<string, Diagnostic>();
   for (const probe of probesOf(pod)) {
     const problem = problemOf(input, probe, listeners);
-    if (problem) faults.set(problem, errorAt(placeOf(input, pod), `${pod.component}: ${problem}`));
+    if (problem) diagnostics.set(problem, errorAt(placeOf(input, pod), `${pod.component}: ${problem}`));
   }
-  return [...faults.values()];
+  return [...diagnostics.values()];
 }
 
 function problemOf({ node }: NodeInput, probe: Probe, listeners: readonly Listener[]): string | undefined {

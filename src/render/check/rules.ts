@@ -82,9 +82,9 @@ export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, fil
   const flags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
   const key = JSON.stringify([node.role, kubelet.config, flags, node.files.map(({ path }) => path)]);
   if (clean.has(key)) return ofNode;
-  const faults = findKubeletFaults(input, kubelet, files);
-  if (!faults.length) clean.add(key);
-  return [...ofNode, ...faults];
+  const diagnostics = findKubeletProblems(input, kubelet, files);
+  if (!diagnostics.length) clean.add(key);
+  return [...ofNode, ...diagnostics];
 }
 
 /** Kubelets that were checked, so that thousands of workers with the same settings are checked once. */
@@ -93,7 +93,7 @@ const withoutFindings = new WeakMap<Cluster, Set<string>>();
 /** Flags of the template that differ on each node, and are valid. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);
 
-function findKubeletFaults(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
+function findKubeletProblems(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { catalogue } = input;
   const config = catalogue.withKubeletFlags(kubelet.config, valuesByName(kubelet.flags));
   return [

@@ -1,6 +1,6 @@
 import { YAMLParseError } from 'yaml';
 import { textOf } from '../../config/read-file.ts';
-import { duplicateKeyWarning, ignoredTextWarning, syntaxFault } from '../../config/read-yaml.ts';
+import { duplicateKeyWarning, ignoredTextWarning, syntaxProblem } from '../../config/read-yaml.ts';
 import { dataDocuments, linesOf } from '../../kubernetes/yaml/data.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
@@ -68,7 +68,7 @@ function documentsIn(file: string, bytes: Buffer) {
   try {
     return { documents: [...dataDocuments(text)], at };
   } catch (error) {
-    throw error instanceof YAMLParseError ? unfit(syntaxFault(error, at, text)) : error;
+    throw error instanceof YAMLParseError ? unfit(syntaxProblem(error, at, text)) : error;
   }
 }
 
@@ -113,7 +113,7 @@ function objectsIn(value: Json, at: Located): readonly AddonObject[] {
   return [{ apiVersion, kind, namespace: textAt(value, 'metadata', 'namespace') || undefined, name, data: value }];
 }
 
-function unfit(fault: Diagnostic): BootstrapError {
-  const file = fault.at?.origin.kind === 'file' ? fault.at.origin.place.file : '';
-  return new BootstrapError('cluster-file', `${file} cannot be applied`, { faults: [fault] });
+function unfit(diagnostic: Diagnostic): BootstrapError {
+  const file = diagnostic.at?.origin.kind === 'file' ? diagnostic.at.origin.place.file : '';
+  return new BootstrapError('cluster-file', `${file} cannot be applied`, { diagnostics: [diagnostic] });
 }

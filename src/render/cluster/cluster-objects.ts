@@ -195,7 +195,7 @@ function identified(data: JsonMap, template: Template, line: number): ClusterObj
 }
 
 function invalid({ file, builtin }: Template, line: number, problem: string, hint?: string): BootstrapError {
-  const fault = errorAt(templatePlace(file, builtin ? 1 : line, 1), `after filling: ${problem}`, hint);
+  const diagnostic = errorAt(templatePlace(file, builtin ? 1 : line, 1), `after filling: ${problem}`, hint);
   const code = builtin ? 'internal' : 'cluster-file';
-  return new BootstrapError(code, `the template ${file} is invalid`, { faults: [fault] });
+  return new BootstrapError(code, `the template ${file} is invalid`, { diagnostics: [diagnostic] });
 }

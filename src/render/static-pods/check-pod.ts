@@ -1,11 +1,11 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
 import { isDnsLabel, isObjectName } from '../../kubernetes/names.ts';
 import { errorFrom, type Problem, warningFrom } from '../../kubernetes/problem.ts';
-import { type Diagnostic, errorAt, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { MANIFESTS } from '../layout.ts';
 import { isWithin, normalPath } from '../view/common.ts';
-import { eachField } from './field-faults.ts';
+import { eachField } from './field-problems.ts';
 import { containersOf, isSetIn, keysIn, locateKey, numberIn, textIn, volumesOf } from './parts.ts';
 import type { StaticPod, Via } from './static-pod.ts';
 
@@ -27,7 +27,7 @@ export interface Where {
  * when the manifest is read; the kubelet validates all other values.
  */
 export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
-  return uniqueFaults([
+  return uniqueDiagnostics([
     ...checkNames(pod, where),
     ...checkFields(pod.tree, where),
     ...checkContainers(pod),
@@ -96,20 +96,20 @@ const REFERENCES: Readonly<Record<string, readonly [object: string, instead: str
  * mirror pod (plugin/pkg/admission/noderestriction, admitPodCreate).
  */
 function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   eachField(tree, 'Pod', (value, { name, addedIn }, type, parent) => {
     const place = locateKey(parent, name);
     if (addedIn > minor)
-      faults.push(errorAt(place, `exists since 1.${addedIn}; the kubelet of 1.${minor} ignores it`, 'remove it'));
+      diagnostics.push(errorAt(place, `exists since 1.${addedIn}; the kubelet of 1.${minor} ignores it`, 'remove it'));
     if (type === 'ContainerPort' && name.endsWith('Port') && Number(asNumber(value)) > 65535)
-      faults.push(errorAt(value, `${asNumber(value)} is not a port: 1 to 65535`));
+      diagnostics.push(errorAt(value, `${asNumber(value)} is not a port: 1 to 65535`));
     const isSecretOfDriver = name === 'secretRef' && type.endsWith('VolumeSource');
     const [object, instead] = REFERENCES[`${type}.${name}`] ?? (isSecretOfDriver ? ['a Secret', ON_NODE] : []);
     if (!object || (value.kind !== 'map' && !isSetIn(value))) return;
     const effect = minor >= 34 ? `the kubelet of 1.${minor} rejects the pod` : 'the API server rejects the mirror pod';
-    faults.push(errorAt(place, `a static pod cannot use ${object}: ${effect}`, instead));
+    diagnostics.push(errorAt(place, `a static pod cannot use ${object}: ${effect}`, instead));
   });
-  return faults;
+  return diagnostics;
 }
 
 /** Items of a list that have the same value in a field as an earlier item. */

@@ -21,17 +21,17 @@ const memory = new WeakMap<StaticPodSource, ReadPods>();
 export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly string[]) {
   const read = node.staticPods.map(({ source, isStopped }) => ({ ...remembered(source), via: source.via, isStopped }));
   const pods = read.flatMap(({ pods: found, via, isStopped }) => found.map((pod) => ({ pod, via, isStopped })));
-  if (!read.length) return { value: pods, faults: [] };
+  if (!read.length) return { value: pods, diagnostics: [] };
   const where = { node: node.name, minor: cluster.version.minor, standsAlone: !hasApi(cluster) };
   // pods by URL, and pods on workers, are checked on the node itself
   const isShown = (via: Via) => node.role === 'control-plane' && via === 'file';
-  const faults = [
-    ...read.flatMap((one) => one.faults),
+  const diagnostics = [
+    ...read.flatMap((one) => one.diagnostics),
     ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isShown(via) })),
     ...pods.flatMap(({ pod }) => checkReplaced(pod, rendered)),
     ...checkPodNames(node, pods),
   ];
-  return { value: pods, faults };
+  return { value: pods, diagnostics };
 }
 
 /**
@@ -73,10 +73,10 @@ function readSource({ from, name }: StaticPodSource): ReadPods {
     const problem = `${read.pods.length} pods are in this file, so "name" would give all of them the same name`;
     return {
       pods: read.pods,
-      faults: [...read.faults, errorAt(name, problem, 'use an entry for each pod, or remove "name"')],
+      diagnostics: [...read.diagnostics, errorAt(name, problem, 'use an entry for each pod, or remove "name"')],
     };
   }
-  return { pods: pod ? [renamed(pod, name)] : [], faults: read.faults };
+  return { pods: pod ? [renamed(pod, name)] : [], diagnostics: read.diagnostics };
 }
 
 function renamed(pod: StaticPod, name: Tree): StaticPod {

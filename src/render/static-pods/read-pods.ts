@@ -1,10 +1,10 @@
 import { show } from '../../config/masked.ts';
 import { readKubernetesYaml } from '../../config/read-yaml.ts';
 import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
-import { type Diagnostic, errorAt, type Located, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
-import { fieldFaults, withTexts } from './field-faults.ts';
+import { fieldProblems, withTexts } from './field-problems.ts';
 import { hostPathsOf, hostPortsOf, isSetIn, textIn } from './parts.ts';
 import { asKubernetesReads, type StaticPod } from './static-pod.ts';
 import { impossibleSettings, lossOf, podOfTemplate, type Splittable, WORKLOADS } from './workloads.ts';
@@ -13,7 +13,7 @@ export interface ReadPods {
   /** Only usable if there are no errors; otherwise only for finding further errors. */
   readonly pods: readonly StaticPod[];
   /** In file order. Each object results in a pod or an error. */
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
 }
 
 /**
@@ -22,21 +22,24 @@ export interface ReadPods {
  * @param file name for messages
  */
 export function readPods({ file, text }: { readonly file: string; readonly text: string }): ReadPods {
-  const { documents, faults, warnings = [] } = readKubernetesYaml({ file, text });
-  if (faults.length) return { pods: [], faults };
+  const { documents, diagnostics, warnings = [] } = readKubernetesYaml({ file, text });
+  if (diagnostics.length) return { pods: [], diagnostics };
   const trees = documents.filter((tree) => !isNull(tree));
   if (!trees.length) {
     const origin = { kind: 'file', place: { file, line: 1, column: 1 } } as const;
-    return { pods: [], faults: [errorAt({ path: '', origin }, 'contains no pod: the file is empty')] };
+    return { pods: [], diagnostics: [errorAt({ path: '', origin }, 'contains no pod: the file is empty')] };
   }
   const found = readPodTrees(trees);
-  return { pods: found.pods, faults: uniqueFaults([...warnings, ...found.faults]) };
+  return { pods: found.pods, diagnostics: uniqueDiagnostics([...warnings, ...found.diagnostics]) };
 }
 
 /** Reads pods from parsed documents, such as a part of the cluster file. */
 export function readPodTrees(trees: readonly Tree[]): ReadPods {
   const found = trees.map((tree) => readObject(tree, {}));
-  return { pods: found.flatMap(({ pods }) => pods), faults: uniqueFaults(found.flatMap((one) => one.faults)) };
+  return {
+    pods: found.flatMap(({ pods }) => pods),
+    diagnostics: uniqueDiagnostics(found.flatMap((one) => one.diagnostics)),
+  };
 }
 
 /** @param known from the list that contains the object: items of a PodList may omit these fields */
@@ -53,7 +56,7 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
       kind || !at(tree, ['spec', 'containers']) ? undefined : 'a Pod begins with "apiVersion: v1" and "kind: Pod"';
     return {
       pods: [],
-      faults: missing.map((field) => {
+      diagnostics: missing.map((field) => {
         const value = at(object, [field]);
         return errorAt(
           locate(object, [field]),
@@ -78,9 +81,9 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
   if (apiVersion !== wanted) return wrongVersion(object, kind, wanted);
   const workload = WORKLOADS.get(kind);
   const typed = withTexts(object, kind) as MapTree;
-  const problems = fieldFaults(typed, kind);
+  const problems = fieldProblems(typed, kind);
   const found = workload ? readWorkload(typed, kind, workload) : readPod(typed, locate(object, ['spec']));
-  return certain(object, { pods: found.pods, faults: [...problems, ...found.faults] });
+  return certain(object, { pods: found.pods, diagnostics: [...problems, ...found.diagnostics] });
 }
 
 function scalar(parent: Tree, key: string, value: string): readonly [string, Tree] {
@@ -90,35 +93,38 @@ function scalar(parent: Tree, key: string, value: string): readonly [string, Tre
 function readList(list: MapTree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   const items = at(list, ['items']);
   const others = [...list.entries.keys()].filter((key) => !['apiVersion', 'kind', 'metadata', 'items'].includes(key));
-  const faults = others.map((key) =>
+  const diagnostics = others.map((key) =>
     errorAt(locate(list, [key]), 'unknown field', didYouMean(key, ['items', 'metadata'])),
   );
   if (items?.kind !== 'list' || !items.items.length) {
     const problem =
       items?.kind === 'list' || !items || isNull(items) ? 'contains no pod' : `must be a list, not ${show(items)}`;
-    return { pods: [], faults: [...faults, errorAt(locate(list, ['items']), problem)] };
+    return { pods: [], diagnostics: [...diagnostics, errorAt(locate(list, ['items']), problem)] };
   }
   const found = items.items.map((item) => readObject(item, known));
-  return { pods: found.flatMap(({ pods }) => pods), faults: [...faults, ...found.flatMap((one) => one.faults)] };
+  return {
+    pods: found.flatMap(({ pods }) => pods),
+    diagnostics: [...diagnostics, ...found.flatMap((one) => one.diagnostics)],
+  };
 }
 
 function readWorkload(object: MapTree, kind: string, workload: Splittable): ReadPods {
   const tree = asKubernetesReads(object);
   const problems = impossibleSettings(tree);
-  if (problems.length) return { pods: [], faults: problems };
+  if (problems.length) return { pods: [], diagnostics: problems };
   const pod = tree.kind === 'map' ? podOfTemplate(tree, workload) : undefined;
   if (!pod) {
     const isThere = at(tree, workload.template) !== undefined;
-    return isThere ? { pods: [], faults: [] } : refused(errorAt(locate(tree, workload.template), 'is missing'));
+    return isThere ? { pods: [], diagnostics: [] } : refused(errorAt(locate(tree, workload.template), 'is missing'));
   }
   const found = readPod(pod, locate(tree, [...workload.template, 'spec']));
-  return { pods: found.pods, faults: [...lossOf(tree, kind), ...found.faults] };
+  return { pods: found.pods, diagnostics: [...lossOf(tree, kind), ...found.diagnostics] };
 }
 
 /** Ensures that no object is silently ignored. */
 function certain(object: Tree, found: ReadPods): ReadPods {
-  if (found.pods.length || found.faults.some(({ severity }) => severity === 'error')) return found;
-  return { pods: [], faults: [...found.faults, errorAt(object, 'cannot be converted to a pod')] };
+  if (found.pods.length || found.diagnostics.some(({ severity }) => severity === 'error')) return found;
+  return { pods: [], diagnostics: [...found.diagnostics, errorAt(object, 'cannot be converted to a pod')] };
 }
 
 function versionOf(kind: string): string | undefined {
@@ -132,8 +138,8 @@ function wrongVersion(object: Tree, kind: string, wanted: string): ReadPods {
   );
 }
 
-function refused(fault: Diagnostic): ReadPods {
-  return { pods: [], faults: [fault] };
+function refused(diagnostic: Diagnostic): ReadPods {
+  return { pods: [], diagnostics: [diagnostic] };
 }
 
 /**
@@ -143,21 +149,21 @@ function refused(fault: Diagnostic): ReadPods {
 function readPod(object: MapTree, specAt: Located): ReadPods {
   const tree = asKubernetesReads(object);
   const name = textIn(tree, 'metadata', 'name');
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   if (!name && !isSetIn(tree, 'metadata', 'name')) {
     // pkg/kubelet/config/common.go: "invalid pod: name is needed for the pod"
     const hint = isSetIn(tree, 'metadata', 'generateName')
       ? 'generateName is for the API server; set a name instead'
       : 'the kubelet appends "-" and the node name';
-    faults.push(errorAt(locate(tree, ['metadata', 'name']), 'a static pod needs a name', hint));
+    diagnostics.push(errorAt(locate(tree, ['metadata', 'name']), 'a static pod needs a name', hint));
   }
   if (isSetIn(tree, 'status')) {
     const hint = 'it contains the state of the pod in a cluster; remove it';
-    faults.push(warningAt(locate(tree, ['status']), 'is ignored', hint));
+    diagnostics.push(warningAt(locate(tree, ['status']), 'is ignored', hint));
   }
   const spec = at(tree, ['spec']);
-  if (!spec) faults.push(errorAt(specAt, 'is missing'));
-  if (!name || spec?.kind !== 'map' || tree.kind !== 'map') return { pods: [], faults };
+  if (!spec) diagnostics.push(errorAt(specAt, 'is missing'));
+  if (!name || spec?.kind !== 'map' || tree.kind !== 'map') return { pods: [], diagnostics };
   const entries = new Map(tree.entries);
   entries.delete('status');
   const kept: MapTree = { ...tree, entries };
@@ -169,7 +175,7 @@ function readPod(object: MapTree, specAt: Located): ReadPods {
     ports: hostPortsOf(kept),
     hostPaths: hostPathsOf(kept),
   };
-  return { pods: [pod], faults };
+  return { pods: [pod], diagnostics };
 }
 
 const API_OBJECT =

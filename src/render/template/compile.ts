@@ -40,8 +40,8 @@ export const COMPILE_OPTIONS = (kind: TemplateKind): CompileOptions => ({
 });
 
 function invalid(file: string, problems: readonly { line: number; column: number; message: string }[]): BootstrapError {
-  const faults = problems.map(({ line, column, message }) => errorAt(templatePlace(file, line, column), message));
-  return new BootstrapError('cluster-file', `the template ${file} is invalid`, { faults });
+  const diagnostics = problems.map(({ line, column, message }) => errorAt(templatePlace(file, line, column), message));
+  return new BootstrapError('cluster-file', `the template ${file} is invalid`, { diagnostics });
 }
 
 /** Handlebars' error consists of `Parse error on line 3:`, two lines of context, and what it expected. */

@@ -101,9 +101,9 @@ export function makeTemplate(source: Omit<Template, 'fill'>, run: (view: object)
         const hint = missing
           ? (didYouMean(of, Object.keys(view)) ?? `names in this template: ${Object.keys(view).join(', ')}`)
           : undefined;
-        const fault = errorAt(templatePlace(source.file, line, column), `"${of}" ${error.message}`, hint);
+        const diagnostic = errorAt(templatePlace(source.file, line, column), `"${of}" ${error.message}`, hint);
         const code = source.builtin ? 'internal' : 'cluster-file';
-        throw new BootstrapError(code, `the template ${source.file} cannot be filled`, { faults: [fault] });
+        throw new BootstrapError(code, `the template ${source.file} cannot be filled`, { diagnostics: [diagnostic] });
       }
     },
   };

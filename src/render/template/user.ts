@@ -23,12 +23,12 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
     import('./compile.ts'),
   ]);
   const templates = new Map(base);
-  const faults = [];
+  const diagnostics = [];
   for (const { name: given, file, text } of sources) {
     const name = TEMPLATE_NAMES.find((each) => each === given);
     if (!name) {
       const hint = didYouMean(given, TEMPLATE_NAMES) ?? `templates: ${TEMPLATE_NAMES.join(', ')}`;
-      faults.push(errorAt(templatePlace(file, 1, 1), `unknown template "${given}"`, hint));
+      diagnostics.push(errorAt(templatePlace(file, 1, 1), `unknown template "${given}"`, hint));
       continue;
     }
     try {
@@ -42,9 +42,10 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
       );
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      faults.push(...error.faults);
+      diagnostics.push(...error.diagnostics);
     }
   }
-  if (faults.length) throw new BootstrapError('cluster-file', 'there are errors in the templates', { faults });
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', 'there are errors in the templates', { diagnostics });
   return templates;
 }

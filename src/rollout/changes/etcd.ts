@@ -105,23 +105,23 @@ export const storedData: Rule<ProcessChange> = (change) =>
     if (!from || !to) return [];
     const isNew = (same: (store: Store) => boolean) =>
       !same(from) && !isTaken(change, (running) => same(storeOf(running) ?? from));
-    const refusals: Rejection[] = [];
+    const rejections: Rejection[] = [];
     if (isNew((store) => sameServers(store, to)))
-      refusals.push({
+      rejections.push({
         field: 'spec.etcd.external.endpoints',
         what: `${node}: the data of the API is stored in ${placeOf(from)}, not in ${placeOf(to)}`,
       });
     if (isNew(({ prefix }) => prefix === to.prefix))
-      refusals.push({
+      rejections.push({
         field: 'spec.apiServer.extraArgs.etcd-prefix',
         what: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
       });
     if (from.isEncrypted && isNew(({ isEncrypted }) => isEncrypted === to.isEncrypted))
-      refusals.push({
+      rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
         what: `${node}: encrypted data could not be read without it`,
       });
-    return refusals;
+    return rejections;
   });
 
 /**

@@ -32,8 +32,8 @@ export const networks: AskingRule = async (change) => {
     return serviceRejections(addresses.find(Boolean), networking);
   }
   const isDomainTaken = isTaken(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
-  const refusals = await networkRejections(client, networking);
-  return refusals.filter(({ field }) => !isDomainTaken || field !== 'spec.networking.dnsDomain');
+  const rejections = await networkRejections(client, networking);
+  return rejections.filter(({ field }) => !isDomainTaken || field !== 'spec.networking.dnsDomain');
 };
 
 /** The same check for commands that only apply API objects. @throws as `readObject` if the API does not respond */

@@ -1,4 +1,4 @@
-import type { RefusedField } from '../../config/field-changes.ts';
+import type { RejectedField } from '../../config/field-changes.ts';
 import { valuesByName } from '../../kubernetes/command-line.ts';
 import { isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { Running } from './running.ts';
@@ -41,21 +41,21 @@ export const serviceTokens: Rule<ProcessChange> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const isNew = (values: (running: Running) => readonly string[]) =>
       !isTaken(change, (running) => values(running).join() === values(wanted).join());
-    const refusals: Rejection[] = [];
+    const rejections: Rejection[] = [];
     // the first issuer signs, all are accepted
     const [issuer] = issuers(now);
     if (issuer !== undefined && !issuers(wanted).includes(issuer) && isNew(issuers))
-      refusals.push({
+      rejections.push({
         field: fieldOf(issuer, ...issuers(wanted)),
         what: `${node} would reject tokens of ${issuer}, which all pods use`,
       });
     const key = verifyingKeys(now).find((file) => !keyFiles(wanted).includes(file));
     if (key !== undefined && isNew(keyFiles))
-      refusals.push({
+      rejections.push({
         field: 'spec.apiServer.extraArgs.service-account-key-file',
         what: `${node} would reject tokens that are verified by ${key}, which all pods use`,
       });
-    return refusals;
+    return rejections;
   });
 
 const flag = ({ processes }: Running, name: string): readonly string[] =>
@@ -72,7 +72,7 @@ function verifyingKeys(running: Running): readonly string[] {
 }
 
 /** The default issuer is derived from the DNS domain. */
-function fieldOf(...issuers: readonly string[]): RefusedField {
+function fieldOf(...issuers: readonly string[]): RejectedField {
   return issuers.every((issuer) => issuer.startsWith('https://kubernetes.default.svc.'))
     ? 'spec.networking.dnsDomain'
     : 'spec.apiServer.extraArgs.service-account-issuer';

@@ -42,13 +42,13 @@ const confirmed = <Change extends ProcessChange>(change: Change): Change => ({
 });
 
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */
-export function rejectAll(refusals: readonly Rejection[]): void {
-  if (!refusals.length) return;
+export function rejectAll(rejections: readonly Rejection[]): void {
+  if (!rejections.length) return;
   const insteadOf = ({ field, way }: Rejection): readonly string[] =>
     way === undefined ? FIELD_CHANGES[field].refused.instead : [way];
-  const fields = [...new Set(refusals.map(({ field }) => field))].flatMap((field) => {
-    const ofField = refusals.filter((refusal) => refusal.field === field);
-    const ways = new Set(ofField.map((refusal) => insteadLines(insteadOf(refusal)).join('\n    ')));
+  const fields = [...new Set(rejections.map(({ field }) => field))].flatMap((field) => {
+    const ofField = rejections.filter((rejection) => rejection.field === field);
+    const ways = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));
     return [
       ...ofField.map(({ what }) => `  ${field.replace(/\[\]$/, '')}: ${what}`),
       ...[...ways].map((text) => `    ${text}`),

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import type { RefusedField } from '../../config/field-changes.ts';
+import type { RejectedField } from '../../config/field-changes.ts';
 import type { Provider, ProviderLists } from '../../pki/encryption.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
 import type { Running } from './running.ts';
@@ -59,7 +59,7 @@ export type Rejection = {
 } & (
   | {
       /** The field that causes the change. src/config/field-changes.ts lists what to do instead. */
-      readonly field: RefusedField;
+      readonly field: RejectedField;
       readonly way?: undefined;
     }
   | { readonly field: string; readonly way: string }

@@ -1,7 +1,7 @@
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { emulatedMinor, minorsBetween, type Release, releaseOf, releaseOfImage } from '../../kubernetes/version.ts';
 import type { PodComponent } from '../../render/layout.ts';
-import { grouped, listed } from '../../util/text.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import type { ProcessChange } from './rejection.ts';
 import type { Running } from './running.ts';
 
@@ -59,7 +59,7 @@ export function nodesNotAbove(change: ProcessChange, component: PodComponent, re
 
 /** Groups nodes with the same version change. */
 export function sameSteps(steps: readonly MinorStep[]) {
-  const groups = grouped(steps.map((step) => [`${releaseText(step.from)} ${releaseText(step.to)}`, step]));
+  const groups = groupByKey(steps.map((step) => [`${releaseText(step.from)} ${releaseText(step.to)}`, step]));
   return [...groups.values()].flatMap((same) => {
     const [step] = same;
     return step ? [{ nodes: listed(same.map(({ node }) => node)), step }] : [];

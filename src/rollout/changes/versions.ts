@@ -168,7 +168,7 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: En
     const release = releaseOf(version);
     return release ? [{ node, release }] : [];
   });
-  const refuse = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
+  const reject = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
     const nodes = found.filter(({ release }) => skewOf('kubelet', release, apiServer) === what);
     if (!nodes.length) return [];
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
@@ -180,8 +180,8 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: En
   const isRising = minorsBetween(before[1], newest) > 0;
   const isFalling = steps.some(({ minors }) => minors < 0);
   return [
-    ...(isRising ? refuse('too old', newest, 'more than three minors older than') : []),
-    ...(isFalling ? refuse('too new', oldest, 'newer than') : []),
+    ...(isRising ? reject('too old', newest, 'more than three minors older than') : []),
+    ...(isFalling ? reject('too new', oldest, 'newer than') : []),
   ];
 }
 

@@ -89,8 +89,10 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
       `removing the etcd member ${node} would endanger the cluster: ${pending.join('; ')}`,
     );
   // its disk may have been mounted while the user was being asked for confirmation
-  const isBack = (await observer.cluster()).etcd.members.some((now) => now.id === id && now.healthy && !member.healthy);
-  if (isBack)
+  const hasRecovered = (await observer.cluster()).etcd.members.some(
+    (now) => now.id === id && now.healthy && !member.healthy,
+  );
+  if (hasRecovered)
     throw new BootstrapError('refused', `the etcd member ${node} is healthy again since this was planned`, {
       hint: 'run the command again: it creates a new plan',
     });

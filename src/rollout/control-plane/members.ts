@@ -66,12 +66,12 @@ export function memberChanges(
   // an unreachable node may be any of the members
   const isWhole = controlPlane.length === nodes.length && nodes.every((node) => chosen.has(node));
   const gone = isWhole ? etcd.members.filter((member) => !wanted.some((own) => isOf(own, member))) : [];
-  const isWell = ({ healthy, learner }: EtcdMemberView) => healthy && !learner;
+  const isHealthy = ({ healthy, learner }: EtcdMemberView) => healthy && !learner;
   return {
-    dead: [...joins.flatMap(({ replaces }) => replaces ?? []), ...gone.filter((member) => !isWell(member))],
+    dead: [...joins.flatMap(({ replaces }) => replaces ?? []), ...gone.filter((member) => !isHealthy(member))],
     // members that were already added must be in the `--initial-cluster` of the others
     joining: [...joins].sort((a, b) => Number(b.member !== undefined) - Number(a.member !== undefined)),
-    leaving: gone.filter(isWell),
+    leaving: gone.filter(isHealthy),
     misplaced: controlPlane
       .filter((node) => chosen.has(node.name) && isMisplaced(node, seen, etcd))
       .map(({ name }) => name),

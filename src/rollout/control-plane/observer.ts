@@ -110,10 +110,10 @@ const RECHECK_MS = 5000;
 /** Milliseconds for which the checks of all nodes share one view of etcd. */
 const SHARED_VIEW_MS = 400;
 
-type Trouble = Pick<ReadinessInput, 'runtime' | 'trouble'>;
-export const NO_TROUBLE: Trouble = { runtime: undefined, trouble: new Map() };
-type Slow = Pick<ReadinessInput, 'kubelet' | 'crashes' | 'certificates'> & Trouble;
-const NOTHING_SLOW: Slow = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_TROUBLE };
+type StartErrors = Pick<ReadinessInput, 'runtime' | 'startErrors'>;
+export const NO_START_ERRORS: StartErrors = { runtime: undefined, startErrors: new Map() };
+type Slow = Pick<ReadinessInput, 'kubelet' | 'crashes' | 'certificates'> & StartErrors;
+const NOTHING_SLOW: Slow = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_START_ERRORS };
 
 /** State of a node that is kept between two checks. */
 interface Memory {
@@ -309,17 +309,17 @@ async function readinessOf(
     memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
     if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
   }
-  const [kubelet, runs, certificates, trouble] = await Promise.all([
+  const [kubelet, runs, certificates, startErrors] = await Promise.all([
     checkKubelet(node, asked, memory),
     node.agent.pods(),
     checkCertificates(node, nodeClient),
-    isAllButDone ? NO_TROUBLE : troubleOn(node, pods),
+    isAllButDone ? NO_START_ERRORS : readStartErrors(node, pods),
   ]);
   const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
   const excused = new Set(pods.flatMap(({ component, name }) => (isExcused(NEEDS.get(component)) ? [name] : [])));
   const innocent = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
   memory.restarts = new Map([...memory.restarts, ...innocent]);
-  const seen = { kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...trouble };
+  const seen = { kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
   memory.slow = { at: performance.now(), seen };
   return { ...quick, ...seen };
 }
@@ -348,10 +348,10 @@ async function withStartTimes(
 }
 
 /** Errors of the container runtime that prevent pods from running. */
-export async function troubleOn(node: ManagedNode, pods: ReadinessInput['pods']): Promise<Trouble> {
+export async function readStartErrors(node: ManagedNode, pods: ReadinessInput['pods']): Promise<StartErrors> {
   const runtime = await runtimeOf(node);
-  if (runtime.problem !== undefined) return { ...NO_TROUBLE, runtime: `does not respond: ${runtime.problem}` };
-  return { ...NO_TROUBLE, trouble: await podStartErrors(node.agent, pods, runtime) };
+  if (runtime.problem !== undefined) return { ...NO_START_ERRORS, runtime: `does not respond: ${runtime.problem}` };
+  return { ...NO_START_ERRORS, startErrors: await podStartErrors(node.agent, pods, runtime) };
 }
 
 /** What each component requires. It exits if this is unavailable, which does not count as a crash. */

@@ -11,7 +11,7 @@ export interface ReadinessInput {
   readonly kubelet: CheckFailure;
   readonly runtime: CheckFailure;
   /** By mirror pod name: the container runtime's error that prevents the pod from running. */
-  readonly trouble: ReadonlyMap<string, string>;
+  readonly startErrors: ReadonlyMap<string, string>;
   readonly pods: readonly DesiredPod[];
   /** By mirror pod name: restarts since the revision was activated, according to the log files on the node. */
   readonly crashes: ReadonlyMap<string, number>;
@@ -32,22 +32,22 @@ export interface ReadinessInput {
  * the pod status in the API is outdated and is ignored.
  */
 export function checkReadiness(input: ReadinessInput): CheckResult {
-  const { apiServer, mirrors, trouble } = input;
+  const { apiServer, mirrors, startErrors } = input;
   const judged = input.pods.map((pod): Judged => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }));
   // a pod that was restarted during the step and is healthy now has not failed
   const crashing = judged.filter(({ crashes }) => crashes > 0);
   const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNews(pod)));
   // the reason why a pod does not run is more useful than a failed connection to it
-  const reasons = new Map(judged.flatMap(({ component, name }) => [[component, trouble.get(name)] as const]));
+  const reasons = new Map(judged.flatMap(({ component, name }) => [[component, startErrors.get(name)] as const]));
   const lacks = (component: string, what: CheckFailure) => said(component, what && (reasons.get(component) ?? what));
   const own = [
     ...said('kubelet', input.kubelet),
     ...said('container runtime', input.runtime),
-    ...crashing.map((pod) => crashText(pod, apiServer, trouble.get(pod.name))),
+    ...crashing.map((pod) => crashText(pod, apiServer, startErrors.get(pod.name))),
     ...new Set([
       ...lacks('etcd', input.etcd),
       ...lacks('kube-apiserver', apiServer),
-      ...told.flatMap((pod) => lacks(pod.component, lackOf(pod, isWell(input, pod.component)))),
+      ...told.flatMap((pod) => lacks(pod.component, lackOf(pod, isHealthy(input, pod.component)))),
       ...input.lingering.map((name) => `${name}: the pod is still there, but its manifest is gone`),
       ...lacks('kube-controller-manager', input.controllerManager),
       ...lacks('kube-scheduler', input.scheduler),
@@ -82,7 +82,7 @@ function crashText({ component, crashes, mirror }: Judged, apiServer: CheckFailu
 }
 
 /** Whether the component responded to its own health check successfully. */
-function isWell(input: ReadinessInput, component: string): boolean {
+function isHealthy(input: ReadinessInput, component: string): boolean {
   const asked = new Map([
     ['etcd', input.etcd],
     ['kube-apiserver', input.apiServer],

@@ -48,8 +48,8 @@ import { checkReadiness } from './readiness.ts';
  */
 export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, made: Planned): Promise<void> {
   const began = performance.now();
-  const back = await rollBackOthers(context, asked, made);
-  const planned = back ? await planAll(asked, context.observer) : made;
+  const rolledBack = await rollBackOthers(context, asked, made);
+  const planned = rolledBack ? await planAll(asked, context.observer) : made;
   const request = { ...asked, controlPlane: planned.controlPlane };
   const { plan, members } = planned;
   for (const node of planned.controlPlane) if (members.misplaced.includes(node.name)) await moveMember(context, node);
@@ -61,7 +61,7 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
     await startAllAtOnce(context, steps, plan.mode);
   }
   // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
-  if (back) await checkRolledBack(context, planned, back, began);
+  if (rolledBack) await checkRolledBack(context, planned, rolledBack, began);
 }
 
 /** Copies the revisions to the nodes that change. */
@@ -133,15 +133,15 @@ async function rejectIfRunning(context: ApplyContext, request: RolloutRequest, p
 async function checkRolledBack(
   { observer, signal, onEvent }: ApplyContext,
   { nodes }: Planned,
-  back: ReadonlyMap<string, boolean | undefined>,
+  rolledBack: ReadonlyMap<string, boolean | undefined>,
   began: number,
 ): Promise<void> {
-  const returned = nodes.filter(({ plan }) => back.has(plan.node) && !nodeChanges(plan));
-  const isWell = async ({ node }: PlannedNode) =>
-    back.get(node.name) || (await isHealthyAfterRollback(controlPlaneChecks(observer, node, false), signal));
+  const returned = nodes.filter(({ plan }) => rolledBack.has(plan.node) && !nodeChanges(plan));
+  const isHealthy = async ({ node }: PlannedNode) =>
+    rolledBack.get(node.name) || (await isHealthyAfterRollback(controlPlaneChecks(observer, node, false), signal));
   // in parallel: etcd members may need each other
-  const seen = await Promise.all(returned.map(async (each) => ({ ...each.plan, well: await isWell(each) })));
-  const unhealthy = seen.filter(({ well }) => !well);
+  const seen = await Promise.all(returned.map(async (each) => ({ ...each.plan, healthy: await isHealthy(each) })));
+  const unhealthy = seen.filter(({ healthy }) => !healthy);
   if (unhealthy.length)
     throw new BootstrapError('failed', unhealthy.map(({ node }) => unhealthyAfterRollback(node, signal)).join('\n'));
   const seconds = (performance.now() - began) / 1000;
@@ -161,7 +161,7 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     return transaction && transaction.digest !== each.node.digest ? [{ ...each, revision: transaction.to }] : [];
   });
   if (!others.length) return undefined;
-  const back = new Map<string, boolean | undefined>();
+  const rolledBack = new Map<string, boolean | undefined>();
   const isRolling = plan.mode === 'rolling';
   const minorUpgrades = await etcdMinorUpgrades(survey, others, ({ running }) => running);
   for (const [done, other] of others.entries()) {
@@ -172,13 +172,13 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     if (signal.aborted) throw interrupted([], left);
     const minorUpgrade = minorUpgrades.get(name);
     if (isRolling && minorUpgrade && !canDowngradeEtcd(minorUpgrade, name, await observer.cluster())) {
-      if (!(await finished(context, other))) await keepStep(context, other, [why]);
+      if (!(await commitIfReady(context, other))) await keepStep(context, other, [why]);
       continue;
     }
     // without it the node would have no control plane, or an unreachable one, and the others might need its etcd member
     const isFirst = isRolling && !(await replacesExistingFiles(other, 'manifest'));
     const isBetter = isFirst || (isRolling && (await hadExpired(other)));
-    if (isBetter && (await finished(context, other))) continue;
+    if (isBetter && (await commitIfReady(context, other))) continue;
     if (isFirst) {
       // the desired revision follows in the normal order: not before all pending members have joined etcd
       await keepStep(context, other, [why]);
@@ -186,24 +186,24 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     }
     // an earlier run may have left several unconfirmed: that must not prevent their rollback
     if (isRolling) await passGates(context, name, { nodes: request.nodes, controlPlane: [], keepsMembers: true });
-    onEvent({ kind: 'reverting', node: name, why: [why] });
+    onEvent({ kind: 'rolling-back', node: name, why: [why] });
     await rollBackStep(node, 'a different revision is desired');
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
     const checks = controlPlaneChecks(observer, node, false);
-    const well = isRolling ? await isHealthyAfterRollback(checks, signal) : undefined;
-    back.set(name, well);
-    if (well !== undefined) onEvent({ kind: 'reverted', node: name, well });
+    const healthy = isRolling ? await isHealthyAfterRollback(checks, signal) : undefined;
+    rolledBack.set(name, healthy);
+    if (healthy !== undefined) onEvent({ kind: 'rolled-back', node: name, healthy });
   }
-  if (!isRolling) await etcdStopped(context, others);
-  return back;
+  if (!isRolling) await awaitEtcdStop(context, others);
+  return rolledBack;
 }
 
 /**
  * Finishes and commits the first revision of a node that works, although a different one is desired now: it allows a rollback,
  * and the desired one follows in the normal order. Returns false if it does not work.
  */
-async function finished(context: ApplyContext, step: Pick<Step, 'node' | 'revision'>): Promise<boolean> {
+async function commitIfReady(context: ApplyContext, step: Pick<Step, 'node' | 'revision'>): Promise<boolean> {
   const { observer, gateSeconds, signal, onEvent } = context;
   const { node, revision } = step;
   const began = performance.now();
@@ -217,7 +217,7 @@ async function finished(context: ApplyContext, step: Pick<Step, 'node' | 'revisi
 }
 
 /** Waits until etcd has stopped on nodes whose etcd manifest was removed: pods terminate later than their files. */
-async function etcdStopped({ observer, signal, readySeconds }: ApplyContext, steps: readonly Pick<Step, 'node'>[]) {
+async function awaitEtcdStop({ observer, signal, readySeconds }: ApplyContext, steps: readonly Pick<Step, 'node'>[]) {
   const etcdOf = ({ fileSet }: ManagedNode) => manifestsOf(fileSet).filter(({ path }) => path === ETCD_MANIFEST);
   const removed = new Map<string, readonly ManifestText[]>();
   for (const { node } of steps)
@@ -333,7 +333,7 @@ const NOT_UP = [
   'the control plane did not start',
   'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
 ] as const;
-const NOT_WELL = [
+const NOT_HEALTHY = [
   'the new certificates are installed, but the control plane is not healthy',
   'nothing was rolled back, because the old certificates have expired; `bootstrap status` shows the problem, `bootstrap apply` resumes',
 ] as const;
@@ -347,9 +347,9 @@ const NOT_WELL = [
 export async function startAllAtOnce(context: ApplyContext, steps: readonly Step[], mode: Mode): Promise<void> {
   const began = performance.now();
   const isRenewal = mode === 'renewal';
-  const [failure, hint] = isRenewal ? NOT_WELL : NOT_UP;
+  const [failure, hint] = isRenewal ? NOT_HEALTHY : NOT_UP;
   // no automatic rollback: there is no working revision to return to
-  const forGood = { ...context, confirmSeconds: 0 };
+  const withoutRollback = { ...context, confirmSeconds: 0 };
   let isLost = false;
   const outcomes = await Promise.all(
     steps.map(async (step) => {
@@ -365,11 +365,11 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
             return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
           },
         };
-        for (const action of runtimeActions(forGood, checks, step)) {
+        for (const action of runtimeActions(withoutRollback, checks, step)) {
           const pending = await runAction(context, node.name, action);
           if (pending.length) throw new BootstrapError('failed', pending.join('; '));
         }
-        return { step, pending: await runAction(context, node.name, activation(forGood, checks, step, 'all')) };
+        return { step, pending: await runAction(context, node.name, activation(withoutRollback, checks, step, 'all')) };
       } catch (error) {
         // otherwise the others might wait for this one forever
         isLost = true;
@@ -383,8 +383,8 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
   // at first boot either all members work or none; new certificates are useful on every node that works
   if (isRenewal || !failed.length) {
     // independently: working nodes must not wait for one that is down
-    const well = outcomes.filter(({ pending }) => !pending.length);
-    const ends = await Promise.allSettled(well.map(({ step }) => commitStep(forGood, step, began)));
+    const healthy = outcomes.filter(({ pending }) => !pending.length);
+    const ends = await Promise.allSettled(healthy.map(({ step }) => commitStep(withoutRollback, step, began)));
     const broken = ends.find((end) => end.status === 'rejected');
     if (broken) throw broken.reason;
   }

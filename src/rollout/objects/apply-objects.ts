@@ -5,7 +5,7 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import { type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
-import { grouped } from '../../util/text.ts';
+import { groupByKey } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { differingFields } from './diff-objects.ts';
@@ -90,6 +90,6 @@ export function keptWarning({ object, field, manager }: KeptField): Diagnostic {
 
 /** Groups objects that can be applied in parallel. */
 export function groupByRank<T>(objects: readonly T[], rank: (object: T) => number): readonly (readonly T[])[] {
-  const groups = grouped(objects.map((object) => [rank(object), object]));
+  const groups = groupByKey(objects.map((object) => [rank(object), object]));
   return [...groups].sort(([a], [b]) => a - b).map(([, group]) => group);
 }

@@ -1,4 +1,4 @@
-import { driftOf, isRecorded, straysOf } from '../../health/drift.ts';
+import { driftOf, isRecorded, unmanagedManifests } from '../../health/drift.ts';
 import { podNameIn } from '../../health/manifest.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { fileTexts, shutdownDelay } from '../../health/process.ts';
@@ -94,14 +94,14 @@ export function pathsToRead(fileSet: NodeFiles, facts: PlanFacts): readonly stri
   const gone = leftovers(fileSet, facts).filter(
     ({ path }) => isFile(path) && (path.startsWith(`${MANIFESTS}/`) || path.endsWith('.crt')),
   );
-  return [...[...changed, ...gone].map(({ path }) => path), ...straysOf(fileSet, facts)].sort();
+  return [...[...changed, ...gone].map(({ path }) => path), ...unmanagedManifests(fileSet, facts)].sort();
 }
 
 /** Compares the current state of a node with the desired one. */
 export function planNode(input: NodePlanInput): NodePlan {
   const { fileSet, facts, contents, expired } = input;
   const changes = fileChanges(input);
-  const strays = straysOf(fileSet, facts);
+  const strays = unmanagedManifests(fileSet, facts);
   const { transaction } = facts;
   // a kubelet reads what was delivered at its start
   const isOfOtherCa = isFromOtherCa(fileSet, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;

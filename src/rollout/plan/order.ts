@@ -61,7 +61,7 @@ export function modeOf(
       hint: 'run `bootstrap recover` to resume it',
     });
   if (!nodes.some(hasData)) {
-    const proven = nodes.filter(wasProven);
+    const proven = nodes.filter(wasHealthy);
     if (proven.length && !createsNewEtcd) throw dataGone(proven);
     return 'first-boot';
   }
@@ -109,7 +109,7 @@ function isAllInPlace(nodes: readonly NodeSituation[], plans: readonly NodePlan[
 }
 
 /** Whether `apply` has confirmed the current revision, which requires a healthy etcd member. Revisions from user-data are not checked. */
-function wasProven({ facts: { current, revisions } }: NodeSituation): boolean {
+function wasHealthy({ facts: { current, revisions } }: NodeSituation): boolean {
   const by = revisions.find(({ number }) => number === current)?.by;
   return current !== undefined && by !== BY_USER_DATA;
 }
@@ -155,21 +155,21 @@ export function orderNodes(
 ): { readonly nodes: readonly string[]; readonly unhealthy: ReadonlyMap<string, string> } {
   const { nodes, etcd } = situation;
   if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unhealthy: new Map() };
-  const faults = new Map(
+  const diagnostics = new Map(
     nodes.flatMap((each) => {
-      const fault = unhealthy(each, situation);
-      return fault === undefined ? [] : [[each.node, fault] as const];
+      const diagnostic = unhealthy(each, situation);
+      return diagnostic === undefined ? [] : [[each.node, diagnostic] as const];
     }),
   );
   const rank = ({ node, facts }: NodeSituation) => {
     if (unconfirmedIn(facts)) return 0;
     // healthy members may only be restarted when all others are running
     if (etcd && !etcd.healthy.has(node)) return 1;
-    if (faults.has(node)) return 2;
+    if (diagnostics.has(node)) return 2;
     return node === etcd?.leader ? 4 : 3;
   };
   const names = [...nodes].sort((a, b) => rank(a) - rank(b)).map(({ node }) => node);
-  return { nodes: names, unhealthy: faults };
+  return { nodes: names, unhealthy: diagnostics };
 }
 
 /**

@@ -1,7 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { octal } from '../../health/drift.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
-import { staleDirectoryLines } from '../../health/generations.ts';
+import { outdatedDirectoryLines } from '../../health/generations.ts';
 import { hostIn } from '../../pki/facts.ts';
 import { daysLeft } from '../../pki/life.ts';
 import type { Json } from '../../util/json.ts';
@@ -21,7 +21,7 @@ export function planData(plan: Plan) {
     mode,
     changes: planChanges(plan),
     outdated: plan.outdated
-      ? { kind: plan.outdated.kind, seenBy: plan.outdated.who, lines: staleDirectoryLines(plan.outdated) }
+      ? { kind: plan.outdated.kind, seenBy: plan.outdated.who, lines: outdatedDirectoryLines(plan.outdated) }
       : null,
     quorum: { ...quorum },
     members: plan.members.map((each) => ({ ...each })),
@@ -87,9 +87,9 @@ function changeData(change: FileChange) {
 }
 
 /** Digits of a secret's SHA-256 that are shown: enough to distinguish two secrets, too few to find a short one by brute force. */
-const FINGERPRINT = 12;
+const FINGERPRINT_DIGITS = 12;
 
-export const fingerprint = (sha256: string): string => sha256.slice(0, FINGERPRINT);
+export const fingerprint = (sha256: string): string => sha256.slice(0, FINGERPRINT_DIGITS);
 
 /** With the fingerprint of a file of containerd, one could guess its password. */
 export const hasFingerprint = ({ sensitive, effect }: FileChange): boolean => !sensitive || effect.kind !== 'runtime';

@@ -1,6 +1,6 @@
 import type { Drift } from '../../health/drift.ts';
 import type { EndpointReport } from '../../health/endpoints/report.ts';
-import type { StaleDirectory } from '../../health/generations.ts';
+import type { OutdatedDirectory } from '../../health/generations.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { FileFacts } from '../../machines/node-facts.ts';
 import type { FileEffect } from '../../node-files/node-files.ts';
@@ -45,7 +45,7 @@ export interface Plan {
   /** Nodes with expired certificates, in any mode. */
   readonly expired: ReadonlyMap<string, Expired>;
   /** Why this stale cluster directory must not change anything. The rest of the plan still shows the differences. */
-  readonly outdated: StaleDirectory | undefined;
+  readonly outdated: OutdatedDirectory | undefined;
   /** The plan ends the emulation of the previous minor version, after which a downgrade is impossible. */
   readonly emulationEnd?: EmulationEnd | undefined;
   /** Possible problems during the rollout, as sentences. */

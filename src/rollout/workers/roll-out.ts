@@ -6,7 +6,7 @@ import { serverIn } from '../../render/kubeconfig.ts';
 import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Watch } from '../../util/wait.ts';
-import { NO_TROUBLE, troubleOn } from '../control-plane/observer.ts';
+import { NO_START_ERRORS, readStartErrors } from '../control-plane/observer.ts';
 import { disruptNode, type NodeChange } from '../disrupt-node.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
@@ -94,7 +94,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   const transaction = unconfirmedIn(facts);
   if (!transaction || transaction.digest === node.digest) return planned;
   const why = `revision ${transaction.to} was never confirmed and is no longer desired`;
-  context.onEvent({ kind: 'reverting', node: node.name, why: [why] });
+  context.onEvent({ kind: 'rolling-back', node: node.name, why: [why] });
   const began = performance.now();
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
@@ -103,11 +103,11 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
   // it now has the desired files, and no later step checks them
-  const well =
+  const healthy =
     facts.kubelet.active !== 'active' ||
     (await isHealthyAfterRollback({ isReadyAsBefore: checks.isReady }, context.signal));
-  context.onEvent({ kind: 'reverted', node: node.name, well });
-  if (!well) throw new BootstrapError('failed', unhealthyAfterRollback(node.name, context.signal));
+  context.onEvent({ kind: 'rolled-back', node: node.name, healthy });
+  if (!healthy) throw new BootstrapError('failed', unhealthyAfterRollback(node.name, context.signal));
   const { current: revision } = fresh.facts;
   const seconds = (performance.now() - began) / 1000;
   if (revision !== undefined) context.onEvent({ kind: 'committed', node: node.name, revision, seconds });
@@ -139,9 +139,11 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
 async function whyNotRunning(node: WorkerNode, pending: readonly string[]): Promise<string> {
   const blamed = blamedPods(node, pending);
   if (!blamed.length) return '';
-  const { runtime, trouble } = await troubleOn(node, blamed).catch(() => NO_TROUBLE);
+  const { runtime, startErrors } = await readStartErrors(node, blamed).catch(() => NO_START_ERRORS);
   return [
     ...(runtime === undefined ? [] : [`the container runtime ${runtime}`]),
-    ...blamed.flatMap(({ component, name }) => (trouble.has(name) ? [`${component}: ${trouble.get(name)}`] : [])),
+    ...blamed.flatMap(({ component, name }) =>
+      startErrors.has(name) ? [`${component}: ${startErrors.get(name)}`] : [],
+    ),
   ].join('\n');
 }

@@ -10,7 +10,7 @@ import type { PlannedAddons } from '../../rollout/objects/addon-run.ts';
 import { applyAddons, applyCilium } from '../../rollout/objects/apply-addons.ts';
 import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { type OwnAddons, planAddons, rejectSharedObjects } from '../../rollout/objects/plan-addons.ts';
-import { describeFault } from '../../util/errors.ts';
+import { describeDiagnostic } from '../../util/errors.ts';
 import { areObjectsDue, desiredObjects } from './api-objects.ts';
 import { type PlannedTask, shared, type Task, type TaskInput } from './task.ts';
 
@@ -27,7 +27,7 @@ const plannedAddons = shared(async (input) => {
   const builtin = desiredObjects(input)?.objects;
   if (!builtin) return undefined;
   const { files, charts } = await desiredAddons(loaded, builtin);
-  for (const fault of addonWarnings(files)) warn(describeFault(fault));
+  for (const diagnostic of addonWarnings(files)) warn(describeDiagnostic(diagnostic));
   if (api) return { files, charts, changes: await planAddons(api, loaded, builtin, { warn }) };
   // a chart may fail only because it checks for a kind that another addon will create
   const addsKinds = [...files, ...charts].some(({ objects }) => objects.some(isDefinition));
@@ -79,7 +79,7 @@ export async function deliverAddons(
       onEvent({ kind: 'object', object, what });
     },
     onPending: (addon, pending) => waiting(`${addon}: ${pending.join('; ')}`),
-    onKept: (kept) => onEvent({ kind: 'faults', faults: kept.map(keptWarning) }),
+    onKept: (kept) => onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) }),
   });
   return done;
 }

@@ -160,7 +160,7 @@ export async function deliverObjects(
       if (outcome !== 'unchanged') onEvent({ kind: 'object', object, what: outcome });
     },
   });
-  onEvent({ kind: 'faults', faults: kept.map(keptWarning) });
+  onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
   return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
 }
 

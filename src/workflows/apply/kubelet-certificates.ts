@@ -87,9 +87,9 @@ export async function findMissingServingCertificates(
     const place = kubeletPlace(node);
     let why: string | undefined = 'it has no address';
     for (const way of connections.waysTo(nameOf(node), place)) {
-      const refusal = await tlsProblem(way, ca, place, signal);
-      why = refusal?.seen;
-      if (!refusal?.isAway) break;
+      const rejection = await tlsProblem(way, ca, place, signal);
+      why = rejection?.seen;
+      if (!rejection?.isAway) break;
     }
     return [nameOf(node), why] as const;
   });

@@ -68,7 +68,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     });
     const { changes } = planned;
     if (dryRun || !objectsChange(planned)) {
-      run.onEvent({ kind: 'faults', faults: kept.map(keptWarning) });
+      run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
       return { planned, objects: [], unregistered: planned.unregistered };
     }
     request.show(planned);

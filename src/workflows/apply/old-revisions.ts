@@ -1,7 +1,7 @@
 import { revisionsWithRemovedTrust } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
-import { count, grouped } from '../../util/text.ts';
+import { count, groupByKey } from '../../util/text.ts';
 import type { Task } from './task.ts';
 
 /** Deletes revisions that contain a CA or key that is no longer trusted. */
@@ -20,7 +20,7 @@ export const oldRevisions: Task = ({ rendered, surveyed, changing, connections }
     step: 'deleting old revisions',
     part: {
       label: 'deletes',
-      rows: [...grouped([...due].map(([node, numbers]) => [text(numbers), node]))].map(
+      rows: [...groupByKey([...due].map(([node, numbers]) => [text(numbers), node]))].map(
         ([what, nodes]) => `${what} on ${nodes.join(', ')}: they contain a removed CA or key`,
       ),
       summary: [`old revisions deleted on ${count(due.size, 'node')}`],

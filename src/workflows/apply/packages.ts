@@ -12,7 +12,7 @@ import { type BundledFile, openOfflineBundle } from '../../offline/bundle.ts';
 import { anyApi, type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
-import { prepareArguments, refusesSwap, usesContainerd } from '../../render/machine-options.ts';
+import { prepareArguments, rejectsSwap, usesContainerd } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/releases.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
 import { type Action, disruptNode, type NodeChange, NotReady, runAction } from '../../rollout/disrupt-node.ts';
@@ -24,7 +24,7 @@ import { atOnce } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
-import { bytesInWords, count, grouped, listed, secondsText, textsByName } from '../../util/text.ts';
+import { bytesInWords, count, groupByKey, listed, secondsText, textsByName } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, withoutNodeName } from '../../util/wait.ts';
 import { drain } from './removed-nodes.ts';
@@ -142,7 +142,7 @@ export function containerdWarnings(
   cluster: Pick<Cluster, 'version' | 'bundle'>,
   versions: readonly (readonly [node: string, version: string])[],
 ): readonly string[] {
-  return [...grouped(versions.map(([node, version]) => [version, node]))].flatMap(([version, nodes]) => {
+  return [...groupByKey(versions.map(([node, version]) => [version, node]))].flatMap(([version, nodes]) => {
     const found = unsupportedContainerd(version, cluster.version, cluster.bundle !== undefined);
     return found ? [`${listed(nodes)}: ${found.what}: ${found.hint}`] : [];
   });
@@ -197,7 +197,7 @@ async function preparePackages(
     mapConcurrent(bare, async ({ machine: node, programs }) => {
       for (const { program } of programs) {
         run.waiting(`installing ${program} on ${node.name}`);
-        await node.packages?.install(program, prepareArguments(loaded.cluster, node.node, refusesSwap(node.node)));
+        await node.packages?.install(program, prepareArguments(loaded.cluster, node.node, rejectsSwap(node.node)));
       }
       run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),

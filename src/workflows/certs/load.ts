@@ -16,7 +16,7 @@ import { checkCluster } from '../../render/render.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { checkUserTemplates } from '../../render/template/omissions.ts';
 import type { Template } from '../../render/template/template.ts';
-import { type Diagnostic, describeFault, faultsOf, uniqueFaults, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 
 /** A cluster whose certificates can be checked and renewed. With `context.onlyCertificates`, its other files must not be used. */
 export interface CertifiableCluster extends CheckedCluster {
@@ -37,28 +37,28 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const store = openPkiStore(space.dir);
   const signs = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, signs);
-  const found = uniqueFaults([
-    ...unchecked.faults,
+  const found = uniqueDiagnostics([
+    ...unchecked.diagnostics,
     ...check(unchecked.context),
     ...missingLogins(cluster.registries, store),
   ]);
   const failing = errorsIn(found).length
     ? failingTemplates(unchecked.context, check)
     : new Map<Template, Diagnostic[]>();
-  const ofCommon = [...failing].flatMap(([{ file }, faults]) => (isOwnTemplate(space, file) ? [] : faults));
+  const ofCommon = [...failing].flatMap(([{ file }, diagnostics]) => (isOwnTemplate(space, file) ? [] : diagnostics));
   const errors = [
-    ...errorsIn(found).filter((fault) => !includes(ofCommon, fault)),
-    ...unchecked.broken.flatMap(({ kind, faults }) => (kind === 'template' ? faults : [])),
+    ...errorsIn(found).filter((diagnostic) => !includes(ofCommon, diagnostic)),
+    ...unchecked.broken.flatMap(({ kind, diagnostics }) => (kind === 'template' ? diagnostics : [])),
   ];
   if (errors.length && affectsCertificates(space, unchecked))
-    throw clusterFileError(space.show(space.clusterFile), uniqueFaults([...found, ...errors]));
+    throw clusterFileError(space.show(space.clusterFile), uniqueDiagnostics([...found, ...errors]));
 
   const isIncomplete = errorsIn(found).length > 0 || unchecked.broken.some(({ changesFiles }) => changesFiles);
   const context = isIncomplete
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
-  const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ faults }) => faults)]);
-  const warnings = uniqueFaults([...asWarnings(found), ...tolerated, ...checkUserTemplates(cluster, context)]);
+  const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ diagnostics }) => diagnostics)]);
+  const warnings = uniqueDiagnostics([...asWarnings(found), ...tolerated, ...checkUserTemplates(cluster, context)]);
   return { cluster, context, addons, charts, renderCharts, prunes, warnings, tolerated, errors };
 }
 
@@ -67,21 +67,21 @@ export function forRenewal(loaded: CertifiableCluster): CertifiableCluster {
   const consequence = 'only certificates and keys are updated, because other files cannot be rendered';
   const hint = 'fix the errors that `bootstrap config validate` lists';
   const skipped = loaded.context.onlyCertificates ? [warningAt(undefined, consequence, hint)] : [];
-  return { ...loaded, warnings: [...loaded.warnings, ...asWarnings(addonFaults(loaded)), ...skipped] };
+  return { ...loaded, warnings: [...loaded.warnings, ...asWarnings(addonProblems(loaded)), ...skipped] };
 }
 
-function addonFaults({ addons }: CheckedCluster): readonly Diagnostic[] {
+function addonProblems({ addons }: CheckedCluster): readonly Diagnostic[] {
   try {
     return addonWarnings(addons());
   } catch (error) {
-    return faultsOf(error);
+    return diagnosticsOf(error);
   }
 }
 
-const errorsIn = (faults: readonly Diagnostic[]) => faults.filter(({ severity }) => severity === 'error');
+const errorsIn = (diagnostics: readonly Diagnostic[]) => diagnostics.filter(({ severity }) => severity === 'error');
 
-const includes = (faults: readonly Diagnostic[], fault: Diagnostic): boolean =>
-  faults.some((each) => describeFault(each) === describeFault(fault));
+const includes = (diagnostics: readonly Diagnostic[], diagnostic: Diagnostic): boolean =>
+  diagnostics.some((each) => describeDiagnostic(each) === describeDiagnostic(diagnostic));
 
 const isOwnTemplate = (space: Workspace, file: string): boolean =>
   file.startsWith(`${space.show(`${space.dir}/templates`)}/`);
@@ -93,7 +93,9 @@ function failingTemplates(context: RenderContext, check: (context: RenderContext
   const anyway = own.length ? check(withoutTemplates(context, own)) : [];
   for (const template of own) {
     const others = own.filter((each) => each !== template);
-    const added = errorsIn(check(withoutTemplates(context, others))).filter((fault) => !includes(anyway, fault));
+    const added = errorsIn(check(withoutTemplates(context, others))).filter(
+      (diagnostic) => !includes(anyway, diagnostic),
+    );
     if (added.length) failing.set(template, added);
   }
   return failing;
@@ -139,8 +141,8 @@ const SETTINGS = fields(
 );
 
 /** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */
-function affectsCertificates(space: Workspace, { cluster, faults, omitted }: UncheckedCluster): boolean {
-  const paths = errorsIn(faults).map(({ at }) => at?.path ?? '');
+function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
+  const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
   const isSetting = (path: string) => SETTINGS.test(path);
   if (paths.some((path) => ESSENTIAL.test(path)) || !omitted.every(isSetting)) return true;
   const store = openPkiStore(space.dir);

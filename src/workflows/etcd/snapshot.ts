@@ -63,7 +63,7 @@ export const snapshotsIn = (dir: string, ending = ENDING): readonly string[] =>
     .flatMap((folder) => readdirSync(folder).map((name) => join(folder, name)))
     .filter((path) => ending.test(path));
 
-const KEPT = 5;
+const KEPT_SNAPSHOTS = 5;
 
 /** Timeout in seconds between two chunks of a snapshot. */
 export const PIECE_SECONDS = 30;
@@ -242,6 +242,6 @@ export const takenAt = (name: string): string =>
 
 async function removeOld(folder: string): Promise<void> {
   const all = readdirSync(folder).filter(takenAt);
-  const old = all.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT);
+  const old = all.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT_SNAPSHOTS);
   await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));
 }

@@ -85,8 +85,8 @@ export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig:
   const { server } = readKubeconfig(kubeconfig, space.show(kubeconfig));
   const madeBy = `\`bootstrap init --from-cluster\` from ${server}`;
   const input: KubeadmInput = { ...options, ...first, others, madeBy };
-  const { text, faults } = convertKubeadm(input);
-  if (faults.length) throw clusterFileError(first.file, faults);
+  const { text, diagnostics } = convertKubeadm(input);
+  if (diagnostics.length) throw clusterFileError(first.file, diagnostics);
   // errors are checked only after the settings of the nodes were added
   const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
   const nodes = await readControlPlane(run, space, loaded, found.kubelet);

@@ -1,7 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { withEntry } from '../../config/edit-lists.ts';
-import type { StaleDirectory } from '../../health/generations.ts';
-import { type DirectoryTrust, staleDirectoryLines } from '../../health/generations.ts';
+import type { OutdatedDirectory } from '../../health/generations.ts';
+import { type DirectoryTrust, outdatedDirectoryLines } from '../../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
@@ -79,7 +79,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     // a lock would leave a file on a machine that has nothing to remove
     locks: NO_LOCKS,
     ignored: names,
-    tolerates: ({ kind }: StaleDirectory) => kind !== 'behind' || request.force || dryRun,
+    tolerates: ({ kind }: OutdatedDirectory) => kind !== 'behind' || request.force || dryRun,
   };
   return withChange(run, input, async ({ connections, rendered }, { record }) => {
     const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
@@ -181,7 +181,7 @@ export async function resetTarget(
 async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
   const { outdated, unreachable } = await readGenerations([{ agent }], { trust });
   for (const error of unreachable.values()) throw error;
-  return outdated && staleDirectoryLines(outdated).join('; ');
+  return outdated && outdatedDirectoryLines(outdated).join('; ');
 }
 
 function notOurs(name: string, why: string): BootstrapError {

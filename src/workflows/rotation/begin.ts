@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { type StaleDirectory, trustBundlesOn } from '../../health/generations.ts';
+import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations.ts';
 import { rosterOf } from '../../operation/cluster-directory.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -132,7 +132,7 @@ export async function restoreRotation(
 ): Promise<Journal> {
   const { cluster } = loaded;
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const tolerates = ({ kind }: StaleDirectory) => kind === 'behind';
+  const tolerates = ({ kind }: OutdatedDirectory) => kind === 'behind';
   return withChange(run, { space, loaded, needed, locks: NO_LOCKS, tolerates }, async ({ rendered }, change) => {
     const { outdated, records } = change.generations;
     if (!outdated)

@@ -25,8 +25,8 @@ export async function restartWorkloads(
   const retry = retryFor(30, options.signal);
   const outcomes = await mapConcurrent(workloads, (workload) => restart(api, workload, options.since, retry));
   const restarted = workloads.filter((_, i) => outcomes[i] === 'restarted');
-  const refusals = outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone');
-  return { restarted, unready: [...refusals, ...(await waitForRollouts(api, restarted, options))] };
+  const rejections = outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone');
+  return { restarted, unready: [...rejections, ...(await waitForRollouts(api, restarted, options))] };
 }
 
 /** Returns `restarted`, `gone`, or the reason for the failure. */

@@ -17,7 +17,7 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { phaseText } from '../../pki/rotation/phases.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
-import { BootstrapError, describeFault, type ErrorCode, uniqueFaults } from '../../util/errors.ts';
+import { BootstrapError, describeDiagnostic, type ErrorCode, uniqueDiagnostics } from '../../util/errors.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
@@ -126,9 +126,9 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
 function warnOnce(onEvent: Run['onEvent']) {
   const told = new Set<string>();
   return ({ warnings }: RenderedDirectory) => {
-    const fresh = uniqueFaults(warnings).filter((fault) => !told.has(describeFault(fault)));
-    for (const fault of fresh) told.add(describeFault(fault));
-    onEvent({ kind: 'faults', faults: fresh });
+    const fresh = uniqueDiagnostics(warnings).filter((diagnostic) => !told.has(describeDiagnostic(diagnostic)));
+    for (const diagnostic of fresh) told.add(describeDiagnostic(diagnostic));
+    onEvent({ kind: 'diagnostics', diagnostics: fresh });
   };
 }
 

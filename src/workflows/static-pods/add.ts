@@ -36,7 +36,7 @@ interface AddOptions {
 export function addPods(input: ChangeInput, manifest: Manifest, options: AddOptions): Change {
   const read = readPods({ file: manifest.shown, text: manifest.text });
   const [pod, second] = read.pods;
-  const errors = read.faults.filter(({ severity }) => severity === 'error');
+  const errors = read.diagnostics.filter(({ severity }) => severity === 'error');
   if (!pod) throw notAddedError(manifest, errors);
   if (second && options.name !== undefined) {
     const message = `--name ${options.name}: ${manifest.shown} contains ${count(read.pods.length, 'pod')}, which cannot all have the same name`;
@@ -59,7 +59,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
     undo: `bootstrap pods remove ${shellQuoted(second ? placed.source : names.join())}${nodeOptions(wanted)}`,
   };
   const subject = `${names.join(', ')} ${second ? 'are' : 'is'}`;
-  const explained = (entry: number) => (error: unknown) => addFaults(error, manifest, current, entry);
+  const explained = (entry: number) => (error: unknown) => addDiagnostics(error, manifest, current, entry);
   const same = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
   if (same) {
     const { written = [], index } = same;
@@ -129,27 +129,27 @@ function rejectDifferentCopy(
   throw notAddedError(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
 }
 
-function notAddedError({ shown }: Manifest, faults: readonly Diagnostic[], cause?: unknown): BootstrapError {
-  const errors = faults.filter(({ severity }) => severity === 'error');
+function notAddedError({ shown }: Manifest, diagnostics: readonly Diagnostic[], cause?: unknown): BootstrapError {
+  const errors = diagnostics.filter(({ severity }) => severity === 'error');
   const message = `${shown} is not added: ${count(errors.length, 'error')}`;
-  return new BootstrapError('cluster-file', message, { faults, cause });
+  return new BootstrapError('cluster-file', message, { diagnostics, cause });
 }
 
 /**
  * Reports errors in the changed cluster file without lines that do not exist yet.
  * @param entry index of the entry that is added or changed
  */
-function addFaults(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {
-  if (!(error instanceof BootstrapError) || !error.faults.length) return error;
-  const faults = error.faults
-    .map((fault): Diagnostic => {
-      const isNew = isIn(fault.at, current.shown) && fault.at?.path.startsWith(`spec.staticPods[${entry}]`);
-      const at = { path: fault.at?.path ?? '', origin: { kind: 'option', text: 'the new entry' } } as const;
-      return isNew ? { ...fault, at } : fault;
+function addDiagnostics(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {
+  if (!(error instanceof BootstrapError) || !error.diagnostics.length) return error;
+  const diagnostics = error.diagnostics
+    .map((diagnostic): Diagnostic => {
+      const isNew = isIn(diagnostic.at, current.shown) && diagnostic.at?.path.startsWith(`spec.staticPods[${entry}]`);
+      const at = { path: diagnostic.at?.path ?? '', origin: { kind: 'option', text: 'the new entry' } } as const;
+      return isNew ? { ...diagnostic, at } : diagnostic;
     })
     // leave out warnings about the rest of the cluster file, whose line numbers have changed
     .filter(({ severity, at }) => severity === 'error' || !isIn(at, current.shown));
-  return notAddedError(manifest, faults, error);
+  return notAddedError(manifest, diagnostics, error);
 }
 
 const isIn = (at: Located | undefined, file: string): boolean =>

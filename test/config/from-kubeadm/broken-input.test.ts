@@ -1,15 +1,15 @@
 import { describe, expect, it } from 'vitest';
 import type { KubeadmInput } from '../../../src/config/from-kubeadm/convert.ts';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { convertChecked } from './convert-checked.ts';
 
-function faults(text: string, options: Partial<KubeadmInput> = {}): readonly string[] {
+function diagnostics(text: string, options: Partial<KubeadmInput> = {}): readonly string[] {
   try {
     convertChecked({ file: 'k.yaml', text, ...options });
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     expect(error.code).toBe('cluster-file');
-    return error.faults.map(describeFault);
+    return error.diagnostics.map(describeDiagnostic);
   }
   throw new Error('was accepted');
 }
@@ -48,11 +48,11 @@ describe('a file that is not a kubeadm configuration', () => {
       'contains no ClusterConfiguration',
     ],
   ])('is rejected: %j', (text, expected) => {
-    expect(faults(text)[0]).toContain(expected);
+    expect(diagnostics(text)[0]).toContain(expected);
   });
 
   it('is rejected with all errors in its documents', () => {
-    expect(faults(`${INIT}---\n${INIT}---\nkind: X\napiVersion: y/v1\n---\nnothing\n`)).toEqual([
+    expect(diagnostics(`${INIT}---\n${INIT}---\nkind: X\napiVersion: y/v1\n---\nnothing\n`)).toEqual([
       'k.yaml:6:1: InitConfiguration: is a second InitConfiguration',
       expect.stringContaining('k.yaml:11:7: kind: "X" is not a kubeadm kind; supported: '),
       'k.yaml:14:1: is not a map with apiVersion and kind',
@@ -99,17 +99,19 @@ describe('an invalid value', () => {
     ['dns: {disabled: 5}', '3:17: dns.disabled: must be true or false, not 5'],
     ['networking: {serviceSubnet: 10.0.0.0/16, podSubnet: 10.0.0.0/8}', 'networking.podSubnet: 10.0.0.0/8'],
   ])('is reported at its place in the kubeadm configuration: %s', (fields, expected) => {
-    const all = faults(both(fields));
+    const all = diagnostics(both(fields));
     expect(all.join('\n')).toContain(expected);
-    for (const fault of all) expect(fault).toMatch(/^k\.yaml:\d+:\d+: /);
+    for (const diagnostic of all) expect(diagnostic).toMatch(/^k\.yaml:\d+:\d+: /);
   });
 
   it('is reported together with all others', () => {
-    expect(faults(both('networking: {podSubnet: x, dnsDomain: 5}\nimageRepository: "A B"'))).toHaveLength(3);
+    expect(diagnostics(both('networking: {podSubnet: x, dnsDomain: 5}\nimageRepository: "A B"'))).toHaveLength(3);
   });
 
   it('from the command line is reported with its option', () => {
-    expect(faults(INIT, { endpoint: 'https://x', extraNodes: [{ name: 'cp1', addresses: ['10.0.0.999'] }] })).toEqual([
+    expect(
+      diagnostics(INIT, { endpoint: 'https://x', extraNodes: [{ name: 'cp1', addresses: ['10.0.0.999'] }] }),
+    ).toEqual([
       '--endpoint https://x: "https://x" is a URL; write only host:port',
       '--node cp1=10.0.0.999: "10.0.0.999" is not an IP address',
     ]);
@@ -117,15 +119,15 @@ describe('an invalid value', () => {
 
   it('is not shown if it can be a secret', () => {
     const fields = 'apiServer: {extraEnvs: [{name: TOKEN, value: 12345678}], extraArgs: [{name: a, value: 87654321}]}';
-    expect(faults(both(fields)).join('\n')).not.toMatch(/12345678|87654321/);
-    expect(faults(`${INIT}certificateKey: 12345678\nnodeRegistrations: 1\ntimeouts: 3`).join('\n')).not.toContain(
+    expect(diagnostics(both(fields)).join('\n')).not.toMatch(/12345678|87654321/);
+    expect(diagnostics(`${INIT}certificateKey: 12345678\nnodeRegistrations: 1\ntimeouts: 3`).join('\n')).not.toContain(
       '12345678',
     );
   });
 });
 
 it('even numbers of nodes with local etcd are rejected', () => {
-  const all = faults(both('controlPlaneEndpoint: api:6443'), {
+  const all = diagnostics(both('controlPlaneEndpoint: api:6443'), {
     extraNodes: [{ name: 'cp2', addresses: ['10.0.0.12'] }],
   });
   expect(all).toEqual([expect.stringContaining('2 control-plane nodes are 2 etcd members')]);

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parse, stringify } from 'yaml';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { convertChecked } from './convert-checked.ts';
 
 const CLUSTER = `apiServer:
@@ -26,11 +26,11 @@ const convert = (text: string) =>
   convertChecked({ file: 'cm.yaml', text, extraNodes: [{ name: 'cp1', addresses: ['10.0.0.11'] }] });
 const specOf = (text: string) => (parse(convert(text).text) as { spec: Record<string, unknown> }).spec;
 
-function faults(text: string): readonly string[] {
+function diagnostics(text: string): readonly string[] {
   try {
     convert(text);
   } catch (error) {
-    if (error instanceof BootstrapError) return error.faults.map(describeFault);
+    if (error instanceof BootstrapError) return error.diagnostics.map(describeDiagnostic);
     throw error;
   }
   return [];
@@ -49,7 +49,7 @@ describe('the ConfigMap kubeadm-config', () => {
 
   it('has errors reported with the lines of the configuration in it', () => {
     const wrong = { ...kubeadmConfig, data: { ClusterConfiguration: CLUSTER.replace('10.244.0.0/16', '10.244.0.0') } };
-    expect(faults(stringify(wrong))).toEqual([
+    expect(diagnostics(stringify(wrong))).toEqual([
       'cm.yaml (data.ClusterConfiguration):6:14: networking.podSubnet: "10.244.0.0" is not an IP network such as 10.96.0.0/12',
     ]);
   });

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { KubeadmInput } from '../../../src/config/from-kubeadm/convert.ts';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { convertChecked } from './convert-checked.ts';
 
 const API = 'apiVersion: kubeadm.k8s.io/v1beta4';
@@ -27,11 +27,11 @@ function convert(text: string, options: Partial<KubeadmInput> = {}) {
   };
 }
 
-function faults(text: string, options: Partial<KubeadmInput> = {}): readonly string[] {
+function diagnostics(text: string, options: Partial<KubeadmInput> = {}): readonly string[] {
   try {
     convert(text, options);
   } catch (error) {
-    if (error instanceof BootstrapError) return error.faults.map(describeFault);
+    if (error instanceof BootstrapError) return error.diagnostics.map(describeDiagnostic);
     throw error;
   }
   return [];
@@ -184,16 +184,16 @@ describe('--node', () => {
   });
 
   it('is suggested if a name or an address is missing', () => {
-    expect(faults(CLUSTER)).toEqual([expect.stringContaining('ClusterConfiguration: contains no node')]);
-    expect(faults(init('nodeRegistration: {name: cp1}'))).toEqual([
+    expect(diagnostics(CLUSTER)).toEqual([expect.stringContaining('ClusterConfiguration: contains no node')]);
+    expect(diagnostics(init('nodeRegistration: {name: cp1}'))).toEqual([
       expect.stringContaining(
         'needs an explicit localAPIEndpoint.advertiseAddress; kubeadm would detect this on the machine that it runs on; pass --node cp1=ADDRESS',
       ),
     ]);
-    expect(faults(init('localAPIEndpoint: {advertiseAddress: 10.0.0.11}'))).toEqual([
+    expect(diagnostics(init('localAPIEndpoint: {advertiseAddress: 10.0.0.11}'))).toEqual([
       expect.stringContaining('pass --node NAME=10.0.0.11'),
     ]);
-    const message = faults(
+    const message = diagnostics(
       CLUSTER + init() + join('cp2', '10.0.0.12').replace('advertiseAddress: 10.0.0.12', 'bindPort: 6443'),
     ).join('\n');
     expect(message).toContain('JoinConfiguration: needs an explicit localAPIEndpoint.advertiseAddress');
@@ -205,7 +205,7 @@ it.each(['0.0.0.0', '"::"', '127.0.0.1'])(
   'an address that kubeadm would detect on the machine is required: %s',
   (any) => {
     const text = init(`nodeRegistration: {name: cp1}\nlocalAPIEndpoint: {advertiseAddress: ${any}}`);
-    expect(faults(text)).toEqual([
+    expect(diagnostics(text)).toEqual([
       `kubeadm.yaml:1:1: InitConfiguration: needs an explicit localAPIEndpoint.advertiseAddress; kubeadm would detect this on the machine that it runs on; pass --node cp1=ADDRESS`,
     ]);
     expect(convert(text, { extraNodes: [extra('cp1', '10.0.0.11')] }).spec.nodes).toEqual([
@@ -215,7 +215,7 @@ it.each(['0.0.0.0', '"::"', '127.0.0.1'])(
 );
 
 it('an endpoint is required for several nodes', () => {
-  expect(faults(init(), { extraNodes: [extra('cp2', '10.0.0.12'), extra('cp3', '10.0.0.13')] })).toEqual([
+  expect(diagnostics(init(), { extraNodes: [extra('cp2', '10.0.0.12'), extra('cp3', '10.0.0.13')] })).toEqual([
     'kubeadm.yaml:1:1: controlPlaneEndpoint is missing: 3 nodes need one shared address; pass --endpoint HOST:PORT, the address of your load balancer',
   ]);
 });

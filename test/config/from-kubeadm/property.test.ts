@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
 import { parseAllDocuments, stringify } from 'yaml';
 import type { Cluster, ComponentSettings } from '../../../src/config/cluster.ts';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { clusterOf } from '../../support/spec.ts';
 import { convertChecked } from './convert-checked.ts';
 import { fullDocument, yamlOf } from './full-documents.ts';
@@ -263,13 +263,14 @@ describe('any other file', () => {
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       expect(error.code).toBe('cluster-file');
-      expect(error.faults.length).toBeGreaterThan(0);
-      for (const fault of error.faults) expect(describeFault(fault)).toMatch(/^(k\.yaml:\d+:\d+|--(endpoint|node)) ?/);
+      expect(error.diagnostics.length).toBeGreaterThan(0);
+      for (const diagnostic of error.diagnostics)
+        expect(describeDiagnostic(diagnostic)).toMatch(/^(k\.yaml:\d+:\d+|--(endpoint|node)) ?/);
       return 'refused';
     }
   };
 
-  it('is rejected with placed faults, or becomes a valid file, wherever it is corrupted', () => {
+  it('is rejected with placed diagnostics, or becomes a valid file, wherever it is corrupted', () => {
     const seen = new Set<string>();
     fc.assert(
       fc.property(fc.constantFrom(...whole), fc.nat(), junk, (text, where, value) => {
@@ -280,7 +281,7 @@ describe('any other file', () => {
     expect([...seen].sort()).toEqual(['accepted', 'refused']);
   });
 
-  it('is rejected with placed faults if its text is truncated or shuffled', () => {
+  it('is rejected with placed diagnostics if its text is truncated or shuffled', () => {
     fc.assert(
       fc.property(fc.constantFrom(...whole), fc.nat(), hostile, (text, where, value) => {
         const at = where % text.length;

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { convertChecked } from './convert-checked.ts';
 
 const CLUSTER = `apiVersion: kubeadm.k8s.io/v1beta4
@@ -23,11 +23,11 @@ function convert(config: string): { readonly proxy: unknown; readonly left: read
   return { proxy: spec['proxy'], left: notCarried.map(({ at, why }) => `${at.path}: ${why}`) };
 }
 
-function faults(config: string): readonly string[] {
+function diagnostics(config: string): readonly string[] {
   try {
     convert(config);
   } catch (error) {
-    if (error instanceof BootstrapError) return error.faults.map(describeFault);
+    if (error instanceof BootstrapError) return error.diagnostics.map(describeDiagnostic);
     throw error;
   }
   return [];
@@ -74,7 +74,7 @@ describe('a KubeProxyConfiguration', () => {
   });
 
   it('with wrong types is rejected at the right place', () => {
-    expect(faults('mode: 5\nipvs: x\nconfigSyncPeriod: soon\nnodePortAddresses: 10.0.0.0/8\n')).toEqual([
+    expect(diagnostics('mode: 5\nipvs: x\nconfigSyncPeriod: soon\nnodePortAddresses: 10.0.0.0/8\n')).toEqual([
       'kubeadm.yaml:12:7: mode: 5 is not a string; write "5" in quotes',
       'kubeadm.yaml:13:7: ipvs: "x" is not a map',
       'kubeadm.yaml:14:19: configSyncPeriod: "soon" is not a duration; write it like "1m30s" or "45s"',

@@ -89,7 +89,7 @@ describe('the input for a node', () => {
   test('has one argument per word, without control characters', async () => {
     const { agent, calls } = answering({});
     await agent.lock('ann\t\non a desk');
-    await agent.revert("it's $(broken)");
+    await agent.rollBack("it's $(broken)");
     expect(calls[0]?.slice(0, 2)).toEqual(['sh', '-c']);
     expect(calls[0]?.slice(3, 5)).toEqual(['bootstrap', 'lock']);
     expect(calls[0]?.at(-1)).toBe('ann on a desk');

@@ -73,7 +73,7 @@ test('kube-vip and the API server stop before etcd, also when the node rolls bac
 test('a changed API server stops only kube-vip, and a changed scheduler nothing else', async () => {
   const { agent, seen } = await runningNode();
   await put(agent, revision('kube-scheduler'));
-  await agent.revert('not needed');
+  await agent.rollBack('not needed');
   expect(seen.splice(0).map((line) => line.split(' ')[0])).toEqual(['kube-scheduler', 'kube-scheduler']);
   await put(agent, revision('kube-apiserver'));
   expect(seen).toEqual(IN_ORDER.slice(0, 2));

@@ -111,7 +111,7 @@ describe.runIf(isMounted)('on a small disk', () => {
     empty();
     await put(agent, sample('two'), 'restart', 60);
     fill(0);
-    await agent.revert('no room');
+    await agent.rollBack('no room');
     expect(seen()).toEqual(wholly(sample('one')));
   });
 
@@ -133,13 +133,13 @@ describe.runIf(isMounted)('on a small disk', () => {
     const before = seen();
     expect(asRoot('mount', '-o', 'remount,ro', disk)).toBe(true);
     expect((await facts(agent)).disk.writable).toBe(false);
-    expect((await thrown(agent.revert('x'))).message).toContain('Read-only file system');
+    expect((await thrown(agent.rollBack('x'))).message).toContain('Read-only file system');
     expect((await thrown(agent.commit(2))).message).toContain('Read-only file system');
     expect((await thrown(agent.lock(WHO))).message).toContain('Read-only file system');
     expect((await thrown(put(agent, sample('three')))).message).toContain('Read-only file system');
     expect(seen()).toEqual(before);
     expect(asRoot('mount', '-o', 'remount,rw', disk)).toBe(true);
-    await agent.revert('it is writable again');
+    await agent.rollBack('it is writable again');
     expect(seen()).toEqual(wholly(sample('one')));
   });
 });

@@ -179,11 +179,11 @@ describe.runIf(canMount())('the etcd data', () => {
     await put(agent, node(232));
     const next = await etcdOn(box.at(DATA), 232);
     // etcd data does not delay other manifests of the node
-    expect((await thrown(agent.revert('the gate failed'))).message).toContain('etcd still runs');
+    expect((await thrown(agent.rollBack('the gate failed'))).message).toContain('etcd still runs');
     expect(box.read('/etc/kubernetes/manifests/kube-apiserver.yaml')).toContain('etcd: "0"');
     next.kill();
     await ended(next);
-    await agent.revert('the gate failed');
+    await agent.rollBack('the gate failed');
     expect([DATA, `${DATA}/member/snap/db`].map(box.ids)).toEqual(['0:0', '0:0']);
     expect(box.read('/etc/kubernetes/manifests/etcd.yaml')).not.toContain('runAsUser');
 
@@ -248,7 +248,7 @@ describe.runIf(canMount())('the etcd data', () => {
     await thrown(put(agent, node(232)));
     expect([box.ids(DATA), box.has('/etc/kubernetes/manifests/etcd.yaml')]).toEqual(['232:232', false]);
     program(box.at('/shims/mv'), 'exec /usr/bin/mv "$@"');
-    await agent.revert('it was killed');
+    await agent.rollBack('it was killed');
     expect([DATA, `${DATA}/member/snap/db`].map(box.ids)).toEqual(['0:0', '0:0']);
     expect(box.has('/etc/kubernetes/manifests/etcd.yaml')).toBe(true);
   });

@@ -80,7 +80,7 @@ const STEPS: Readonly<Record<string, Step>> = {
   stage: { before: async () => undefined, step: staged },
   activate: { before: staged, step: (agent) => agent.activate(2, activate), stride: 11 },
   commit: { before: (agent) => put(agent, NEW, 'reload', 1), step: (agent) => agent.commit(2) },
-  revert: { before: (agent) => put(agent, NEW, 'reload', 1), step: (agent) => agent.revert('no'), stride: 11 },
+  revert: { before: (agent) => put(agent, NEW, 'reload', 1), step: (agent) => agent.rollBack('no'), stride: 11 },
 };
 
 /** Adjacent calls usually leave the same files. */

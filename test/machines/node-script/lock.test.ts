@@ -34,7 +34,12 @@ describe('the lock of a node', () => {
     );
     expect(error.hint).toMatch(/expires in 1[78]\d s/);
     expect((await facts(bob)).lock).toMatchObject({ token: 'a', who: ANN });
-    const attempts = [() => bob.keepLock(), () => put(bob, sample('one')), () => bob.commit(1), () => bob.revert('x')];
+    const attempts = [
+      () => bob.keepLock(),
+      () => put(bob, sample('one')),
+      () => bob.commit(1),
+      () => bob.rollBack('x'),
+    ];
     for (const attempt of attempts) expect((await thrown(attempt())).code).toBe('locked');
     await bob.unlock(); // belongs to Ann
     await ann.keepLock();

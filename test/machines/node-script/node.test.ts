@@ -246,7 +246,7 @@ const onNodeWith = (shell: string) => () => {
       await placed;
       expect(box.read(ETCD)).toBe(pod('two'));
       // and rolled back
-      await agent.revert('no');
+      await agent.rollBack('no');
       expect(box.read(ETCD)).toBe(pod('one'));
     });
 
@@ -259,7 +259,7 @@ const onNodeWith = (shell: string) => () => {
         return performance.now() - begun;
       };
       const waiting = await timeOfPut();
-      await agent.revert('no');
+      await agent.rollBack('no');
       program(join(box.dir, 'bin/systemctl'), showUnit('stopped'));
       expect(await timeOfPut()).toBeLessThan(waiting);
     });
@@ -315,7 +315,7 @@ const onNodeWith = (shell: string) => () => {
     const number = await spied.stage(sample('two'), nodeFilesDigest(sample('two')), 'ann@desk');
     expect(await renamed((one) => one.activate(number, { kubelet: 'none', confirmSeconds: 0 }))).toEqual(pairs);
     expect(tree(box)).toEqual(wholly(sample('two')));
-    expect(await renamed((one) => one.revert('no'))).toEqual(pairs);
+    expect(await renamed((one) => one.rollBack('no'))).toEqual(pairs);
     expect(tree(box)).toEqual(wholly(sample('one')));
   });
 
@@ -350,7 +350,7 @@ const onNodeWith = (shell: string) => () => {
       const linked = { [KEPT]: own[IDENTITY], [IDENTITY]: `-> ${KEPT.slice(KEPT.lastIndexOf('/') + 1)}` };
       expect(tree(box)).toEqual({ ...wholly(two), ...linked });
       // the rollback does not undo the link
-      await agent.revert('no');
+      await agent.rollBack('no');
       expect(tree(box)).toEqual({ ...wholly(sample('one')), ...linked });
       // it is also not removed with the revision of the earlier version, or changed if that is activated again
       await apply(agent, two);
@@ -492,7 +492,7 @@ const onNodeWith = (shell: string) => () => {
     expect(box.mode('/etc/kubernetes/pki')).toBe(0o711);
     expect(lstatSync(box.at('/etc/link.conf')).isFile()).toBe(true);
     box.systemctl();
-    await agent.revert('the apiserver did not come up');
+    await agent.rollBack('the apiserver did not come up');
     expect(tree(box)).toEqual(before);
     expect(box.mode('/etc/kubernetes/pki')).toBe(modes);
     expect(box.systemctl()).toEqual(['daemon-reload', 'restart kubelet.service', 'stop bootstrap-confirm.timer']);
@@ -503,7 +503,7 @@ const onNodeWith = (shell: string) => () => {
       [1, undefined],
       [2, true],
     ]);
-    await agent.revert('again'); // nothing is left to roll back
+    await agent.rollBack('again'); // nothing is left to roll back
     const error = await thrown(agent.commit(number));
     expect(error.code).toBe('refused');
     expect(error.message).toContain('revision 2 was rolled back at 20');
@@ -519,7 +519,7 @@ const onNodeWith = (shell: string) => () => {
     await agent.lock(WHO);
     await put(agent, sample('one'), 'start');
     box.systemctl();
-    await agent.revert('no');
+    await agent.rollBack('no');
     expect(tree(box)).toEqual({});
     expect(box.has('/opt')).toBe(false);
     expect(box.has(MANIFESTS)).toBe(true);
@@ -664,7 +664,7 @@ const onNodeWith = (shell: string) => () => {
     expect(error.code).toBe('refused');
     expect(error.message).toContain('revision 2 on this node was neither confirmed nor rolled back yet');
     expect((await thrown(agent.commit(3))).message).toContain('revision 2 is installed on this node, not 3');
-    await agent.revert('for another one');
+    await agent.rollBack('for another one');
     await put(agent, sample('three'));
     await agent.commit(3);
     await agent.commit(3); // repeated, like after a lost response
@@ -777,7 +777,7 @@ const onNodeWith = (shell: string) => () => {
       await apply(agent, sample('two'), 'restart', 60);
       await agent.lock(WHO);
       await put(agent, sample('three'));
-      await agent.revert('x');
+      await agent.rollBack('x');
       const calls = readFileSync(`${box.dir}/calls`, 'utf8');
       expect(calls).toContain('install');
       expect(calls).not.toContain('key one');

@@ -42,7 +42,7 @@ test.each([
   const next = revision('new');
   const number = await agent.stage(next, nodeFilesDigest(next), 'ann@desk');
   await agent.activate(number, { kubelet: 'none', onlyRuntime, confirmSeconds: 60 });
-  await agent.revert('a wrong password');
+  await agent.rollBack('a wrong password');
   expect([tree(box), restarts()]).toEqual([wholly(revision('old')), 2]);
 });
 

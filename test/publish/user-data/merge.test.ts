@@ -3,7 +3,7 @@ import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { cloudConfigText } from '../../../src/publish/user-data/cloud-config.ts';
 import { mergeOwn, type Own, readOwn } from '../../../src/publish/user-data/merge.ts';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { needTool } from '../../support/tools.ts';
 import { handled } from './python.ts';
 
@@ -28,7 +28,7 @@ function told(action: () => unknown): readonly string[] {
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     expect(error.code).toBe('usage');
-    return error.faults.length ? error.faults.map(describeFault) : [`${error.message}; ${error.hint}`];
+    return error.diagnostics.length ? error.diagnostics.map(describeDiagnostic) : [`${error.message}; ${error.hint}`];
   }
   return [];
 }
@@ -128,7 +128,7 @@ describe('a file of the user', () => {
   });
 
   it('that refers to other URLs cannot be checked, which is reported', () => {
-    expect(read('#include\nhttps://a.example/\n').warnings.map(describeFault)).toEqual([
+    expect(read('#include\nhttps://a.example/\n').warnings.map(describeDiagnostic)).toEqual([
       'own.yaml:1:1: the content of this URL is not checked',
     ]);
     expect(read('#!/bin/sh\n').warnings).toEqual([]);

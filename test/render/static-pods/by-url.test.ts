@@ -6,13 +6,13 @@ import { explainKubeletField } from '../../../src/render/explain.ts';
 import { checkCluster, renderCluster } from '../../../src/render/render.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
-import { describeFault } from '../../../src/util/errors.ts';
+import { describeDiagnostic } from '../../../src/util/errors.ts';
 import {
   clusterOf,
   contextFor,
+  diagnosticsOf,
   fakePem,
   fakePki,
-  faultsOf,
   fileOf,
   type Output,
   render,
@@ -224,9 +224,11 @@ describe('a stopped pod', () => {
   it('gives its port away and keeps its name', async () => {
     const ports = [{ containerPort: 80, hostPort: 8080 }];
     const taking = (name: string) => pod(name, { containers: [container({ ports })] });
-    expect(await faultsOf(spec([{ manifest: taking('a'), stopped: true }, { manifest: taking('b') }]))).toEqual([]);
+    expect(await diagnosticsOf(spec([{ manifest: taking('a'), stopped: true }, { manifest: taking('b') }]))).toEqual(
+      [],
+    );
     const twice = [{ manifest: pod('a'), stopped: true, nodes: ['w1'] }, byUrl(pod('a'), { nodes: ['w1'] })];
-    expect(await faultsOf(spec(twice))).toEqual([
+    expect(await diagnosticsOf(spec(twice))).toEqual([
       expect.stringMatching(
         /^error .*w1 has two pods with the name default\/a: .*; when both are started, with one from a file and one by URL/,
       ),
@@ -234,14 +236,14 @@ describe('a stopped pod', () => {
   });
 
   it('has to be as right as one that runs', async () => {
-    expect(await faultsOf(spec([{ manifest: pod('Web'), stopped: true }]))).toEqual([
+    expect(await diagnosticsOf(spec([{ manifest: pod('Web'), stopped: true }]))).toEqual([
       expect.stringMatching(/^error .*"Web" is not a valid pod name/),
     ]);
   });
 
   it("has its directory to itself: no file of the user's goes there", async () => {
     const files = [{ path: '/etc/kubernetes/stopped-pods/x', content: 'x' }];
-    expect(await faultsOf(spec([], { files }))).toEqual([
+    expect(await diagnosticsOf(spec([], { files }))).toEqual([
       expect.stringContaining('/etc/kubernetes/stopped-pods is reserved for stopped pods of spec.staticPods'),
     ]);
   });
@@ -254,20 +256,20 @@ describe('what is refused of pods by URL', () => {
     const config = { staticPodURL: 'https://other/', staticPodURLHeader: { A: ['b'] }, httpCheckFrequency: '5s' };
     const one = [byUrl(pod('web'), { nodes: ['w1'] })];
     const hint = 'w1 gets pods by URL from spec.serve; remove it, or set "via: file" for the pods of this node';
-    expect(short(await faultsOf(spec(one, { kubelet: { config } })))).toEqual([
+    expect(short(await diagnosticsOf(spec(one, { kubelet: { config } })))).toEqual([
       `error spec.kubelet.config.staticPodURL: staticPodURL cannot be set, because ${hint}`,
       `error spec.kubelet.config.staticPodURLHeader: staticPodURLHeader cannot be set, because ${hint}`,
       'error spec.kubelet.config.httpCheckFrequency: httpCheckFrequency cannot be set, because w1 gets pods by URL from spec.serve; set spec.serve.httpCheckFrequency',
     ]);
-    expect(await faultsOf(spec([], { kubelet: { config } }))).toEqual([]);
-    expect(short(await faultsOf(spec(one, { kubelet: { config: { staticPodURL: null } } })))).toEqual([
+    expect(await diagnosticsOf(spec([], { kubelet: { config } }))).toEqual([]);
+    expect(short(await diagnosticsOf(spec(one, { kubelet: { config: { staticPodURL: null } } })))).toEqual([
       `error spec.kubelet.config.staticPodURL: staticPodURL cannot be set, because ${hint}`,
     ]);
     const patches = [{ target: 'kubeletconfiguration', type: 'merge', patch: { staticPodURL: 'https://other/' } }];
-    expect(short(await faultsOf(spec(one, { patches })))).toEqual([
+    expect(short(await diagnosticsOf(spec(one, { patches })))).toEqual([
       `error spec.patches[0].patch: staticPodURL cannot be set, because ${hint}`,
     ]);
-    const said = await faultsOf(spec(one, { kubelet: { extraArgs: { 'manifest-url': 'https://other/' } } }));
+    const said = await diagnosticsOf(spec(one, { kubelet: { extraArgs: { 'manifest-url': 'https://other/' } } }));
     expect(short(said)).toContain(
       `error spec.kubelet.extraArgs.manifest-url: --manifest-url cannot be set, because ${hint}`,
     );
@@ -283,7 +285,7 @@ describe('what is refused of pods by URL', () => {
       { name: 'kubelet/config.yaml', file: 'config.hbs', text: config },
       { name: 'kubelet/20-bootstrap.conf', file: 'drop-in.hbs', text: dropIn },
     ]);
-    const said = checkCluster(cluster, await contextFor(cluster, templates)).map(describeFault);
+    const said = checkCluster(cluster, await contextFor(cluster, templates)).map(describeDiagnostic);
     expect(said).toEqual([
       expect.stringMatching(/^config\.hbs:1:1: .*URL/i),
       expect.stringMatching(/^config\.hbs:1:1: /),
@@ -293,13 +295,13 @@ describe('what is refused of pods by URL', () => {
   });
 
   it('the same pod by file and by URL, and a pod of the control plane', async () => {
-    expect(await faultsOf(spec([{ manifest: pod('web') }, byUrl(pod('web'), { nodes: ['cp2'] })]))).toEqual([
+    expect(await diagnosticsOf(spec([{ manifest: pod('web') }, byUrl(pod('web'), { nodes: ['cp2'] })]))).toEqual([
       expect.stringMatching(
         /^error .*cp2 has two pods with the name default\/web: .*; with one from a file and one by URL/,
       ),
     ]);
     const scheduler = pod('kube-scheduler', {}, { namespace: 'kube-system' });
-    expect(await faultsOf(spec([byUrl(scheduler, { nodes: ['cp1'] })]))).toEqual([
+    expect(await diagnosticsOf(spec([byUrl(scheduler, { nodes: ['cp1'] })]))).toEqual([
       expect.stringMatching(
         /^error .*cp1 has two pods with the name kube-system\/kube-scheduler: this and the control plane's kube-scheduler; with one from a file and one by URL/,
       ),
@@ -309,22 +311,22 @@ describe('what is refused of pods by URL', () => {
   it('ports that are in use on the node, a UID, and pods that terminate', async () => {
     const taking = (port: number) =>
       pod('web', { containers: [container({ ports: [{ containerPort: 80, hostPort: port }] })] });
-    expect(await faultsOf(spec([byUrl(taking(6443), { nodes: ['cp1'] })]))).toEqual([
+    expect(await diagnosticsOf(spec([byUrl(taking(6443), { nodes: ['cp1'] })]))).toEqual([
       expect.stringContaining('port 6443 is already used by kube-apiserver'),
     ]);
-    expect(await faultsOf(spec([byUrl(taking(6443), { nodes: ['w1'] })]))).toEqual([]);
-    expect(await faultsOf(spec([byUrl(pod('web', {}, { uid: 'x' }))]))).toEqual([
+    expect(await diagnosticsOf(spec([byUrl(taking(6443), { nodes: ['w1'] })]))).toEqual([]);
+    expect(await diagnosticsOf(spec([byUrl(pod('web', {}, { uid: 'x' }))]))).toEqual([
       expect.stringMatching(/^error .*metadata\.uid: the kubelet does not notice changes/),
     ]);
-    expect(await faultsOf(spec([byUrl(pod('web', { restartPolicy: 'Never' }))]))).toEqual([
+    expect(await diagnosticsOf(spec([byUrl(pod('web', { restartPolicy: 'Never' }))]))).toEqual([
       expect.stringMatching(/^error .*restartPolicy/),
     ]);
   });
 
   it('ignores what only its mirror pod needs, and reports a missing toleration', async () => {
     const other = pod('web', { readinessGates: [{ conditionType: 'x' }] }, { namespace: 'monitoring' });
-    expect((await faultsOf(spec([byUrl(other)]))).filter((line) => !line.startsWith('warning'))).toEqual([]);
-    expect(await faultsOf(spec([byUrl(manifest())]))).toEqual([
+    expect((await diagnosticsOf(spec([byUrl(other)]))).filter((line) => !line.startsWith('warning'))).toEqual([]);
+    expect(await diagnosticsOf(spec([byUrl(manifest())]))).toEqual([
       expect.stringMatching(/^warning .*tolerations: the kubelet adds no toleration to pods from a URL/),
     ]);
   });

@@ -32,7 +32,7 @@ const value = fc.letrec<{ any: unknown }>((tie) => ({
 
 /** Everything this program does with a text before it would send anything anywhere. */
 function use(text: string) {
-  const { pods, faults } = read(text);
+  const { pods, diagnostics } = read(text);
   const where = { node: 'node01', minor: 34 } as const;
   const more = pods.flatMap((pod) => [
     ...checkPod(pod, { ...where, via: 'file' }),
@@ -43,11 +43,11 @@ function use(text: string) {
     ...checkPodNames({ name: 'node01', role: 'worker' }, planned),
     ...checkPorts(staticPodListeners(planned)),
   ];
-  return { pods, faults, all: [...faults, ...more, ...conflicts] };
+  return { pods, diagnostics, all: [...diagnostics, ...more, ...conflicts] };
 }
 
-const hasError = (faults: readonly { readonly severity: string }[]) =>
-  faults.some(({ severity }) => severity === 'error');
+const hasError = (diagnostics: readonly { readonly severity: string }[]) =>
+  diagnostics.some(({ severity }) => severity === 'error');
 
 describe('any names of manifests', () => {
   it('never breaks the program, and gives pods or an error', () => {
@@ -55,8 +55,8 @@ describe('any names of manifests', () => {
       fc.property(
         fc.oneof(fc.string(), fc.string({ unit: fc.constantFrom(...'{}[]:,-#&*!|>\'"%@` \n\tab0') })),
         (text) => {
-          const { pods, faults } = use(text);
-          expect(pods.length > 0 || hasError(faults)).toBe(true);
+          const { pods, diagnostics } = use(text);
+          expect(pods.length > 0 || hasError(diagnostics)).toBe(true);
         },
       ),
       { numRuns: 300 },
@@ -77,8 +77,8 @@ describe('any names of manifests', () => {
     fc.assert(
       fc.property(fc.array(object, { minLength: 1, maxLength: 3 }), (objects) => {
         for (const one of objects) {
-          const { pods, faults } = use(JSON.stringify(one));
-          expect(pods.length > 0 || hasError(faults)).toBe(true);
+          const { pods, diagnostics } = use(JSON.stringify(one));
+          expect(pods.length > 0 || hasError(diagnostics)).toBe(true);
         }
         const single = objects.map((one) => use(JSON.stringify(one)).pods.length).reduce((a, b) => a + b, 0);
         const many = use(JSON.stringify({ apiVersion: 'v1', kind: 'List', items: objects }));

@@ -5,8 +5,8 @@ import { afterAll, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { loadCluster } from '../../../src/config/load.ts';
 import { checkCluster } from '../../../src/render/render.ts';
-import { describeFault } from '../../../src/util/errors.ts';
-import { clusterOf, contextFor, faultsOf, type Output, render, specOf } from '../../support/render-fixtures.ts';
+import { describeDiagnostic } from '../../../src/util/errors.ts';
+import { clusterOf, contextFor, diagnosticsOf, type Output, render, specOf } from '../../support/render-fixtures.ts';
 import { container, manifest } from '../../support/static-pod-fixtures.ts';
 
 const FILE = '/etc/kubernetes/manifests/default_static-web.yaml';
@@ -32,7 +32,7 @@ const manifestsOf = ({ fileSets }: Output) =>
 
 /** What is said of a pod as the only one on cp1. */
 const told = async (pod: object, more: object = {}) =>
-  (await faultsOf(controlPlane([{ manifest: pod, nodes: ['cp1'] }], more))).map((line) =>
+  (await diagnosticsOf(controlPlane([{ manifest: pod, nodes: ['cp1'] }], more))).map((line) =>
     line.replace(/cluster\.yaml:\d+:\d+: spec\.staticPods\[0\]\.manifest\./, ''),
   );
 
@@ -43,8 +43,11 @@ async function toldOf(files: Readonly<Record<string, string>>, staticPods: strin
   const text = `${head}  staticPods:\n${staticPods}\n`;
   const from = { file: join(dir, 'cluster.yaml'), shown: 'cluster.yaml', profileFolders: [], text };
   const { cluster } = loadCluster(from);
-  const faults = checkCluster(cluster, await contextFor(cluster));
-  return { cluster, lines: faults.map((fault) => `${fault.severity} ${describeFault(fault)}`) };
+  const diagnostics = checkCluster(cluster, await contextFor(cluster));
+  return {
+    cluster,
+    lines: diagnostics.map((diagnostic) => `${diagnostic.severity} ${describeDiagnostic(diagnostic)}`),
+  };
 }
 
 describe('a pod of the user', () => {

@@ -18,8 +18,8 @@ function isRefused(path: string, value: unknown): boolean {
   const last = steps.pop() ?? '';
   const parent = steps.reduce<Record<string, unknown>>((at, step) => at[step] as Record<string, unknown>, pod);
   parent[last] = value;
-  const { pods, faults } = read(JSON.stringify(pod));
-  const told = [...faults, ...pods.flatMap((one) => checkPod(one, WHERE))];
+  const { pods, diagnostics } = read(JSON.stringify(pod));
+  const told = [...diagnostics, ...pods.flatMap((one) => checkPod(one, WHERE))];
   // what the kubelet runs, but apply would wait for in vain
   const ofKubelet = told.filter(({ message }) => !/^apply waits|has no RuntimeClass/.test(message));
   return ofKubelet.some(({ severity }) => severity === 'error');

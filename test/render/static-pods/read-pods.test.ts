@@ -85,16 +85,16 @@ describe('manifests of real life', () => {
     ["the tutorial's static-web", STATIC_WEB, []],
     ['a node exporter in the network of the host', NODE_EXPORTER, ['9100/TCP']],
     ['a registry mirror on loopback', REGISTRY_MIRROR, ['5000/TCP']],
-  ])('%s is read as it is, without a fault', (_, text, ports) => {
-    const { pods, faults } = read(text);
-    expect(lines([...faults, ...pods.flatMap((pod) => checkPod(pod, WHERE))])).toEqual([]);
+  ])('%s is read as it is, without a diagnostic', (_, text, ports) => {
+    const { pods, diagnostics } = read(text);
+    expect(lines([...diagnostics, ...pods.flatMap((pod) => checkPod(pod, WHERE))])).toEqual([]);
     expect(pods.map(({ manifest }) => JSON.parse(JSON.stringify(manifest)))).toEqual([parse(text)]);
     expect(pods[0]?.ports.map(({ port, protocol }) => `${port}/${protocol}`)).toEqual(ports);
   });
 
   it('an nginx Deployment becomes a pod of its name, with a warning of what is lost', () => {
-    const { pods, faults } = read(NGINX_DEPLOYMENT);
-    expect(lines(faults)).toEqual([
+    const { pods, diagnostics } = read(NGINX_DEPLOYMENT);
+    expect(lines(diagnostics)).toEqual([
       expect.stringMatching(/^warning pod\.yaml:2:7: kind: Deployment: .* these settings are ignored: replicas/),
     ]);
     expect(pods.map(({ manifest }) => JSON.parse(JSON.stringify(manifest)))).toEqual([
@@ -118,10 +118,10 @@ describe('a text', () => {
       items: [{ metadata: { name: 'c' }, spec: { containers: [container()] } }],
     });
     const list = JSON.stringify({ apiVersion: 'v1', kind: 'List', items: [manifest({}, { name: 'd' })] });
-    const { pods, faults } = read(
+    const { pods, diagnostics } = read(
       `---\n${STATIC_WEB}---\n# nothing\n---\n${podList}\n---\n${withoutNodeName}\n---\n${list}\n`,
     );
-    expect(lines(faults)).toEqual([]);
+    expect(lines(diagnostics)).toEqual([]);
     expect(pods.map(({ name }) => name)).toEqual(['static-web', 'b', 'c', 'd']);
     expect(pods.map(({ manifest }) => [manifest['apiVersion'], manifest['kind']])).toEqual(
       Array(4).fill(['v1', 'Pod']),
@@ -129,9 +129,11 @@ describe('a text', () => {
   });
 
   it('may be JSON, also indented with tabs', () => {
-    const { pods, faults } = read(JSON.stringify(manifest({ hostNetwrk: true }), undefined, '\t'));
+    const { pods, diagnostics } = read(JSON.stringify(manifest({ hostNetwrk: true }), undefined, '\t'));
     expect(pods.map(({ name }) => name)).toEqual(['web']);
-    expect(lines(faults)).toEqual([expect.stringMatching(/^error pod\.yaml:14:3: spec\.hostNetwrk: unknown field/)]);
+    expect(lines(diagnostics)).toEqual([
+      expect.stringMatching(/^error pod\.yaml:14:3: spec\.hostNetwrk: unknown field/),
+    ]);
   });
 
   it.each([
@@ -154,22 +156,22 @@ describe('a text', () => {
       expect.stringContaining('a CronJob cannot be a static pod: it needs a controller'),
     ],
     ['apiVersion: v1\nkind: Secret\ndata: {a: c2VjcmV0}', expect.stringContaining('a Secret cannot be a static pod')],
-  ])('%j is refused with the reason', (text, fault) => {
-    const { pods, faults } = read(text);
+  ])('%j is refused with the reason', (text, diagnostic) => {
+    const { pods, diagnostics } = read(text);
     expect(pods).toEqual([]);
-    expect(lines(faults)).toContainEqual(fault);
+    expect(lines(diagnostics)).toContainEqual(diagnostic);
   });
 
   it('of a PodList may hold nothing but pods', () => {
     const items = [JSON.parse(JSON.stringify({ apiVersion: 'v1', kind: 'Service', metadata: { name: 'x' } }))];
-    const { faults } = read(JSON.stringify({ apiVersion: 'v1', kind: 'PodList', items }));
-    expect(short(faults)).toEqual(['error items[0].kind: a PodList cannot contain a Service; use kind: List']);
+    const { diagnostics } = read(JSON.stringify({ apiVersion: 'v1', kind: 'PodList', items }));
+    expect(short(diagnostics)).toEqual(['error items[0].kind: a PodList cannot contain a Service; use kind: List']);
   });
 });
 
 describe('what does not fit a Pod', () => {
   it('reports all errors with their places', () => {
-    const { faults } = read(`apiVersion: v1
+    const { diagnostics } = read(`apiVersion: v1
 kind: Pod
 metadata:
   name: web
@@ -188,7 +190,7 @@ spec:
   terminationGracePeriodSeconds: 99999999999999999999
   hostPID: "yes"
 `);
-    expect(lines(faults)).toEqual([
+    expect(lines(diagnostics)).toEqual([
       'error pod.yaml:5:21: metadata.labels.version: must be a text, not 1.10; write it in quotes: "1.10"',
       'error pod.yaml:6:1: hostNetwork: unknown field; the kubelet would silently ignore it; it is a field of the spec of the pod',
       'error pod.yaml:10:7: spec.containers[0].imgae: unknown field; the kubelet would silently ignore it; did you mean "image"?',
@@ -244,8 +246,8 @@ spec:
   containers: [{name: c, image: x, volumeMounts: [{name: v, mountPath: /v}]}]
   volumes: [{name: v, downwardAPI: {defaultMode: 0644}}]
 `;
-    const { pods, faults } = read(text);
-    expect(lines(faults)).toEqual([]);
+    const { pods, diagnostics } = read(text);
+    expect(lines(diagnostics)).toEqual([]);
     expect(pods.map(emitPod)).toEqual([
       `apiVersion: v1
 kind: Pod

@@ -27,9 +27,9 @@ describe('what has a pod template', () => {
     ['StatefulSet', 'apps/v1', { selector, serviceName: 's' }, 'ignored: serviceName'],
     ['Job', 'batch/v1', { backoffLimit: 3 }, 'ignored: backoffLimit'],
   ])('is split where it means the same: a %s, with a warning of what is lost', (kind, apiVersion, spec, lost) => {
-    const { pods, faults } = read(stringify(workload(kind, apiVersion, spec)));
-    expect(short(faults)).toEqual([expect.stringContaining(lost)]);
-    expect(short(faults)[0]).toMatch(new RegExp(`^warning kind: ${kind}: as a static pod`));
+    const { pods, diagnostics } = read(stringify(workload(kind, apiVersion, spec)));
+    expect(short(diagnostics)).toEqual([expect.stringContaining(lost)]);
+    expect(short(diagnostics)[0]).toMatch(new RegExp(`^warning kind: ${kind}: as a static pod`));
     expect(pods.map(({ name, namespace, manifest }) => [name, namespace, manifest['metadata']])).toEqual([
       ['x', 'kube-system', { name: 'x', namespace: 'kube-system', labels: { app: 'x' }, annotations: { note: 'y' } }],
     ]);
@@ -59,18 +59,22 @@ describe('what has a pod template', () => {
     ['ReplicationController', 'v1', { template: undefined }, 'error spec.template: is missing'],
     ['ReplicationController', 'v1', { template: {} }, 'error spec.template.spec: is missing'],
   ])('is refused where it cannot mean anything: a %s', (kind, apiVersion, spec, wanted) => {
-    const { pods, faults } = read(stringify(workload(kind, apiVersion, spec)));
+    const { pods, diagnostics } = read(stringify(workload(kind, apiVersion, spec)));
     expect(pods).toEqual([]);
-    expect(short(faults).filter((fault) => fault.startsWith('error'))).toEqual([expect.stringContaining(wanted)]);
+    expect(short(diagnostics).filter((diagnostic) => diagnostic.startsWith('error'))).toEqual([
+      expect.stringContaining(wanted),
+    ]);
   });
 
-  it('has its faults at their own place in its own document', () => {
+  it('has its diagnostics at their own place in its own document', () => {
     const spec = {
       selector,
       template: { spec: { containers: [container({ ports: [{ containerPort: 99999 }] })], hostNetwork: 1 } },
     };
     expect(
-      told(workload('Deployment', 'apps/v1', { ...spec, replica: 3 })).filter((fault) => fault.startsWith('error')),
+      told(workload('Deployment', 'apps/v1', { ...spec, replica: 3 })).filter((diagnostic) =>
+        diagnostic.startsWith('error'),
+      ),
     ).toEqual([
       'error spec.template.spec.hostNetwork: must be true or false, not 1',
       'error spec.replica: unknown field; the kubelet would silently ignore it; did you mean "replicas"?',

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { parseTemplate } from '../../../src/render/template/compile.ts';
 import { kindOf, TEMPLATE_NAMES, type TemplateKind } from '../../../src/render/template/template.ts';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 
 /** `line:column message` of everything that is wrong. */
 function problems(source: string, kind: TemplateKind = 'yaml'): readonly string[] {
@@ -11,7 +11,7 @@ function problems(source: string, kind: TemplateKind = 'yaml'): readonly string[
     return [];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return error.faults.map((fault) => describeFault(fault).replace(/^t\.hbs:/, ''));
+    return error.diagnostics.map((diagnostic) => describeDiagnostic(diagnostic).replace(/^t\.hbs:/, ''));
   }
 }
 

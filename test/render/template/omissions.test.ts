@@ -4,7 +4,7 @@ import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import { checkUserTemplates } from '../../../src/render/template/omissions.ts';
 import { TEMPLATE_NAMES } from '../../../src/render/template/template.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
-import { describeFault } from '../../../src/util/errors.ts';
+import { describeDiagnostic } from '../../../src/util/errors.ts';
 import { clusterOf, contextFor, specOf } from '../../support/render-fixtures.ts';
 
 const API_SERVER = 'manifests/kube-apiserver.yaml';
@@ -21,7 +21,7 @@ async function warnings(spec: object, templates: Readonly<Record<string, string>
   const cluster = clusterOf(spec);
   const own = Object.entries(templates).map(([name, text]) => ({ name, file: `templates/${name}.hbs`, text }));
   const context = await contextFor(cluster, await withUserTemplates(builtinTemplates(), own));
-  return checkUserTemplates(cluster, context).map(describeFault);
+  return checkUserTemplates(cluster, context).map(describeDiagnostic);
 }
 
 test('an old copy of the API server template is reported if the cluster needs the shutdown delay', async () => {

@@ -3,7 +3,7 @@ import { renderCluster } from '../../../src/render/render.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import type { Template, TemplateName } from '../../../src/render/template/template.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
-import { BootstrapError, describeFault } from '../../../src/util/errors.ts';
+import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
 async function userTemplate(text: string, name: TemplateName = 'manifests/kube-scheduler.yaml'): Promise<Template> {
@@ -11,12 +11,14 @@ async function userTemplate(text: string, name: TemplateName = 'manifests/kube-s
   return templates.get(name) as Template;
 }
 
-async function problemsOf(run: () => unknown): Promise<{ readonly code: string; readonly faults: readonly string[] }> {
+async function problemsOf(
+  run: () => unknown,
+): Promise<{ readonly code: string; readonly diagnostics: readonly string[] }> {
   try {
     await run();
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return { code: error.code, faults: error.faults.map(describeFault) };
+    return { code: error.code, diagnostics: error.diagnostics.map(describeDiagnostic) };
   }
   throw new Error('nothing was wrong');
 }
@@ -26,9 +28,9 @@ const FILE = 'templates/manifests/kube-scheduler.yaml.hbs';
 describe('filling a template', () => {
   it('names template, line, column and name of a value that is missing, and the nearest name', async () => {
     const template = await userTemplate('a: 1\nb:\n  c: {{yaml imgae}}\n');
-    const { code, faults } = await problemsOf(() => template.fill({ image: 'x' }));
+    const { code, diagnostics } = await problemsOf(() => template.fill({ image: 'x' }));
     expect(code).toBe('cluster-file');
-    expect(faults).toEqual([`${FILE}:3:6: "imgae" has no value; did you mean "image"?`]);
+    expect(diagnostics).toEqual([`${FILE}:3:6: "imgae" has no value; did you mean "image"?`]);
   });
 
   it.each([
@@ -44,8 +46,8 @@ describe('filling a template', () => {
     ['a: {{yaml __proto__}}\n', '1:11: "__proto__" is not a name'],
   ])('refuses what has no sensible value: %j', async (source, problem) => {
     const view = { image: 'a b', port: 0, none: null };
-    const { faults } = await problemsOf(async () => (await userTemplate(source)).fill(view));
-    expect(faults.join()).toContain(problem);
+    const { diagnostics } = await problemsOf(async () => (await userTemplate(source)).fill(view));
+    expect(diagnostics.join()).toContain(problem);
   });
 
   it('leaves what is switched off without a trace', async () => {
@@ -86,30 +88,30 @@ describe("a template of the user's", () => {
   });
 
   it('is checked like any other: fields, names, flags, YAML', async () => {
-    expect((await problemsOf(() => rendered(minimal('    imagePolicy: x\n')))).faults).toEqual([
+    expect((await problemsOf(() => rendered(minimal('    imagePolicy: x\n')))).diagnostics).toEqual([
       `${FILE}:1:1: kube-scheduler: spec.containers[0].imagePolicy: unknown field; the kubelet would silently ignore it`,
     ]);
-    expect((await problemsOf(() => rendered(minimal().replace('name: kube-scheduler, ', 'name: x, ')))).faults).toEqual(
-      [`${FILE}:1:1: kube-scheduler: metadata.name must stay "kube-scheduler"`],
-    );
-    expect((await problemsOf(() => rendered(minimal('    - --leader-elekt=true\n')))).faults).toEqual([
+    expect(
+      (await problemsOf(() => rendered(minimal().replace('name: kube-scheduler, ', 'name: x, ')))).diagnostics,
+    ).toEqual([`${FILE}:1:1: kube-scheduler: metadata.name must stay "kube-scheduler"`]);
+    expect((await problemsOf(() => rendered(minimal('    - --leader-elekt=true\n')))).diagnostics).toEqual([
       `${FILE}:13:1: kube-scheduler 1.36 has no flag --leader-elekt; did you mean "leader-elect"?`,
     ]);
-    expect((await problemsOf(() => rendered(minimal('    name: twice\n')))).faults[0]).toMatch(
+    expect((await problemsOf(() => rendered(minimal('    name: twice\n')))).diagnostics[0]).toMatch(
       /^templates\/.*:13:\d+: after filling, this is not valid YAML: Map keys must be unique/,
     );
-    expect((await problemsOf(() => rendered('a: &x 1\nb: *x\n'))).faults[0]).toContain('contains an alias');
-    expect((await problemsOf(() => rendered('- 1\n'))).faults[0]).toContain('is not a map');
-    expect((await problemsOf(() => rendered('a: 1\n---\nb: 2\n'))).faults[0]).toContain('not valid YAML');
+    expect((await problemsOf(() => rendered('a: &x 1\nb: *x\n'))).diagnostics[0]).toContain('contains an alias');
+    expect((await problemsOf(() => rendered('- 1\n'))).diagnostics[0]).toContain('is not a map');
+    expect((await problemsOf(() => rendered('a: 1\n---\nb: 2\n'))).diagnostics[0]).toContain('not valid YAML');
   });
 
   it('with an unknown name is an error that names the nearest', async () => {
-    const { faults } = await problemsOf(() =>
+    const { diagnostics } = await problemsOf(() =>
       withUserTemplates(builtinTemplates(), [
         { name: 'manifests/etdc.yaml', file: 'templates/manifests/etdc.yaml.hbs', text: '' },
       ]),
     );
-    expect(faults).toEqual([
+    expect(diagnostics).toEqual([
       'templates/manifests/etdc.yaml.hbs:1:1: unknown template "manifests/etdc.yaml"; did you mean "manifests/etcd.yaml"?',
     ]);
   });

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/field-changes.ts';
-import { CLUSTER_SCHEMA, resolved, type SchemaNode } from '../../../src/config/schema.ts';
+import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../../src/config/schema.ts';
 import { parsePath } from '../../../src/config/set-option.ts';
 import { rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import { changed, restartsBetween, type States, startStates } from '../../support/field-changes.ts';
@@ -9,8 +9,8 @@ import { changeBetween } from './change.ts';
 
 /** `spec.nodes[].taints[].key` for every field without fields below it. */
 function leaves(node: SchemaNode, path = ''): readonly string[] {
-  const here = resolved(node);
-  const items = here.items && resolved(here.items);
+  const here = resolveReference(node);
+  const items = here.items && resolveReference(here.items);
   if (items?.properties) return leaves(items, `${path}[]`);
   if (!here.properties) return [path];
   return Object.entries(here.properties).flatMap(([key, below]) => leaves(below, path ? `${path}.${key}` : key));

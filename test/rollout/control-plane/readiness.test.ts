@@ -92,13 +92,13 @@ describe('a revision is ready', () => {
   });
 
   test('the error of the container runtime replaces the failed connection to a pod', () => {
-    const trouble = new Map([['kube-apiserver-cp1', 'ErrImagePull: kube-apiserver:v9: not found']]);
-    const down = { apiServer: 'connection refused', mirrors: undefined, trouble } as const;
+    const startErrors = new Map([['kube-apiserver-cp1', 'ErrImagePull: kube-apiserver:v9: not found']]);
+    const down = { apiServer: 'connection refused', mirrors: undefined, startErrors } as const;
     expect(pending(down)).toEqual(['pending', 'kube-apiserver: ErrImagePull: kube-apiserver:v9: not found']);
     // the error is outdated
-    expect(pending({ trouble })).toEqual([]);
+    expect(pending({ startErrors })).toEqual([]);
     const killed = new Map([['kube-apiserver-cp1', 'OOMKilled (exit status 137)']]);
-    expect(pending({ ...down, trouble: killed, crashes: new Map([['kube-apiserver-cp1', 3]]) })[1]).toBe(
+    expect(pending({ ...down, startErrors: killed, crashes: new Map([['kube-apiserver-cp1', 3]]) })[1]).toBe(
       'kube-apiserver: crashes (3 restarts): OOMKilled (exit status 137)',
     );
     const stopped = 'does not respond: dial unix /run/containerd/containerd.sock: connect: connection refused';

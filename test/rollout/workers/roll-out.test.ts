@@ -120,7 +120,7 @@ describe('workers', () => {
       ].join('\n'),
     );
     expect(order).toEqual(['node01 activate 2 none 600', 'node01 revert']);
-    expect(told.at(-1)).toEqual({ kind: 'reverted', node: 'node01', well: true });
+    expect(told.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy: true });
   });
 
   test('that are being updated when another one fails are finished, and no further ones are started', async () => {
@@ -244,7 +244,7 @@ describe('a step on a worker', () => {
     expect(await take(it)).toBe('done');
     expect(it.run.order).toEqual(['node01 revert', 'node01 activate 2 none 600', 'node01 commit 2']);
     expect(it.run.told).toContainEqual({
-      kind: 'reverting',
+      kind: 'rolling-back',
       node: 'node01',
       why: ['revision 2 was never confirmed and is no longer desired'],
     });
@@ -265,7 +265,7 @@ describe('a step on a worker', () => {
     });
     const { said, last } = await takenBack(false);
     expect(said).toMatch(/^failed: node01 was rolled back, but did not become healthy within 120 s/);
-    expect(last).toEqual({ kind: 'reverted', node: 'node01', well: false });
+    expect(last).toEqual({ kind: 'rolled-back', node: 'node01', healthy: false });
   });
 
   test('reports which nodes roll back automatically if it is interrupted, and changes no others', async () => {

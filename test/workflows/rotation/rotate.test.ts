@@ -31,7 +31,7 @@ vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
 vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
   ...(await original()),
   readGenerationRecords: async () => ({ records: new Map() }) as never,
-  findStaleDirectory: () => undefined,
+  findOutdatedDirectory: () => undefined,
 }));
 vi.mock(import('../../../src/operation/connections.ts'), () => ({
   apisOf: () => [],

@@ -3,7 +3,7 @@ import type { CertificateFacts } from '../../../pki/facts.ts';
 import { day, days, endsWithIssuer, lifeInWords } from '../../../pki/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
-import { count, grouped } from '../../../util/text.ts';
+import { count, groupByKey } from '../../../util/text.ts';
 import { type Data, type Io, processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
 import { factsData, nodeData } from './list.ts';
@@ -27,7 +27,7 @@ function checkText(found: Overview, findings: readonly CertificateFinding[], { c
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
   const todoOf = ({ command, advice }: CertificateFinding) =>
     [command && `\`${command}\``, advice].filter(Boolean).join('; ');
-  return [...grouped(findings.map((finding) => [todoOf(finding), finding]))]
+  return [...groupByKey(findings.map((finding) => [todoOf(finding), finding]))]
     .flatMap(([todo, some]) => [
       ...some.flatMap((finding) => {
         const paint = finding.state === 'ending' ? color.yellow : color.red;

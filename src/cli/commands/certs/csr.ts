@@ -12,7 +12,7 @@ import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count } from '../../../util/text.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import type { Data, TextOptions } from '../../io.ts';
-import { list, reportFaults, wrap } from '../../output/format.ts';
+import { list, reportDiagnostics, wrap } from '../../output/format.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
 import { chosenLeaves, expiresWithin } from './overview.ts';
 
@@ -45,7 +45,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
   };
   const requests = await withLock(space.dir, 'bootstrap certs csr', io, work);
   io.progress('');
-  reportFaults(loaded.warnings, io);
+  reportDiagnostics(loaded.warnings, io);
   const { issuedHere } = requests;
   if (!requests.requests.length && issuedHere.length) {
     const words = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];

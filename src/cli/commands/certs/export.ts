@@ -13,7 +13,7 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import type { Io } from '../../io.ts';
-import { reportFaults, wrap } from '../../output/format.ts';
+import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { confirm } from '../../rollout/rollout-request.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { openCluster, withLock } from '../../workspace.ts';
@@ -50,7 +50,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     return { exported, warnings };
   };
   const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, work);
-  reportFaults([...loaded.warnings, ...warnings], io);
+  reportDiagnostics([...loaded.warnings, ...warnings], io);
   const copyOf = ({ entry }: ExportedAuthority) => space.show(join(out, entry.path));
   const data = exported.map((each) => ({
     name: each.entry.name,

@@ -9,7 +9,7 @@ import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
-import { reportFaults, wrap } from '../../output/format.ts';
+import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, daySpan, leafLines } from './overview.ts';
@@ -33,7 +33,7 @@ export async function certsImport(options: CommonOptions, ...paths: readonly str
   const { accepted, written, missing } = await (dryRun
     ? work()
     : withLock(space.dir, 'bootstrap certs import', io, work));
-  reportFaults([...loaded.warnings, ...accepted.warnings], io);
+  reportDiagnostics([...loaded.warnings, ...accepted.warnings], io);
   for (const note of accepted.notes) io.note(note);
   const data: Data = {
     certificates: accepted.leaves.map(({ entry, file, certificate, pendingKey, isThere }) => ({

@@ -8,7 +8,7 @@ import type { ListedState } from '../../../pki/list.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../../util/exposition.ts';
-import { grouped, isoTime } from '../../../util/text.ts';
+import { groupByKey, isoTime } from '../../../util/text.ts';
 import { type Data, pick, processIo, type TextOptions, yamlText } from '../../io.ts';
 import { table, wrap } from '../../output/format.ts';
 import { collectOverview, type Overview, type OverviewOptions, onNode, warnOfUnreachable } from './overview.ts';
@@ -197,7 +197,7 @@ function restartTexts({ rows }: Overview): readonly string[] {
       ? [[change.restarts.join(', '), `${node}\u00a0${name}`] as const]
       : [],
   );
-  return [...grouped(restarts)].map(([what, names]) => `renewing ${names.join(', ')} restarts ${what}`);
+  return [...groupByKey(restarts)].map(([what, names]) => `renewing ${names.join(', ')} restarts ${what}`);
 }
 
 /** Certificates that are on the nodes or in use there, but not in the cluster directory. */

@@ -12,11 +12,11 @@ import { availablePki, type ListedCertificate, type ListedPki, listPki } from '.
 import { openPkiStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { CERTIFICATE } from '../../../publish/serve/published.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { count, grouped, textsByName } from '../../../util/text.ts';
+import { count, groupByKey, textsByName } from '../../../util/text.ts';
 import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import type { ReaderOptions } from '../../command-parts.ts';
 import type { Io } from '../../io.ts';
-import { parseTime, reportFaults, wrap } from '../../output/format.ts';
+import { parseTime, reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
@@ -46,7 +46,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const within = expiresWithin === undefined ? undefined : parseTime('--expires-within', expiresWithin);
   const space = workspace(options);
   const loaded = await loadForCertificates(space, options);
-  reportFaults(loaded.tolerated, io);
+  reportDiagnostics(loaded.tolerated, io);
   const { cluster, context } = loaded;
   const isReader = kubeconfig !== undefined;
   const chosen = chosenNodes(cluster, options.node);
@@ -141,7 +141,7 @@ export function expiresWithin(text: string | undefined, { certValidity }: Pick<I
 
 /** Certificates by node, with nodes that have the same ones in one line: `cp1, cp2: apiserver, etcd/server`. */
 export function leafLines(entries: readonly LeafEntry[], columns: number): readonly string[] {
-  const byNode = grouped(entries.map((entry) => [leafNode(entry) ?? 'here', leafName(entry)]));
+  const byNode = groupByKey(entries.map((entry) => [leafNode(entry) ?? 'here', leafName(entry)]));
   const lines = textsByName([...byNode].map(([node, names]) => [names.join(', '), node]));
   return lines.flatMap((line) => wrap(line, columns, '  ', 4));
 }

@@ -6,11 +6,11 @@ import type { PkiChange } from '../../../pki/ensure.ts';
 import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
 import { day, days } from '../../../pki/life.ts';
 import type { Pki } from '../../../pki/pki.ts';
-import { grouped, listed } from '../../../util/text.ts';
+import { groupByKey, listed } from '../../../util/text.ts';
 import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
 import type { Data, TextOptions } from '../../io.ts';
 import { appliedData, appliedText } from '../../output/apply-text.ts';
-import { reportFaults, wrap } from '../../output/format.ts';
+import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { renderedLines } from '../../output/render-text.ts';
 import {
   exitStatusWithSkipped,
@@ -46,7 +46,7 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
   const resultOf = (rendered: RenderedDirectory) => renewalResult(rendered, inventory, renewal, dryRun);
   const report = ({ warnings }: RenderedDirectory) => {
     io.progress('');
-    reportFaults([...loaded.warnings, ...warnings], io);
+    reportDiagnostics([...loaded.warnings, ...warnings], io);
   };
   if (!installs) {
     const work = () => renewCertificates({ ...request, dryRun });
@@ -199,7 +199,7 @@ function restartsOf({ fileSets, nodes }: RenderedDirectory): ReadonlyMap<string,
 /** `restarts kube-scheduler on cp1, cp2, one control-plane node at a time`. */
 function restartWords(restarts: ReadonlyMap<string, readonly string[]>): string {
   if (!restarts.size) return 'restarts nothing: the processes reload the new files';
-  const byNames = grouped([...restarts].map(([node, names]) => [names.join(', '), node]));
+  const byNames = groupByKey([...restarts].map(([node, names]) => [names.join(', '), node]));
   const parts = [...byNames].map(([names, nodes]) => `${names} on ${nodes.join(', ')}`);
   return `restarts ${parts.join('; ')}${restarts.size > 1 ? ', one control-plane node at a time' : ''}`;
 }

@@ -21,7 +21,13 @@ import type { CheckedCluster, Workspace } from '../../../operation/load-cluster.
 import type { Endpoints } from '../../../pki/endpoints.ts';
 import type { PkiSource } from '../../../pki/import.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
-import { BootstrapError, type Diagnostic, describeOrigin, type Origin, uniqueFaults } from '../../../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  describeOrigin,
+  type Origin,
+  uniqueDiagnostics,
+} from '../../../util/errors.ts';
 import { type Json, sameJson } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { readKubeadmCluster, readManagedCluster } from '../../../workflows/kubeadm/read-kubeadm-cluster.ts';
@@ -33,10 +39,10 @@ import type { NewNode } from './new-node.ts';
 import {
   asSet,
   COMMUNITY_PACKAGES,
-  faultsAsWritten,
+  diagnosticsAsWritten,
   type Setting,
   settingsOf,
-  withFaultsAsWritten,
+  withDiagnosticsAsWritten,
 } from './settings.ts';
 
 /**
@@ -55,7 +61,8 @@ export async function clusterText(space: Workspace, options: InitOptions, io: Io
   if (content === undefined) return converted ?? newText(space, await describeCluster(options, io));
   if (!converted) return existingText(space, options, content);
   const { sources, ...made } = converted;
-  if (sources.faults.length) throw clusterFileError(sources.name, faultsAsWritten(sources.faults, made.settings));
+  if (sources.diagnostics.length)
+    throw clusterFileError(sources.name, diagnosticsAsWritten(sources.diagnostics, made.settings));
   if (!isDeepStrictEqual(parse(made.content), parse(content)))
     throw conflict(shown, `it differs from the result of --from-${options.fromCluster ? 'cluster' : 'kubeadm'}`);
   return { ...made, content };
@@ -114,7 +121,7 @@ function newText(space: Workspace, options: InitOptions): ClusterText {
     notes: [],
     warnings: [],
     namesThisMachine: machines.some(({ isHere }) => isHere),
-    ...(tree && { sources: { name: 'the new cluster', tree: sets.reduce(applySet, tree), faults: [] } }),
+    ...(tree && { sources: { name: 'the new cluster', tree: sets.reduce(applySet, tree), diagnostics: [] } }),
   };
 }
 
@@ -135,23 +142,26 @@ export async function checkedAtSource(
 ): Promise<CheckedCluster> {
   const { sources } = text;
   if (!sources) return check();
-  const failed = (faults: readonly Diagnostic[]) =>
-    clusterFileError(sources.name, uniqueFaults([...sources.faults, ...faultsAtSource(text, clusterFile, faults)]));
+  const failed = (diagnostics: readonly Diagnostic[]) =>
+    clusterFileError(
+      sources.name,
+      uniqueDiagnostics([...sources.diagnostics, ...diagnosticsAtSource(text, clusterFile, diagnostics)]),
+    );
   const checked = await check().catch((error: unknown) => {
-    const isPlaced = error instanceof BootstrapError && error.code === 'cluster-file' && error.faults.length > 0;
-    throw isPlaced ? failed(error.faults) : error;
+    const isPlaced = error instanceof BootstrapError && error.code === 'cluster-file' && error.diagnostics.length > 0;
+    throw isPlaced ? failed(error.diagnostics) : error;
   });
-  if (sources.faults.length) throw failed(checked.warnings);
+  if (sources.diagnostics.length) throw failed(checked.warnings);
   return checked;
 }
 
 /** Makes errors of a generated cluster file refer to its source. */
-export function faultsAtSource(
+export function diagnosticsAtSource(
   { sources }: ClusterText,
   clusterFile: string,
-  faults: readonly Diagnostic[],
+  diagnostics: readonly Diagnostic[],
 ): readonly Diagnostic[] {
-  return sources ? faults.map((fault) => atSource(fault, clusterFile, sources.tree)) : faults;
+  return sources ? diagnostics.map((diagnostic) => atSource(diagnostic, clusterFile, sources.tree)) : diagnostics;
 }
 
 function conflict(shown: string, difference: string): BootstrapError {
@@ -281,7 +291,7 @@ interface Sources {
   readonly name: string;
   /** The content of the file, each value with its place in the source. */
   readonly tree: Tree;
-  readonly faults: readonly Diagnostic[];
+  readonly diagnostics: readonly Diagnostic[];
 }
 
 type ConvertedText = Omit<ClusterText, 'settings'> & { readonly sources: Sources };
@@ -304,7 +314,7 @@ async function fromOthers(space: Workspace, given: InitOptions, io: Io) {
     file === undefined
       ? fromCluster(space, options, io)
       : converted(file, convertKubeadm({ ...kubeadmOptions(options), file, text: readTextFile(resolve(file), file) }));
-  return { ...(await withFaultsAsWritten(settings, convert)), settings };
+  return { ...(await withDiagnosticsAsWritten(settings, convert)), settings };
 }
 
 const kubeadmOptions = ({ set: sets = [], machines = [], endpoint, name, profile }: InitOptions): KubeadmOptions => ({
@@ -315,12 +325,15 @@ const kubeadmOptions = ({ set: sets = [], machines = [], endpoint, name, profile
   ...(profile && { profiles: profile }),
 });
 
-const converted = (name: string, { text, tree, faults, notCarried, warnings }: KubeadmConversion): ConvertedText => ({
+const converted = (
+  name: string,
+  { text, tree, diagnostics, notCarried, warnings }: KubeadmConversion,
+): ConvertedText => ({
   content: text,
   notes: notCarried.map(notCarriedText),
   warnings,
   notCarried,
-  sources: { name, tree, faults },
+  sources: { name, tree, diagnostics },
 });
 
 export const notCarriedText = ({ at: { path: field, origin }, why }: NotCarried): string =>
@@ -341,7 +354,7 @@ async function fromCluster(space: Workspace, options: InitOptions, io: Io): Prom
     const name = 'the cluster file in the API';
     const [tree] = readYaml({ file: name, text, origin: (place) => ({ kind: 'file', place }) }).documents;
     if (!tree) throw new BootstrapError('cluster-file', `${name} is empty`);
-    const sources = { name, tree: sets.reduce(applySet, tree), faults: [] };
+    const sources = { name, tree: sets.reduce(applySet, tree), diagnostics: [] };
     return { content: withSets(text, sets), notes: [], warnings: [], pki, endpoints, lostKeys, sources };
   }
   const { source, conversion, running, notCarried, workers, ...ofNodes } = found;

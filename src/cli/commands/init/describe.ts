@@ -7,7 +7,7 @@ import { count } from '../../../util/text.ts';
 import type { Io } from '../../io.ts';
 import type { InitOptions } from './init.ts';
 import { readInventory } from './inventory/read.ts';
-import { type NewNode, nodeFaults, optionFault, readNodes } from './new-node.ts';
+import { type NewNode, nodeFaults, optionProblem, readNodes } from './new-node.ts';
 import { askForOptions } from './prompts.ts';
 
 /**
@@ -26,21 +26,21 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
   ];
   const check = (option: string, format: string, value: string | undefined) => {
     const message = value === undefined ? undefined : FORMATS[format]?.(value);
-    return message === undefined ? [] : [optionFault(`${option} ${value}`, message)];
+    return message === undefined ? [] : [optionProblem(`${option} ${value}`, message)];
   };
-  const faults = [
+  const diagnostics = [
     ...check('--name', 'name', name),
     ...check(
       given.controlPlaneEndpoint === undefined ? '--endpoint' : '--control-plane-endpoint',
       'endpoint',
       endpoint,
     ),
-    ...[controlPlane, ...workers].flatMap((each) => each.faults),
+    ...[controlPlane, ...workers].flatMap((each) => each.diagnostics),
     ...nodeFaults(machines),
   ];
-  if (faults.length)
-    throw new BootstrapError('usage', `${count(faults.length, 'error')} in the options of \`bootstrap init\``, {
-      faults,
+  if (diagnostics.length)
+    throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the options of \`bootstrap init\``, {
+      diagnostics,
     });
   return { ...given, fromKubeadm, endpoint, machines, notCarried: inventory?.notCarried };
 }

@@ -17,7 +17,7 @@ import { count, listed } from '../../../util/text.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { processIo, type TextOptions } from '../../io.ts';
 import { checkSshOptions, hasSshOptions, type SshOptions } from '../../new-machines.ts';
-import { list, machinesIn, parseTime, placeData, reportFaults, wrap } from '../../output/format.ts';
+import { list, machinesIn, parseTime, placeData, reportDiagnostics, wrap } from '../../output/format.ts';
 import { renderedData, renderedLines } from '../../output/render-text.ts';
 import { unlock, unlockCopies } from '../../unlock.ts';
 import { keyProgress, withLock, workspace } from '../../workspace.ts';
@@ -25,13 +25,13 @@ import {
   type ClusterText,
   checkedAtSource,
   clusterText,
-  faultsAtSource,
+  diagnosticsAtSource,
   notCarriedText,
   setsOf,
 } from './cluster-text.ts';
 import { readOptions } from './describe.ts';
 import type { NewNode } from './new-node.ts';
-import { COMMUNITY_PACKAGES, type FieldOptions, faultsAsWritten, withFaultsAsWritten } from './settings.ts';
+import { COMMUNITY_PACKAGES, diagnosticsAsWritten, type FieldOptions, withDiagnosticsAsWritten } from './settings.ts';
 
 export interface InitOptions extends CommonOptions, FieldOptions, SshOptions {
   readonly name?: string;
@@ -77,7 +77,7 @@ export async function init(given: InitOptions): Promise<number> {
   const overlay: CommonOptions = text.sources ? { ...options, set: [], profile: [] } : options;
   const { dryRun = false } = options;
   const clusterFile = space.show(space.clusterFile);
-  const loaded = await withFaultsAsWritten(text.settings, () =>
+  const loaded = await withDiagnosticsAsWritten(text.settings, () =>
     checkedAtSource(text, clusterFile, () => loadChecked(space, overlay, { text: text.content })),
   );
   await unlock(io, space, loaded.cluster);
@@ -109,8 +109,8 @@ export async function init(given: InitOptions): Promise<number> {
   function finish({ cluster, warnings }: CheckedCluster, rendered: RenderedDirectory): number {
     io.progress('');
     const found = [...warnings, ...rendered.warnings];
-    const faults = [...text.warnings, ...(dryRun ? faultsAtSource(text, clusterFile, found) : found)];
-    reportFaults(faultsAsWritten(faults, text.settings), io);
+    const diagnostics = [...text.warnings, ...(dryRun ? diagnosticsAtSource(text, clusterFile, found) : found)];
+    reportDiagnostics(diagnosticsAsWritten(diagnostics, text.settings), io);
     const notCarried = text.notCarried ?? options.notCarried;
     for (const note of [...notes, ...rendered.notes]) io.note(note);
     const data = {

@@ -43,17 +43,17 @@ export function readNodes(described: readonly string[], option?: string) {
   const example = option ? `${option} cp1=10.0.0.11` : 'cp4=10.0.0.14';
   const form = `must have the form name=address; for example ${example}, for dual stack ${example},fd00::${example.slice(-2)}`;
   const nodes: NewNode[] = [];
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   for (const text of described) {
     const source = option ? `${option} ${text}` : text;
     const [, name, addresses] = /^([^=\s]+)=([^=\s]+)$/.exec(text) ?? [];
-    if (name === undefined || addresses === undefined) faults.push(optionFault(source, form));
+    if (name === undefined || addresses === undefined) diagnostics.push(optionProblem(source, form));
     else nodes.push({ name, source, ...readAddresses(addresses) });
   }
-  return { nodes, faults };
+  return { nodes, diagnostics };
 }
 
-export const optionFault = (text: string, message: string, hint?: string): Diagnostic =>
+export const optionProblem = (text: string, message: string, hint?: string): Diagnostic =>
   errorAt({ path: '', origin: { kind: 'option', text } }, message, hint);
 
 /** Invalid and repeated names, addresses and users. */
@@ -61,20 +61,20 @@ export function nodeFaults(nodes: readonly NewNode[]): readonly Diagnostic[] {
   const names = new Set<string>();
   const owners = new Map<string, string>();
   return nodes.flatMap((node) => {
-    const wrong = [nodeNameFault(node.name, names), ...addressFaults(node, owners)];
+    const wrong = [nodeNameProblem(node.name, names), ...addressProblems(node, owners)];
     names.add(node.name);
     for (const address of node.addresses) if (!owners.has(address)) owners.set(address, node.name);
-    return wrong.flatMap((message) => (message === undefined ? [] : [optionFault(node.source, message)]));
+    return wrong.flatMap((message) => (message === undefined ? [] : [optionProblem(node.source, message)]));
   });
 }
 
-export function nodeNameFault(name: string, taken: ReadonlySet<string>): string | undefined {
+export function nodeNameProblem(name: string, taken: ReadonlySet<string>): string | undefined {
   if (isAddress(name)) return `"${name}" is an IP address, not a node name`;
   return FORMATS['node-name']?.(name) ?? (taken.has(name) ? `a node "${name}" exists already` : undefined);
 }
 
 /** @param owners names of other nodes by their addresses */
-export function addressFaults(
+export function addressProblems(
   { addresses, ssh }: Pick<NewNode, 'addresses' | 'ssh'>,
   owners: ReadonlyMap<string, string>,
 ): readonly string[] {

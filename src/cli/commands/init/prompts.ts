@@ -2,7 +2,7 @@ import { FORMATS } from '../../../config/formats.ts';
 import { DEFAULT_VERSION } from '../../../kubernetes/version.ts';
 import { Interrupted } from '../../output/format.ts';
 import type { InitOptions } from './init.ts';
-import { addressFaults, type NewNode, nodeNameFault, readAddresses } from './new-node.ts';
+import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from './new-node.ts';
 
 type Check = (value: string) => string | undefined;
 
@@ -31,13 +31,13 @@ export async function askForOptions(
   const add = async (what: string, prefix: string, role?: 'worker') => {
     const number = machines.filter((each) => each.role === role).length + 1;
     const name = await ask.text(`Name of ${what} ${number}`, `${prefix}${number}`, (value) =>
-      nodeNameFault(value, new Set(machines.map((each) => each.name))),
+      nodeNameProblem(value, new Set(machines.map((each) => each.name))),
     );
     const owners = new Map(machines.flatMap((each) => each.addresses.map((address) => [address, each.name] as const)));
     const address = await ask.text(
       `IP address of ${name}`,
       undefined,
-      (value) => addressFaults(readAddresses(value), owners)[0],
+      (value) => addressProblems(readAddresses(value), owners)[0],
     );
     machines.push({ name, role, source: `${name}=${address}`, ...readAddresses(address) });
   };

@@ -106,23 +106,29 @@ export function asSet({ path, value }: Setting): string {
   return `${path}=${(typeof value === 'object' ? stringify(value, flow) : emitYaml(value)).trimEnd()}`;
 }
 
-/** Makes faults refer to the options that the user wrote, instead of their `--set`. */
-export function faultsAsWritten(faults: readonly Diagnostic[], settings: readonly Setting[]): readonly Diagnostic[] {
+/** Makes diagnostics refer to the options that the user wrote, instead of their `--set`. */
+export function diagnosticsAsWritten(
+  diagnostics: readonly Diagnostic[],
+  settings: readonly Setting[],
+): readonly Diagnostic[] {
   const sources = new Map(settings.map((each) => [`--set ${asSet(each)}`, each.source]));
-  return faults.map((fault) => {
-    const { at } = fault;
+  return diagnostics.map((diagnostic) => {
+    const { at } = diagnostic;
     const text = at?.origin.kind === 'option' ? sources.get(at.origin.text) : undefined;
-    return at && text !== undefined ? { ...fault, at: { ...at, origin: { kind: 'option', text } } } : fault;
+    return at && text !== undefined ? { ...diagnostic, at: { ...at, origin: { kind: 'option', text } } } : diagnostic;
   });
 }
 
 /** Runs `work`, and applies `faultsAsWritten` to its error. */
-export async function withFaultsAsWritten<T>(settings: readonly Setting[], work: () => Promise<T>): Promise<T> {
+export async function withDiagnosticsAsWritten<T>(settings: readonly Setting[], work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
-    if (!(error instanceof BootstrapError) || !error.faults.length) throw error;
+    if (!(error instanceof BootstrapError) || !error.diagnostics.length) throw error;
     const { code, message, hint } = error;
-    throw new BootstrapError(code, message, { faults: faultsAsWritten(error.faults, settings), ...(hint && { hint }) });
+    throw new BootstrapError(code, message, {
+      diagnostics: diagnosticsAsWritten(error.diagnostics, settings),
+      ...(hint && { hint }),
+    });
   }
 }

@@ -27,10 +27,10 @@ export function add(
   options: ChangeOptions & { readonly role?: string },
   ...described: readonly string[]
 ): Promise<number> {
-  const { nodes, faults: ofForm } = readNodes(described);
-  const faults = [...ofForm, ...nodeFaults(nodes)];
-  if (faults.length)
-    throw new BootstrapError('usage', `${count(faults.length, 'error')} in the node arguments`, { faults });
+  const { nodes, diagnostics: ofForm } = readNodes(described);
+  const diagnostics = [...ofForm, ...nodeFaults(nodes)];
+  if (diagnostics.length)
+    throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the node arguments`, { diagnostics });
   const role = options.role === 'worker' && { role: 'worker' as const };
   const entries = nodes.map(({ name, addresses, ssh }) => ({
     name,
@@ -106,7 +106,7 @@ function withRest(error: unknown, nodes: readonly ClusterNode[]): unknown {
     return new Interrupted('The nodes were removed from the cluster, but not all machines were reset.', { hint: rest });
   if (!(error instanceof BootstrapError)) return error;
   const hint = [error.hint, rest].filter(Boolean).join('\n  ');
-  return new BootstrapError(error.code, error.message, { hint, cause: error, faults: error.faults });
+  return new BootstrapError(error.code, error.message, { hint, cause: error, diagnostics: error.diagnostics });
 }
 
 const showing =

@@ -14,7 +14,7 @@ import { count } from '../../../util/text.ts';
 import { type SealedSnapshots, sealSnapshots } from '../../../workflows/etcd/seal-snapshots.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { type Io, processIo } from '../../io.ts';
-import { reportFaults, wrap } from '../../output/format.ts';
+import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { hideIdentity, unlocking } from '../../unlock.ts';
 import { withLock, workspace } from '../../workspace.ts';
 import { decryptFiles, encryptFiles } from './addon-files.ts';
@@ -72,10 +72,10 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const first = async () => {
     copies = await snapshots(undefined, 'others');
-    const { failed: faults } = copies;
-    if (faults.length)
-      throw new BootstrapError('failed', `${count(faults.length, 'snapshot')} cannot be decrypted`, {
-        faults,
+    const { failed: diagnostics } = copies;
+    if (diagnostics.length)
+      throw new BootstrapError('failed', `${count(diagnostics.length, 'snapshot')} cannot be decrypted`, {
+        diagnostics,
         hint: 'all keys are still encrypted. Move these files out of snapshots/, and run the command again',
       });
     await writeGitignore(space.dir, false);
@@ -131,14 +131,14 @@ async function opened(options: EncryptOptions) {
       const closed = await openAddonFiles(addons);
       const done = await work(root);
       await rekeyAddonFiles(addons, readRecipients(root) ?? []);
-      reportFaults(
+      reportDiagnostics(
         closed.map((file) => warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`)),
         io,
       );
       await sealServedKey(served, readRecipients(root));
       if (loaded && isRendered) {
         const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
-        reportFaults(warnings, io);
+        reportDiagnostics(warnings, io);
       }
       const plain = (await writeGitignore(space.dir)).map((file) =>
         errorAt(
@@ -175,6 +175,6 @@ function report(
     ...(gone.length ? ['no longer for', ...gone.map((recipient) => `  ${recipient}`)] : []),
     ...advice.flatMap((text) => wrap(text, io.columns)),
   ]);
-  reportFaults(after.failed, io);
+  reportDiagnostics(after.failed, io);
   return after.failed.length ? 1 : 0;
 }

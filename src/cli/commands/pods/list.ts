@@ -6,21 +6,21 @@ import { renderInMemory } from '../../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
-import { count, grouped, timeInWords } from '../../../util/text.ts';
+import { count, groupByKey, timeInWords } from '../../../util/text.ts';
 import { podOfName } from '../../../workflows/static-pods/entries.ts';
 import { observeStaticPods, type PodsContext, podsContext } from '../../../workflows/static-pods/inspect.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { type Data, type Io, pick, type TextOptions, yamlText } from '../../io.ts';
-import { reportFaults, table, wrap } from '../../output/format.ts';
+import { reportDiagnostics, table, wrap } from '../../output/format.ts';
 import { problemLines } from '../../output/problem-text.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
 export async function list(options: CommonOptions): Promise<number> {
-  const { io, truth, exitStatus } = await podsNow(options);
-  io.result(listData(truth), () => listText(truth, Date.now(), io));
-  return exitStatus(truth.problems);
+  const { io, comparison, exitStatus } = await podsNow(options);
+  io.result(listData(comparison), () => listText(comparison, Date.now(), io));
+  return exitStatus(comparison.problems);
 }
 
 /** The list for `-o json` and `-o yaml`. Keys are stable; unknown values are null. */
@@ -86,10 +86,10 @@ const problemData = ({ code, what, hint }: Omit<PodProblem, 'node' | 'pod'>) => 
 const MOST_ROWS = 40;
 
 /** A table of the pods, then the problems and what to do. @param now milliseconds since the epoch */
-export function listText(truth: PodComparison, now: number, io: TextOptions): string {
-  const { rows, problems, notes } = truth;
+export function listText(comparison: PodComparison, now: number, io: TextOptions): string {
+  const { rows, problems, notes } = comparison;
   const none = 'There are no static pods in the cluster file. `bootstrap pods add FILE` adds one.';
-  const { shown, rest } = chosenRows(truth);
+  const { shown, rest } = chosenRows(comparison);
   return [
     ...(rows.length ? [...podTable(shown, now), ...rest] : wrap(none, io)),
     ...notes.flatMap((note) => wrap(note, io.columns, 'note: ', 6)),
@@ -99,12 +99,12 @@ export function listText(truth: PodComparison, now: number, io: TextOptions): st
 
 /** All rows if there are few; otherwise the ones with problems, and a summary of the others. */
 function chosenRows({ rows, problems }: PodComparison) {
-  const byPod = [...grouped(rows.map((row) => [row.pod, row])).values()].flat();
+  const byPod = [...groupByKey(rows.map((row) => [row.pod, row])).values()].flat();
   if (rows.length <= MOST_ROWS) return { shown: byPod, rest: [] };
   const hasProblem = (row: PodRow) =>
     problems.some(({ node, pod }) => node === row.node && (pod === undefined || pod === row.pod));
   const unhealthy = byPod.filter(hasProblem);
-  const healthy = grouped(byPod.filter((row) => !hasProblem(row)).map(({ pod, node }) => [pod, node]));
+  const healthy = groupByKey(byPod.filter((row) => !hasProblem(row)).map(({ pod, node }) => [pod, node]));
   const shown = unhealthy.slice(0, MOST_ROWS);
   const hidden = unhealthy.length - shown.length;
   const noun = shown.length ? 'other node' : 'node';
@@ -142,11 +142,11 @@ function mirrorText({ mirror }: PodRow): string {
 
 /** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
 export async function showPod(options: CommonOptions, name: string): Promise<number> {
-  const { io, wanted, nodes, truth, exitStatus } = await podsNow(options);
-  const known = [...truth.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
+  const { io, wanted, nodes, comparison, exitStatus } = await podsNow(options);
+  const known = [...comparison.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
   const pod = podOfName(name, known, nodes);
-  const rows = truth.rows.filter((row) => row.pod === pod);
-  const problems = truth.problems.filter((problem) => problem.pod === pod || problem.pod === undefined);
+  const rows = comparison.rows.filter((row) => row.pod === pod);
+  const problems = comparison.problems.filter((problem) => problem.pod === pod || problem.pod === undefined);
   // on each node of the cluster file, even if it was not selected
   const declared = wanted.declared.filter(({ podName }) => podName === pod);
   // the manifest is the same on all nodes, except for the digest of mounted files
@@ -161,7 +161,7 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
       via,
       state: isStopped ? 'stopped' : 'running',
     })),
-    notes: truth.notes,
+    notes: comparison.notes,
     manifest: manifest && maskedJson(manifest),
   };
   // keys are stable; unknown values are null
@@ -179,17 +179,17 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
 export async function openPods(options: CommonOptions): Promise<PodsContext & { readonly io: Io }> {
   const { io, space, loaded, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
   const chosen = chosenNodes(cluster, options.node);
-  reportFaults([...loaded.warnings, ...rendered.warnings], io);
+  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
   return { io, ...podsContext({ space, loaded, rendered }, chosen) };
 }
 
 /** The current state of the user's pods on the chosen nodes. */
 async function podsNow(options: CommonOptions) {
-  const site = await openPods(options);
-  const seen = await withRun(site.io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, site));
-  site.io.progress('');
-  const isBlind = site.nodes.length > 0 && !seen.nodes.some(isReached);
+  const context = await openPods(options);
+  const seen = await withRun(context.io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, context));
+  context.io.progress('');
+  const isBlind = context.nodes.length > 0 && !seen.nodes.some(isReached);
   const exitStatus = (problems: readonly PodProblem[]) =>
     isBlind ? EXIT_STATUS.unreachable : problems.length ? EXIT_STATUS.difference : 0;
-  return { ...site, truth: comparePods(site.wanted, seen), exitStatus };
+  return { ...context, comparison: comparePods(context.wanted, seen), exitStatus };
 }

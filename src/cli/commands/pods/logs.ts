@@ -22,7 +22,7 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
     throw new BootstrapError('usage', `--follow cannot be used with ${other}`);
   }
   const lines = tailOf(options.tail);
-  const site = await openPods(options);
+  const context = await openPods(options);
   const isNodeChosen = Boolean(options.node?.length);
   let isFound: boolean | undefined;
   const show = (found: PodLogs) => {
@@ -33,7 +33,7 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
     if (!isFound) nothingThere(io, found, options);
   };
   const isReached = await withRun(io, { command: 'bootstrap pods logs' }, (run) =>
-    readPodLogs(run, site, { name, isNodeChosen, lines, previous, container, follow, show }),
+    readPodLogs(run, context, { name, isNodeChosen, lines, previous, container, follow, show }),
   );
   if (!isReached) return EXIT_STATUS.unreachable;
   return isFound ? 0 : EXIT_STATUS.failed;

@@ -15,14 +15,14 @@ const EXIT_WAIT_MS = 1000;
 /**
  * Writes a log without blocking the server: if the reader is slow or gone, or the disk is full, lines are dropped.
  * `process.stdout` would fail, block or buffer without limit.
- * @param onTrouble called with the reason when lines are dropped; again only after a successful write
+ * @param onDropped called with the reason when lines are dropped; again only after a successful write
  */
-export function logWriter(descriptor: number, onTrouble: (why: string) => void) {
+export function logWriter(descriptor: number, onDropped: (why: string) => void) {
   let waiting = '';
   let writing: Promise<void> | undefined;
   let isLosing = false;
   const lose = (why: string) => {
-    if (!isLosing) onTrouble(why);
+    if (!isLosing) onDropped(why);
     isLosing = true;
   };
   // lines that arrive during a write are written together

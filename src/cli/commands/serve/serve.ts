@@ -58,8 +58,8 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
         metrics.count(served);
         if (!options.quiet) writer.write(accessLine(options.log, served));
       },
-      onRefused: (from, why) => {
-        metrics.countRefused();
+      onRejected: (from, why) => {
+        metrics.countRejected();
         if (isDue('')) io.warn(`TLS handshake with ${from} failed: ${why}`);
       },
     });

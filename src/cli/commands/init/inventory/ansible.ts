@@ -2,7 +2,7 @@ import type { Taint } from '../../../../config/cluster.ts';
 import { parseJumpHost } from '../../../../config/formats.ts';
 import { isAddress } from '../../../../kubernetes/addresses.ts';
 import { below, isList, isMap, type Json, listAt } from '../../../../util/json.ts';
-import { grouped } from '../../../../util/text.ts';
+import { groupByKey } from '../../../../util/text.ts';
 import {
   CONTROL_PLANE,
   type Inventory,
@@ -48,7 +48,7 @@ export function readAnsible(inventory: Json | undefined): Inventory {
       ...(controlPlane.has(name) ? { isSchedulable: runPods.has(name) } : { role: 'worker' }),
     }),
   );
-  const variables = grouped([...hosts.values()].flatMap((each) => each.unused()));
+  const variables = groupByKey([...hosts.values()].flatMap((each) => each.unused()));
   const others = [...all].filter((name) => !used.has(name) && name !== BASTION);
   return {
     machines,

@@ -48,13 +48,13 @@ export function withTexts(tree: Tree, type: string): Tree {
  * Errors in the structure of a document: unknown fields, which the kubelet silently drops, missing fields, and values of a wrong type,
  * for which it rejects the entire pod.
  */
-export function fieldFaults(value: Tree, type: string): readonly Diagnostic[] {
+export function fieldProblems(value: Tree, type: string): readonly Diagnostic[] {
   if (type === 'any') return infinities(value);
-  if (type.startsWith('=') || SCALARS[type]) return scalarFaults(value, type);
+  if (type.startsWith('=') || SCALARS[type]) return scalarProblems(value, type);
   if (type.startsWith('[]') && value.kind !== 'list') return [wrong(value, 'a list', 'begin each entry with "- "')];
   if (!type.startsWith('[]') && value.kind !== 'map') return [wrong(value, 'a map')];
-  if (/^\W/.test(type)) return itemsOf(value).flatMap((item) => fieldFaults(item, type.slice(2)));
-  return value.kind === 'map' ? objectFaults(value, type) : [];
+  if (/^\W/.test(type)) return itemsOf(value).flatMap((item) => fieldProblems(item, type.slice(2)));
+  return value.kind === 'map' ? objectProblems(value, type) : [];
 }
 
 /** Infinite numbers, which JSON cannot contain, in fields without a type. */
@@ -64,24 +64,24 @@ function infinities(value: Tree): readonly Diagnostic[] {
   return [errorAt(value, `${show(value)} is not a valid JSON number`)];
 }
 
-function objectFaults(map: MapTree, type: string): readonly Diagnostic[] {
+function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
   const fields = fieldsOf(type);
-  const faults: Diagnostic[] = [];
+  const diagnostics: Diagnostic[] = [];
   for (const [name, value] of map.entries) {
     const field = fields.get(name);
     // like in Kubernetes, a field without a value counts as missing
-    if (!field) faults.push(unknown(map, name, type));
-    else if (!isNull(value)) faults.push(...fieldFaults(value, field.type));
+    if (!field) diagnostics.push(unknown(map, name, type));
+    else if (!isNull(value)) diagnostics.push(...fieldProblems(value, field.type));
     // `value` may be empty; other required strings may not
     const mustSay = field?.required && field.type === 'string' && name !== 'value';
-    if (mustSay && value.kind === 'scalar' && value.value === '') faults.push(errorAt(value, 'must not be empty'));
+    if (mustSay && value.kind === 'scalar' && value.value === '') diagnostics.push(errorAt(value, 'must not be empty'));
   }
   for (const { name, required } of fields.values()) {
     const value = map.entries.get(name);
     if (!required || (value && !isNull(value))) continue;
-    faults.push(errorAt({ path: childPath(map.path, name), origin: value?.origin ?? map.origin }, 'is missing'));
+    diagnostics.push(errorAt({ path: childPath(map.path, name), origin: value?.origin ?? map.origin }, 'is missing'));
   }
-  return faults;
+  return diagnostics;
 }
 
 function unknown(map: MapTree, name: string, type: string): Diagnostic {
@@ -112,7 +112,7 @@ const SCALARS: Readonly<Record<string, readonly [is: string, accepts: (value: Va
   'int-or-string': ['a whole number or a text', (value) => isText(value) || isInt32(value)],
 };
 
-function scalarFaults(value: Tree, type: string): readonly Diagnostic[] {
+function scalarProblems(value: Tree, type: string): readonly Diagnostic[] {
   const [is = TEXT, accepts] = SCALARS[type] ?? [];
   if (value.kind !== 'scalar') return [wrong(value, is)];
   if (accepts) return accepts(value.value) ? [] : [wrong(value, is)];
