@@ -23,20 +23,21 @@ export function running(dir: string, ...args: readonly string[]): Running {
   });
   let [stdout, stderr, said] = ['', '', ''];
   let wake: (() => void)[] = [];
-  const heard = () => {
+  let lines = 0;
+  const heard = (text = '') => {
+    said += text;
+    lines += text.split('\n').length - 1;
     const waiting = wake;
     wake = [];
     for (const each of waiting) each();
   };
   child.stdout.setEncoding('utf8').on('data', (text: string) => {
     stdout += text;
-    said += text;
-    heard();
+    heard(text);
   });
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     stderr += text;
-    said += text;
-    heard();
+    heard(text);
   });
   let over = false;
   const ended = once(child, 'close').then(() => {
@@ -44,11 +45,10 @@ export function running(dir: string, ...args: readonly string[]): Running {
     heard();
     return { status: child.exitCode, signal: child.signalCode, stdout, stderr };
   });
-  const lines = () => said.split('\n').length - 1;
   return {
     said: () => said,
     async says(what) {
-      const has = () => (typeof what === 'number' ? lines() >= what : what.test(said));
+      const has = () => (typeof what === 'number' ? lines >= what : what.test(said));
       while (!has() && !over) await new Promise<void>((resolve) => wake.push(resolve));
       return has();
     },

@@ -3,6 +3,8 @@ import { listAt, textAt } from '../json.ts';
 import type { World } from '../world.ts';
 
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';
+/** A TLS handshake costs more than all of these. */
+const WRITES_PER_CONNECTION = 10;
 
 /** Calls `work` again and again. @returns the function that stops it */
 function repeat(pauseMs: number, work: () => unknown): () => Promise<void> {
@@ -20,14 +22,18 @@ function repeat(pauseMs: number, work: () => unknown): () => Promise<void> {
 export function ledger(world: World) {
   const acknowledged: string[] = [];
   let count = 0;
+  let api = world.api();
   const write = async () => {
     count += 1;
     const name = `write-${count}`;
     const body = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name } };
-    const api = world.api();
     const answer = await api.request(CONFIG_MAPS, { method: 'POST', body, timeoutMs: 2000 }).catch(() => undefined);
+    const isAcknowledged = answer?.status === 201;
+    if (isAcknowledged) acknowledged.push(name);
+    if (isAcknowledged && count % WRITES_PER_CONNECTION) return;
+    // the next API server, and the current certificates
     api.reconnect();
-    if (answer?.status === 201) acknowledged.push(name);
+    api = world.api();
   };
   return {
     write,
