@@ -27,7 +27,7 @@ describe('YAML examples in the documentation', () => {
     expect(diagnostics).toEqual([]);
   });
 
-  test('with nodes pass `config validate`, except that the files they refer to are missing', () => {
+  test('examples with nodes pass `config validate`, except that the files they refer to are missing', () => {
     const diagnostics = examples.flatMap(({ page, text }) => {
       const [value] = parseAllDocuments(text).map((document) => document.toJS());
       if (!Array.isArray(value.spec?.nodes)) return [];

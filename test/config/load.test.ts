@@ -182,7 +182,7 @@ describe('input that is not a cluster file', () => {
     ['deep nesting', `spec: ${'['.repeat(20000)}`, 'cluster.yaml:'],
     ['two documents', `${file(ONE)}---\nkind: Cluster\n`, 'a second document starts here'],
     ['another kind', 'apiVersion: v1\nkind: Pod\nspec: {}\n', 'is a Pod of v1, not a cluster file'],
-  ])('%s gives a clear error', (_, text, message) => {
+  ])('causes a clear error: %s', (_, text, message) => {
     const diagnostics = diagnosticsOf(text);
     expect(diagnostics.join('\n')).toContain(message);
     expect(diagnostics.join('\n')).not.toMatch(/ at .*\.ts:/);

@@ -18,7 +18,7 @@ test('each of many unknown keys is reported', () => {
   expect(diagnosticsOf(file([THREE, ...keys].join('\n')))).toHaveLength(2000);
 });
 
-test('more flags than any component has are one error', () => {
+test('a component with too many flags causes a single error', () => {
   const flags = Array.from({ length: 1001 }, (_, i) => `flag-${i}: 1`);
   expect(diagnosticsOf(file(`${THREE}\nscheduler: {extraArgs: {${flags.join(', ')}}}`))).toEqual([
     expect.stringContaining('spec.scheduler.extraArgs: has more than 1000 entries'),

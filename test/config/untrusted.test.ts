@@ -113,7 +113,7 @@ describe('an untrusted cluster file', () => {
       expect(diagnostics(dir, `files: [{path: /x, source: ${name}}]`), name).toEqual([]);
   });
 
-  test('can do all of this with --trust-cluster-file', () => {
+  test('can use outside files and any ssh_config with --trust-cluster-file', () => {
     const dir = site({ ssh_config: 'ProxyCommand x' });
     const { controlPlaneNodes: nodes } = load(
       dir,
@@ -205,7 +205,7 @@ Host gcloud
 });
 
 test.each(['$(id)', 'a%h', "a'b", 'a;b', 'a`b`', '${HOME}/id', 'a"b'])(
-  'cannot have a key file with the name %j',
+  'the name of an SSH key file cannot be %j',
   (name) => {
     expect(diagnostics(site(), `ssh: {identityFile: ${JSON.stringify(name)}}`)).toEqual([
       expect.stringContaining('is not a file name without special characters of ssh or a shell'),

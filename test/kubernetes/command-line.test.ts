@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest';
 import { flagsIn, flagText, lastFlag, valuesByName } from '../../src/kubernetes/command-line.ts';
 
-it('reads flags like the programs do, with the value after = or in the next word', () => {
+it('flags are parsed as the components parse them, with the value after = or in the next argument', () => {
   const flags = flagsIn([
     'etcd',
     '--name=a=b',

@@ -28,7 +28,7 @@ test.each([
   expect(check(containerd, kubernetes)).toBeUndefined();
 });
 
-test('a containerd that cannot pin images endangers those of a bundle', () => {
+test('a containerd that cannot pin images is reported, because the images of an offline bundle could be deleted', () => {
   expect(check('1.6.20~ds1', 'v1.36.6', true)?.what).toContain('delete the images of the bundle');
   expect(check('1.6.22', 'v1.36.6', true)?.what).not.toContain('bundle');
 });

@@ -3,7 +3,7 @@ import { ETCD_MINORS, etcdNeededBefore, etcdViolations, newestEtcdTag } from '..
 import { isOlder, releaseOf } from '../../src/kubernetes/version.ts';
 
 describe('the default etcd', () => {
-  it.each(ETCD_MINORS)('of %s has no known vulnerability', (minor) => {
+  it.each(ETCD_MINORS)('the default patch release of etcd %s has no known vulnerability', (minor) => {
     expect(etcdViolations(newestEtcdTag(minor))).toEqual([]);
   });
 
@@ -17,14 +17,14 @@ describe('the default etcd', () => {
   });
 });
 
-describe('an etcd with a known denial of service', () => {
+describe('the etcd denial-of-service vulnerability', () => {
   it.each([
     ['3.5.21-0', '3.5.33-0'],
     ['3.5.32-0', '3.5.33-0'],
     ['3.6.8-0', '3.6.16-0'],
     ['v3.6.13', '3.6.16-0'],
     ['3.7.0-0', '3.7.3-0'],
-  ])('%s gets a warning that recommends %s', (tag, better) => {
+  ])('etcd %s gets a warning that recommends %s', (tag, better) => {
     expect(etcdViolations(tag)).toEqual([
       {
         severity: 'warning',
@@ -34,7 +34,7 @@ describe('an etcd with a known denial of service', () => {
     ]);
   });
 
-  it.each(['3.5.33-0', '3.6.14-0', '3.7.1-0', '3.8.0-0', 'my-build'])('does not include %s', (tag) => {
+  it.each(['3.5.33-0', '3.6.14-0', '3.7.1-0', '3.8.0-0', 'my-build'])('etcd %s gets no warning', (tag) => {
     expect(etcdViolations(tag)).toEqual([]);
   });
 });

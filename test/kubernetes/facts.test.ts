@@ -29,7 +29,7 @@ describe('the facts of a minor version', () => {
   });
 });
 
-describe('the etcd of an image tag', () => {
+describe('the etcd version of an image tag', () => {
   it.each([
     ['3.5.21-0', '3.5'],
     ['3.6.8-0', '3.6'],
@@ -39,11 +39,11 @@ describe('the etcd of an image tag', () => {
     ['3.6', undefined],
     ['latest', undefined],
     ['13.6.8', undefined],
-  ])('%s is etcd %s', (tag, minor) => {
+  ])('the tag %s means etcd %s', (tag, minor) => {
     expect(etcdMinorOfTag(tag)).toBe(minor);
   });
 
-  it('without a version is the default of the Kubernetes version', () => {
+  it('a tag without a version means the default etcd of the Kubernetes version', () => {
     expect(etcdMinorFor('my-build', 33)).toBe('3.5');
     expect(etcdMinorFor('3.5.21-0', 34)).toBe('3.5');
   });
@@ -55,7 +55,7 @@ describe('the client certificate for kubelets', () => {
     [{ minor: 36, patch: 0 }, 'kubeadm:cluster-admins'],
     [{ minor: 36, patch: 1 }, undefined],
     [{ minor: 37, patch: 0 }, undefined],
-  ])('in %j has the organization %s', (version, organization) => {
+  ])('in version %j, its organization is %s', (version, organization) => {
     expect(kubeletClientOrganization(version)).toBe(organization);
   });
 });

@@ -68,7 +68,7 @@ describe('an unknown flag', () => {
     ['constructor', undefined],
     ['__proto__', undefined],
     ['', undefined],
-  ])('spelled %j gives the hint %j', (name, hint) => {
+  ])('the spelling %j gets the hint %j', (name, hint) => {
     const [finding] = check('kube-apiserver', name, 'x');
     expect(finding).toMatchObject({ severity: 'error' });
     expect(finding?.hint).toBe(hint);
@@ -110,15 +110,18 @@ describe('an unknown flag', () => {
     ['kube-apiserver', 'insecure-port', '0', '1.24', 'remove it'],
     ['kube-controller-manager', 'pod-eviction-timeout', '1m', '1.27', 'default-unreachable-toleration-seconds'],
     ['kube-controller-manager', 'experimental-cluster-signing-duration', '1h', '1.25', '--cluster-signing-duration'],
-  ] as const)('of old configurations is recognized: %s --%s', (component, flag, value, removed, hint) => {
-    const message = `${component} 1.36 has no flag --${flag}: it was removed in ${removed}`;
-    expect(check(component, flag, value, 36)).toEqual([
-      { severity: 'error', message, hint: expect.stringContaining(hint) },
-    ]);
-  });
+  ] as const)(
+    'a removed flag from an old configuration is recognized: %s --%s',
+    (component, flag, value, removed, hint) => {
+      const message = `${component} 1.36 has no flag --${flag}: it was removed in ${removed}`;
+      expect(check(component, flag, value, 36)).toEqual([
+        { severity: 'error', message, hint: expect.stringContaining(hint) },
+      ]);
+    },
+  );
 
   it.each(['kubelet', 'kube-controller-manager'] as const)(
-    'for a cloud provider is not suggested for %s, which no longer has one',
+    '%s rejects an in-tree cloud provider, and the hint suggests external',
     (component) => {
       expect(check(component, 'cloud-provider', 'external', 36)).toEqual([]);
       expect(check(component, 'cloud-provider', 'aws', 36)).toMatchObject([
@@ -157,7 +160,7 @@ describe('flags of etcd', () => {
     );
   });
 
-  it('that 3.6 deprecates have a message with their replacement', () => {
+  it('flags that etcd 3.6 deprecates are reported with their replacement', () => {
     expect(of(36).checkFlag('etcd', 'experimental-compaction-batch-limit', ['100'])).toEqual([
       {
         severity: 'warning',
@@ -167,7 +170,7 @@ describe('flags of etcd', () => {
     ]);
   });
 
-  it('that 3.7 removed are errors there', () => {
+  it('flags that etcd 3.7 removed are errors in that version', () => {
     expect(of(37).checkFlag('etcd', 'experimental-initial-corrupt-check', ['true'])).toEqual([
       {
         severity: 'error',
@@ -178,7 +181,7 @@ describe('flags of etcd', () => {
     expect(of(36).checkFlag('etcd', 'enable-v2', ['true'])[0]?.message).toContain('removed in 3.6');
   });
 
-  it('only listen on addresses', () => {
+  it('listen URLs must use IP addresses, not host names', () => {
     expect(of(36).checkFlag('etcd', 'listen-client-urls', ['https://cp1.example.com:2379'])).toMatchObject([
       { severity: 'error', hint: 'etcd listens only on IP addresses, not on host names' },
     ]);
@@ -191,7 +194,7 @@ describe('a deprecated flag', () => {
     expect(check('kube-apiserver', 'apiserver-count', '3')).toMatchObject([{ severity: 'warning' }]);
   });
 
-  it('of the kubelet has a message with the field that replaces it', () => {
+  it('a deprecated kubelet flag is reported with the field that replaces it', () => {
     expect(check('kubelet', 'max-pods', '200')).toEqual([
       {
         severity: 'warning',
@@ -330,7 +333,7 @@ describe('the value of a flag', () => {
     );
   });
 
-  it('of any type is accepted or gets a reason, and is never accepted as an integer, boolean or duration if it is malformed', () => {
+  it('every value is accepted or rejected with a reason, and malformed integers, booleans and durations are never accepted', () => {
     const types = new Set(COMPONENTS.flatMap((component) => [...of(36).flags(component)].map(({ takes }) => takes)));
     const strict = [...types].filter((type) => /^(?:u?int\d*|bool|duration)$/.test(type));
     expect(strict).toEqual(expect.arrayContaining(['int', 'bool', 'duration']));
@@ -345,7 +348,7 @@ describe('the value of a flag', () => {
 });
 
 describe('admission plugins and controllers', () => {
-  it('that 1.36 does not have are all reported as errors', () => {
+  it('are all reported as errors if 1.36 does not have them', () => {
     expect(check('kube-apiserver', 'enable-admission-plugins', 'NodeRestriction,AlwaysPullImage,Mine')).toMatchObject([
       { severity: 'error', hint: 'did you mean "AlwaysPullImages"?' },
       { severity: 'error', message: expect.stringContaining('kube-apiserver 1.36 has no admission plugin "Mine"') },
@@ -363,7 +366,7 @@ describe('admission plugins and controllers', () => {
     expect(check('kube-apiserver', 'disable-admission-plugins', 'PodGroupProtection')).toEqual([]);
   });
 
-  it('of a later version are errors in an older one', () => {
+  it('names from a later version are errors in an older version', () => {
     expect(check('kube-apiserver', 'enable-admission-plugins', 'JobValidation', 35)).toEqual([
       {
         severity: 'error',
@@ -373,7 +376,7 @@ describe('admission plugins and controllers', () => {
     ]);
   });
 
-  it('are only warnings in a version with incomplete data', () => {
+  it('unknown names are only warnings in a version with incomplete data', () => {
     expect(check('kube-apiserver', 'enable-admission-plugins', 'Mine', 37)).toMatchObject([{ severity: 'warning' }]);
   });
 });

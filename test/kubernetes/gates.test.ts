@@ -12,7 +12,7 @@ const check = (minor: number, gates: string) =>
 const severities = (minor: number, gates: string) => check(minor, gates).map((f) => f.severity);
 
 describe('a feature gate', () => {
-  it('that is misspelled is an error with the most similar name', () => {
+  it('a misspelled gate is an error that suggests the most similar name', () => {
     expect(check(36, 'WatchLst=true')).toMatchObject([
       {
         severity: 'error',
@@ -61,7 +61,7 @@ describe('a feature gate', () => {
     expect(during('ImageVolume=false')).toEqual([]);
   });
 
-  it('that is locked cannot be changed, and setting it has no effect', () => {
+  it('a locked gate cannot be changed, and setting it has no effect', () => {
     expect(check(36, 'InPlacePodVerticalScaling=false')).toMatchObject([
       {
         severity: 'error',
@@ -76,7 +76,7 @@ describe('a feature gate', () => {
     expect(severities(minor, 'DynamicResourceAllocation=true')).not.toContain('error');
   });
 
-  it('that depends on a disabled one is an error in versions that check this', () => {
+  it('a gate that depends on a disabled gate is an error in versions that check dependencies', () => {
     expect(check(36, 'GracefulNodeShutdown=false')).toMatchObject([
       { severity: 'error', hint: 'set GracefulNodeShutdownBasedOnPodPriority=false too' },
       { severity: 'error', hint: 'set WindowsGracefulNodeShutdown=false too' },
@@ -104,17 +104,17 @@ describe('a feature gate', () => {
     expect(check(36, 'AllAlpha=true,AllBeta=false')[0]?.hint).toBe('set StorageVersionAPI=false too');
   });
 
-  it('that is unknown is only a warning in the newest version, whose list is incomplete', () => {
+  it('an unknown gate is only a warning in the newest version, whose list is incomplete', () => {
     expect(severities(36, 'QuiteUnheardOf=true')).toEqual(['error']);
     expect(severities(37, 'QuiteUnheardOf=true')).toEqual(['warning']);
     expect(severities(37, 'WatchLst=true')).toEqual(['error']);
   });
 
-  it.each(['constructor', '__proto__', 'toString'])('with the name %s is only unknown', (gate) => {
+  it.each(['constructor', '__proto__', 'toString'])('a gate named %s is an error, like any unknown gate', (gate) => {
     expect(severities(36, `${gate}=true`)).toEqual(['error']);
   });
 
-  it('of etcd depends on the version of etcd', () => {
+  it('etcd gates depend on the etcd version', () => {
     const catalogue = catalogues.get(36);
     const of = (etcd: '3.6' | '3.7', gates: string) =>
       catalogue?.withEtcd(etcd).checkFlag('etcd', 'feature-gates', [gates]);

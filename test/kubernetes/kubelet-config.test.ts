@@ -39,7 +39,7 @@ const KUBEADM = {
 };
 
 describe('a kubelet configuration', () => {
-  it.each(KNOWN_MINORS)('of kubeadm is valid in 1.%i', (minor) => {
+  it.each(KNOWN_MINORS)('kubeadm’s configuration is valid in 1.%i', (minor) => {
     expect(check(KUBEADM, minor)).toEqual([]);
   });
 
@@ -61,7 +61,7 @@ describe('a kubelet configuration', () => {
     expect(check(config)).toEqual([]);
   });
 
-  it('with an unknown field has an error with the most similar name', () => {
+  it('an unknown field is an error that suggests the most similar name', () => {
     expect(check({ maxPod: 200 })).toEqual([
       {
         severity: 'error',
@@ -141,7 +141,7 @@ describe('a kubelet configuration', () => {
     expect([finding?.message, finding?.hint].filter(Boolean).join('; ')).toBe(text);
   });
 
-  it('with an invalid header has an error without the value, which can be a token', () => {
+  it('an invalid header is reported without its value, which can be a token', () => {
     expect(JSON.stringify(check({ staticPodURLHeader: { Authorization: 'Bearer hunter2' } }))).not.toContain('hunter2');
   });
 
@@ -161,14 +161,14 @@ describe('a kubelet configuration', () => {
     ]);
   });
 
-  it.each(['__proto__', 'constructor', 'hasOwnProperty'])('with a field named %s has one error', (name) => {
+  it.each(['__proto__', 'constructor', 'hasOwnProperty'])('a field named %s causes exactly one error', (name) => {
     expect(check(JSON.parse(`{"${name}": 1}`))).toHaveLength(1);
   });
 });
 
 describe('a kubelet configuration', () => {
   it.each(['maxPods', 'podsPerCore', 'registryPullQPS', 'kubeAPIBurst', 'maxOpenFiles', 'maxParallelImagePulls'])(
-    'with a negative %s is rejected, like the kubelet does',
+    'a negative %s is rejected, as the kubelet rejects it',
     async (field) => {
       const catalogue = await loadCatalogue(36);
       expect(catalogue.checkKubeletConfig({ [field]: -1 })).toMatchObject([{ severity: 'error', path: [field] }]);

@@ -12,7 +12,7 @@ describe('the version of an image', () => {
     ['registry.example.com:5000/etcd', undefined],
     ['registry.k8s.io/etcd:latest', undefined],
     ['', undefined],
-  ])('%s is %j', (image, release) => {
+  ])('the image %s has the version %j', (image, release) => {
     expect(releaseOfImage(image)).toEqual(release);
   });
 });
@@ -33,7 +33,7 @@ describe('two versions', () => {
     expect(compare(from, to)).toEqual([minors, older]);
   });
 
-  it('with different major versions are never adjacent', () => {
+  it('are never adjacent if their major versions differ', () => {
     expect(Math.abs(compare('3.7.3', '4.0.0')?.[0] as number)).toBeGreaterThan(1);
   });
 });

@@ -11,7 +11,7 @@ describe('a Kubernetes version', () => {
     expect(parseVersion(text)).toEqual({ text: expected, minor, patch });
   });
 
-  it('without a patch is rejected with the newest patch as a suggestion', () => {
+  it('a version without a patch number is rejected, and the newest patch release is suggested', () => {
     expect(parseVersion('1.36')).toEqual({
       error: '"1.36" is not a full version: the patch number is missing',
       hint: 'write v1.36.6, the newest known; supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37',
@@ -44,19 +44,19 @@ describe('a Kubernetes version', () => {
     expect(parseVersion(text)).toMatchObject({ hint: expect.stringContaining('v1.36.6') });
   });
 
-  it('with build metadata is rejected, because image tags cannot contain a plus sign', () => {
+  it('a version with build metadata is rejected, because image tags cannot contain a plus sign', () => {
     expect(parseVersion('v1.36.2+k3s1')).toEqual({
       error: '"v1.36.2+k3s1" contains build metadata',
       hint: 'write v1.36.2',
     });
   });
 
-  it('has a newest patch for every supported minor version', () => {
+  it('every supported minor version has a newest patch release', () => {
     for (const minor of KNOWN_MINORS) expect(newestPatch(minor)).toBeGreaterThan(0);
     expect(newestPatch(32)).toBeUndefined();
   });
 
-  it('that is the default is supported', () => {
+  it('the default version is supported', () => {
     expect(parseVersion(DEFAULT_VERSION)).toEqual({ text: 'v1.36.6', minor: 36, patch: 6 });
   });
 });

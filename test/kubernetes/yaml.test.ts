@@ -98,7 +98,7 @@ describe('an addon', () => {
   });
 });
 
-test('a static pod is read like the kubelet reads it, and keeps words in fields for texts', () => {
+test('a static pod is parsed as the kubelet parses it, and words such as off stay strings in string fields', () => {
   const text = `apiVersion: v1
 kind: Pod
 metadata: {name: old, name: web}

@@ -3,8 +3,8 @@ import { differences, recordedCases } from './validate-cases.ts';
 
 const COMPONENTS = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubelet', 'etcd'];
 
-describe('config validate agrees with the program about whether it starts', () => {
-  it.each(COMPONENTS)('%s', async (component) => {
+describe('config validate', () => {
+  it.each(COMPONENTS)('agrees with the recorded runs of %s about whether it starts', async (component) => {
     expect(await differences(recordedCases().filter((test) => test.component === component))).toEqual([]);
   });
 });

@@ -112,14 +112,14 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
     expect(text(`pending/${APISERVER}.key`)).toContain('PRIVATE KEY');
   });
 
-  describe('rejects all with the exact reason', () => {
-    test('if a different CA signed them', async () => {
+  describe('the entire import is rejected with the exact reason', () => {
+    test('a certificate from a different CA is rejected', async () => {
       const [request = ''] = (await requests([APISERVER])).values();
       const said = await refused([named('x.crt', sign(join(safe, 'etcd/ca'), request))]);
       expect(said).toContain(`x.crt: the certificate for ${APISERVER} was not issued by CN=kubernetes`);
     });
 
-    test('if the CA omitted requested names', async () => {
+    test('a certificate that lacks requested names is rejected', async () => {
       const made = await requests([APISERVER, PEER]);
       const withoutNodeName = openssl(
         ['x509', '-req', '-days', '90', '-CA', `${authority(APISERVER)}.crt`, '-CAkey', `${authority(APISERVER)}.key`],
@@ -134,21 +134,21 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
       expect(said).not.toContain('b.crt');
     });
 
-    test('if the cluster file has changed since the request', async () => {
+    test('a certificate is rejected if the cluster file has changed since the request', async () => {
       const [request = ''] = (await requests([APISERVER])).values();
       const changed = pkiInventory(testCluster({ certSANs: ['later.example.com'] }));
       const said = await refused([found('a.crt', sign(authority(APISERVER), request))], new Date(), changed);
       expect(said).toContain('lacks the DNS name later.example.com');
     });
 
-    test('if they are not valid yet or have expired', async () => {
+    test('a certificate that is not valid yet or has expired is rejected', async () => {
       const [request = ''] = (await requests([APISERVER])).values();
       const signed = [found('a.crt', sign(authority(APISERVER), request, '-days', '10'))];
       expect(await refused(signed, new Date(Date.now() + 11 * DAY))).toContain('expired on');
       expect(await refused(signed, new Date(Date.now() - DAY))).toContain('is not valid before');
     });
 
-    test('if they match no key of this cluster', async () => {
+    test('a certificate that matches no key of this cluster is rejected', async () => {
       const [request = ''] = (await requests([APISERVER])).values();
       const signed = sign(authority(APISERVER), request);
       rmSync(pki(`pending/${APISERVER}.key`));
@@ -156,7 +156,7 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
         expect(await refused([file])).toContain('a.crt: CN=kube-apiserver matches no key of this cluster');
     });
 
-    test('if the file contains something else', async () => {
+    test('a file that contains something other than certificates is rejected', async () => {
       const [request = ''] = (await requests([APISERVER])).values();
       expect(await refused([named('a.csr', request)])).toContain(
         'a.csr: is a signing request, not the signed certificate',
@@ -166,7 +166,7 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
     });
   });
 
-  test('accepts those that expire soon or have unneeded usages, with a warning', async () => {
+  test('accepts certificates that expire soon or have unneeded usages, with a warning', async () => {
     const [request = ''] = (await requests([APISERVER])).values();
     const { warnings, leaves } = accept([found('a.crt', sign(authority(APISERVER), request, '-days', '10'))]);
     expect(leaves).toHaveLength(1);
@@ -175,7 +175,7 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
     );
   });
 
-  test('ignores unrelated ones in a directory, and uses the one that expires last of two for the same key', async () => {
+  test('ignores unrelated certificates in a directory, and prefers the one that expires last if two have the same key', async () => {
     const [request = ''] = (await requests([APISERVER])).values();
     const [short, long] = ['90', '180'].map((days) => sign(authority(APISERVER), request, '-days', days));
     const other = openssl([

@@ -42,7 +42,7 @@ describe('the API endpoints', () => {
     expect(withFormer(once, [at('b.example.com'), never.current], TUESDAY)).toEqual(once);
   });
 
-  describe('of the cluster directory and the control-plane nodes', () => {
+  describe('the endpoint lists of the cluster directory and the control-plane nodes', () => {
     const [a, b, c] = [at('a.example.com'), at('b.example.com'), at('c.example.com')];
     const moved = movedTo({ current: a, former: [] }, b, MONDAY);
 

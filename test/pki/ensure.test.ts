@@ -269,18 +269,24 @@ describe('files that are never overwritten', () => {
     return said;
   }
 
-  test.each(['ca', 'etcd/ca', 'front-proxy-ca'])('%s: a key that does not match the certificate', async (path) => {
-    const said = await refused(async () =>
-      writeFileSync(pki(`${path}.key`), (await generateKey('ECDSA-P256')).reveal()),
-    );
-    expect(said).toContain(`${pki(`${path}.key`)}: does not match ${pki(`${path}.crt`)}`);
-  });
+  test.each(['ca', 'etcd/ca', 'front-proxy-ca'])(
+    'a key that does not match the certificate of %s is an error',
+    async (path) => {
+      const said = await refused(async () =>
+        writeFileSync(pki(`${path}.key`), (await generateKey('ECDSA-P256')).reveal()),
+      );
+      expect(said).toContain(`${pki(`${path}.key`)}: does not match ${pki(`${path}.crt`)}`);
+    },
+  );
 
-  test.each(['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt'])('%s: invalid or empty', async (file) => {
-    expect(await refused(() => writeFileSync(pki(file), 'nonsense'))).toContain(`${pki(file)}: contains no`);
-    writeFileSync(pki(file), '');
-    expect(await refusal(ensure(inventory, dir))).toContain(`${pki(file)}: contains no`);
-  });
+  test.each(['ca.crt', 'ca.key', 'sa.key', 'sa.pub', 'etcd/ca.crt'])(
+    'an invalid or empty %s is an error',
+    async (file) => {
+      expect(await refused(() => writeFileSync(pki(file), 'nonsense'))).toContain(`${pki(file)}: contains no`);
+      writeFileSync(pki(file), '');
+      expect(await refusal(ensure(inventory, dir))).toContain(`${pki(file)}: contains no`);
+    },
+  );
 
   test('all damaged files are reported together', async () => {
     const said = await refused(() => {
@@ -355,7 +361,7 @@ describe('the trust bundle', () => {
     expect(made.authorities.get('kubernetes')?.certificate).toBe(text('ca.crt'));
   });
 
-  test('without its own CA is an error', async () => {
+  test('is an error if it lacks its own CA', async () => {
     await ensure(inventory, dir);
     writeFileSync(pki('ca-bundle.crt'), text('etcd/ca.crt'));
     expect(await refusal(ensure(inventory, dir))).toContain(
@@ -431,7 +437,7 @@ describe('renewal', () => {
     expect((await ensure(inventory, dir)).changes).toEqual([]);
   });
 
-  test('with existing keys replaces only certificates', async () => {
+  test('replaces only certificates if the keys are to be kept', async () => {
     await ensure(inventory, dir);
     const before = contents(pki());
     const { changes } = await ensure(inventory, dir, { renewal: renewal({ keepKeys: true }) });
@@ -451,14 +457,14 @@ describe('renewal', () => {
     expect((await ensure(wanted, dir)).changes).toEqual([]);
   });
 
-  test('of selected certificates keeps the others', async () => {
+  test('renewing selected certificates leaves the others unchanged', async () => {
     await ensure(inventory, dir);
     const paths = new Set([APISERVER]);
     const { changes } = await ensure(inventory, dir, { renewal: renewal({ paths, named: true }) });
     expect(changes).toEqual([{ kind: 'renewed', path: `pki/${APISERVER}.crt`, reasons: [] }]);
   });
 
-  test('of certificates that expire within a time is done once', async () => {
+  test('certificates that expire within a given time are renewed only once', async () => {
     await ensure(inventory, dir);
     const now = new Date(Date.now() + 300 * DAY);
     const within = renewal({ within: 90 * DAY });
@@ -486,7 +492,7 @@ describe('renewal', () => {
     );
   });
 
-  test('is rejected without changes if only such certificates were selected', async () => {
+  test('is rejected without changes if an explicitly selected certificate needs a missing CA key', async () => {
     await ensure(inventory, dir);
     rmSync(pki('etcd/ca.key'));
     const before = contents(dir);

@@ -64,15 +64,15 @@ test('a new certificate matches', () => {
   expect(keyMismatch(leaf, leafKey)).toBeUndefined();
 });
 
-describe('each mismatch is reported', () => {
-  test('subject', () => {
+describe('certificate mismatches', () => {
+  test('a different subject is reported', () => {
     expect(said(leaf, { subject: { commonName: 'cp2', organization: 'o' } })).toEqual([
       'has the subject O=o, CN=cp1 instead of O=o, CN=cp2',
     ]);
     expect(said(leaf, { subject: { commonName: 'cp1' } })).toEqual(['has the subject O=o, CN=cp1 instead of CN=cp1']);
   });
 
-  test('names: missing and unneeded ones', () => {
+  test('missing and unneeded names are reported', () => {
     expect(said(leaf, { dnsNames: ['cp1', 'etcd.example.com'], addresses: ['10.0.0.2', '::1', 'fd00::2'] })).toEqual([
       'lacks the DNS name etcd.example.com, the address 10.0.0.2, the address fd00::2',
       'has unneeded names: the DNS name localhost, the address 10.0.0.1',
@@ -82,15 +82,15 @@ describe('each mismatch is reported', () => {
     );
   });
 
-  test('usages', () => {
+  test('unneeded key usages are reported', () => {
     expect(said(leaf, { usages: ['clientAuth'] })).toEqual(['has unneeded extended key usages']);
   });
 
-  test('a missing usage', async () => {
+  test('a missing key usage is reported', async () => {
     expect(said(await issue({ ...entry, usages: ['clientAuth'] }))).toEqual(['is not valid for serverAuth']);
   });
 
-  test('algorithm', async () => {
+  test('a different key algorithm is reported', async () => {
     expect(said(leaf, {}, { algorithm: 'RSA-2048' })).toEqual(['has a key of type ECDSA-P256 instead of RSA-2048']);
     const rsa = readCertificate(await issueLeaf(entry, await generateKey('RSA-2048'), signer, issuing()));
     expect(said(rsa, {}, { algorithm: 'RSA-4096' })).toEqual(['has a key of type RSA-2048 instead of RSA-4096']);
@@ -104,11 +104,11 @@ describe('each mismatch is reported', () => {
     ['2027-05-02T00:00:01Z', ['expires on 2027-06-01, in 29 days']],
     ['2027-05-31T12:00:00Z', ['expires on 2027-06-01, in less than a day']],
     ['2027-06-01T00:00:00Z', ['expired on 2027-06-01']],
-  ])('expiration, at %s', (moment, wanted) => {
+  ])('the validity period is checked correctly at %s', (moment, wanted) => {
     expect(said(leaf, {}, { now: new Date(moment) })).toEqual(wanted);
   });
 
-  test('a different CA with the same or a different name', async () => {
+  test('a different CA is reported, whether or not it has the same name', async () => {
     for (const name of ['etcd-ca', 'ETCD-CA', 'other']) {
       const other = await newSigner(await generateKey('ECDSA-P256'), name);
       expect(findMismatches(leaf, entry, other.certificate, demands)).toMatchObject([
@@ -117,18 +117,18 @@ describe('each mismatch is reported', () => {
     }
   });
 
-  test('a CA name that only Go treats as different', async () => {
+  test('a CA name that only Go treats as different is reported', async () => {
     const other = await newSigner(caKey, 'Etcd-CA');
     expect(leaf.x509.checkIssued(other.certificate.x509)).toBe(true);
     expect(findMismatches(leaf, entry, other.certificate, demands).map(({ kind }) => kind)).toEqual(['issuer']);
   });
 
-  test('a key that does not match', async () => {
+  test('a key that does not match is reported', async () => {
     expect(keyMismatch(leaf, await generateKey('ECDSA-P256'))?.text).toBe('does not match its key file');
     expect(keyMismatch(leaf, await generateKey('RSA-2048'))?.text).toBe('does not match its key file');
   });
 
-  test('a damaged key that still contains the right public key', async () => {
+  test('a damaged key is reported even if it still contains the right public key', async () => {
     const key = await generateKey('ECDSA-P256');
     const signer = { certificate: leaf, key: privateKey(caKey) };
     const own = readCertificate(await issueLeaf(entry, key, signer, { now, validity: DAY, serial: randomBytes(16) }));

@@ -210,7 +210,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
     expect(opensslVerify(join(source, 'ca.crt'), join(dir, 'pki/admin.crt'), '-partial_chain')).toBe('OK');
   });
 
-  describe('importing rejects', () => {
+  describe('a PKI import', () => {
     async function refused(damage: () => void, now?: Date): Promise<string> {
       damage();
       const before = contents(dir);
@@ -220,29 +220,29 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
     }
     const put = (path: string, content: string) => () => writeFileSync(join(source, path), content);
 
-    test('a missing directory', async () => {
+    test('rejects a missing directory', async () => {
       source = join(source, 'missing');
       expect(await refused(() => undefined)).toContain('directory not found');
     });
 
-    test('an empty directory', async () => {
+    test('rejects an empty directory', async () => {
       source = temporaryDirectory();
       expect(await refused(() => undefined)).toContain(`${join(source, 'ca.crt')}: is missing`);
     });
 
-    test('a key that does not match its certificate', async () => {
+    test('rejects a key that does not match its certificate', async () => {
       expect(await refused(put('ca.key', from('etcd/ca.key')))).toContain(
         `${join(source, 'ca.key')}: does not match ${join(source, 'ca.crt')}`,
       );
     });
 
-    test('a key without its certificate', async () => {
+    test('rejects a key without its certificate', async () => {
       expect(await refused(() => rmSync(join(source, 'etcd/ca.crt')))).toContain(
         `${join(source, 'etcd/ca.crt')}: is missing`,
       );
     });
 
-    test('a CA that has expired or is not valid yet', async () => {
+    test('rejects a CA that has expired or is not valid yet', async () => {
       expect(await refused(() => undefined, new Date(Date.now() + 3001 * DAY))).toContain('ca.crt: the CA expired on');
       expect(await refused(() => undefined, new Date(Date.now() - DAY))).toContain(
         'ca.crt: the CA is not valid before',
@@ -253,7 +253,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
       ['permitted;DNS:.example.com', 'permits only .example.com', 'kubernetes'],
       ['permitted;IP:192.168.0.0/255.255.0.0', 'permits only 192.168.0.0/16', '10.'],
       ['excluded;DNS:svc', 'excludes svc', 'kubernetes.default.svc'],
-    ])('a CA with name constraints that exclude a required name: %s', async (constraint, what, name) => {
+    ])('rejects a CA with name constraints that exclude a required name: %s', async (constraint, what, name) => {
       const extension = ['-addext', `nameConstraints=critical,${constraint}`];
       const said = await refused(() => makeAuthority('ca', '/CN=x', 'utf8only', extension));
       expect(said).toContain(
@@ -262,7 +262,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
       expect(said).toContain(`needs the name ${name}`);
     });
 
-    test('a leaf certificate instead of a CA', async () => {
+    test('rejects a leaf certificate in place of a CA', async () => {
       const pem = openssl([
         'req',
         '-x509',
@@ -276,7 +276,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
       expect(await refused(put('ca.crt', pem))).toContain('ca.crt: is not a CA certificate');
     });
 
-    test('an encrypted key, with a solution', async () => {
+    test('rejects an encrypted key, and suggests a solution', async () => {
       const said = await refused(
         put('ca.key', openssl(['rsa', '-aes256', '-passout', 'pass:x', '-in', join(source, 'ca.key')])),
       );
@@ -284,7 +284,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
       expect(said).toContain('openssl pkey');
     });
 
-    test('weak keys', async () => {
+    test('rejects weak keys', async () => {
       const said = await refused(() => {
         openssl([
           'req',
@@ -306,7 +306,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
       expect(said).toContain('sa.key: contains a key of type ed25519; use RSA with 2048 bits or more');
     });
 
-    test('a service account key pair that does not match, or lacks the private key', async () => {
+    test('rejects a service account key pair that does not match, or lacks the private key', async () => {
       const pub = openssl(['pkey', '-pubout', '-in', join(source, 'ca.key')]);
       expect(await refused(put('sa.pub', pub))).toContain(
         `sa.pub: does not contain the public key of ${join(source, 'sa.key')}`,
@@ -314,7 +314,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
       expect(await refused(() => rmSync(join(source, 'sa.key')))).toContain('sa.key: is missing');
     });
 
-    test('invalid content', async () => {
+    test('rejects invalid content', async () => {
       const said = await refused(() => {
         for (const file of ['ca.crt', 'etcd/ca.key', 'sa.pub', 'sa.key']) put(file, 'nonsense')();
       });
@@ -322,7 +322,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
         expect(said).toContain(`${join(source, file)}: contains no`);
     });
 
-    test('to overwrite existing files that differ, and reports each', async () => {
+    test('does not overwrite existing files that differ, and reports each of them', async () => {
       await ensure(inventory, dir);
       const said = await refused(() => undefined);
       for (const file of ALL) {
@@ -332,7 +332,7 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
     });
   });
 
-  test('an unreadable file', async () => {
+  test('rejects an unreadable file', async () => {
     chmodSync(join(source, 'ca.key'), 0);
     const store = openPkiStore(dir);
     const said = await withoutRootsRights(source, () => refusal(run(new Date(), store)));

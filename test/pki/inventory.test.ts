@@ -16,7 +16,7 @@ describe('the inventory of a cluster', () => {
     expect(new Set(leaves.map(({ path }) => path)).size).toBe(35);
   });
 
-  test('external etcd needs no etcd CA and no certificates of it', () => {
+  test('external etcd needs no etcd CA and no etcd certificates', () => {
     const { authorities, leaves } = pkiInventory(testCluster({ externalEtcd: true }));
     expect(authorities.map(({ name }) => name)).toEqual(['kubernetes', 'front-proxy']);
     expect(leaves.filter(({ authority, path }) => authority === 'etcd' || path.includes('etcd'))).toEqual([]);
@@ -73,10 +73,13 @@ describe('names in the API server’s certificate', () => {
       ['fd00:96::1', 'fd00:10::11'],
     ],
     [['192.168.255.0/24'], ['10.0.0.11'], ['192.168.255.1', '10.0.0.11']],
-  ] as const)('of %j and %j include only the first family, like kubeadm', (serviceSubnets, addresses, wanted) => {
-    const entry = leaf({ serviceSubnets, nodes: { 'master-0': addresses } }, 'nodes/master-0/apiserver');
-    expect(entry.addresses).toEqual(wanted);
-  });
+  ] as const)(
+    'include only the first address family of the service subnets %j and the node addresses %j, as in kubeadm',
+    (serviceSubnets, addresses, wanted) => {
+      const entry = leaf({ serviceSubnets, nodes: { 'master-0': addresses } }, 'nodes/master-0/apiserver');
+      expect(entry.addresses).toEqual(wanted);
+    },
+  );
 
   test('include an address once, even with different spellings', () => {
     const entry = leaf(

@@ -21,7 +21,7 @@ describe.each([
   ['ECDSA-P256', 'EC PRIVATE KEY'],
   ['ECDSA-P384', 'EC PRIVATE KEY'],
 ] as const)('a new %s key', (algorithm, label) => {
-  test(`is a ${label} of that kind, as kubeadm writes it, with a public half in the form of sa.pub`, async () => {
+  test(`is encoded as ${label}, as in kubeadm, and its public key has the format of sa.pub`, async () => {
     const key = await generateKey(algorithm);
     expect(key.reveal().split('\n')[0]).toBe(`-----BEGIN ${label}-----`);
     expect(keyAlgorithm(createPrivateKey(key.reveal()))).toBe(algorithm);

@@ -66,7 +66,7 @@ async function goesOn(dir: string, wanted = inventory): Promise<void> {
 }
 
 test(
-  'after an interruption at any time, the next run completes it without losing a CA, service account key or token',
+  'after an interruption at any time, the next run completes the PKI without losing a CA, service account key or token',
   async () => {
     const steps = run(0, join(scratch, 'whole'));
     expect(steps).toBeGreaterThan(3 * 78);

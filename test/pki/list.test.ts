@@ -30,7 +30,7 @@ beforeEach(() => {
 describe('the validity of a certificate', () => {
   const [from, to] = [1_000_000, 2_000_000];
 
-  test('is ending below the limit, and expired at the very end', () => {
+  test('has the state "ending" if less time is left than the threshold, and "expired" from the moment of expiration', () => {
     const at = (left: number, within: number) => lifeState({ notBefore: from, notAfter: to }, to - left, within);
     expect([at(501, 500), at(500, 500), at(499, 500)]).toEqual(['ok', 'ok', 'ending']);
     expect([at(1, 0), at(0, 0), at(-1, 0)]).toEqual(['ok', 'expired', 'expired']);
@@ -38,7 +38,7 @@ describe('the validity of a certificate', () => {
     expect(lifeState({ notBefore: from, notAfter: to }, from, 0)).toBe('ok');
   });
 
-  test('is ending 30 days before the expiration, or after two thirds of a shorter lifetime', () => {
+  test('has the state "ending" 30 days before the expiration, or after two thirds of a shorter lifetime', () => {
     expect(renewalWindow(365 * DAY)).toBe(30 * DAY);
     expect(renewalWindow(30 * DAY)).toBe(10 * DAY);
   });
@@ -128,7 +128,7 @@ describe('listing a PKI', () => {
 describe('a certificate that does not match the cluster file', () => {
   beforeEach(async () => void (await ensure(inventory, dir)));
 
-  test('is a misfit, with the same reasons as in `render`', () => {
+  test('has the state "misfit", with the same reasons as in `render`', () => {
     expect(leaf('apiserver', {}, { certSANs: ['new.example.com'] })).toMatchObject({
       state: 'misfit',
       time: 'ok',

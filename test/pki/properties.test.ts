@@ -76,8 +76,8 @@ test('any subject can be written and parsed again', async () => {
   );
 });
 
-describe.runIf(needTool('openssl'))('OpenSSL reads', () => {
-  test('the same names and addresses', async () => {
+describe.runIf(needTool('openssl'))('OpenSSL', () => {
+  test('reads the names and addresses that a certificate was issued for', async () => {
     await fc.assert(
       fc.asyncProperty(fc.array(fc.oneof(dnsName, address), { minLength: 1, maxLength: 8 }), async (certSANs) => {
         const [, , entry] = pkiInventory(testCluster({ certSANs })).leaves;
@@ -102,7 +102,7 @@ describe.runIf(needTool('openssl'))('OpenSSL reads', () => {
     );
   });
 
-  test('the same subjects', async () => {
+  test('reads the subject that a certificate was issued for', async () => {
     await fc.assert(
       fc.asyncProperty(name, name, async (commonName, organization) => {
         const entry = entryOf({ subject: { commonName, organization } });
@@ -117,7 +117,7 @@ describe.runIf(needTool('openssl'))('OpenSSL reads', () => {
 });
 
 describe('addresses', () => {
-  test('are accepted exactly if node accepts them, except with zones, and have the same value', () => {
+  test('are accepted exactly if Node.js accepts them, except with zones, and have the same value', () => {
     const near = fc.stringMatching(/^[0-9a-fA-F:.%]{1,30}$/);
     fc.assert(
       fc.property(

@@ -37,7 +37,7 @@ beforeEach(() => {
 
 describe.runIf(needTool('openssl'))('a signing request', () => {
   test.each(['ECDSA-P256', 'ECDSA-P384', 'RSA-2048'] as const)(
-    'with a key of type %s is valid for OpenSSL',
+    'is valid for OpenSSL if its key has the type %s',
     async (algorithm) => {
       const wanted = pkiInventory(testCluster({ algorithm, certSANs: ['api.example.com', 'fd00::5'] }));
       await ensure(inventory, dir);

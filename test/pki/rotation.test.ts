@@ -122,7 +122,7 @@ test('tokens of the old key are accepted until the end, and those of other accep
   expect(pki.serviceAccount.publicKeys).not.toContain(before.serviceAccount.publicKeys.trim());
 });
 
-describe('interrupted at the end', () => {
+describe('a rotation that is interrupted in its last step', () => {
   /** A store that fails from the n-th write on. */
   function dying(store: PkiStore, acts: number): PkiStore {
     let left = acts;
@@ -136,10 +136,10 @@ describe('interrupted at the end', () => {
   }
 
   test.each<readonly [string, readonly Subject[], boolean]>([
-    ['with CAs alone', [...CAS], false],
-    ['with another CA that is trusted besides', ['kubernetes'], true],
+    ['only CAs', [...CAS], false],
+    ['with an additional trusted CA', ['kubernetes'], true],
     ['with the service-account key', ['service-account'], false],
-  ])('%s: the content is the same at any time, and the next run completes it', async (_, subjects, hasExtra) => {
+  ])('keeps the same PKI at every point, and the next run completes it (%s)', async (_, subjects, hasExtra) => {
     const { dir } = await founded(subjects);
     if (hasExtra) {
       const extra =

@@ -55,7 +55,7 @@ describe('the directory with the files of all nodes', () => {
     expect(existsSync(join(root, 'cp2'))).toBe(false);
   });
 
-  it('loses banned files, even if they are unmanaged', async () => {
+  it('banned files are deleted, even if they are unmanaged', async () => {
     await write(nodeFiles('cp1', 'a'));
     writeFileSync(join(root, `cp1${KEY}`), 'a key of before');
     const bare = makeNodeFiles('cp1', [], []);

@@ -6,7 +6,7 @@ const addon = (text: string | Buffer) => readAddon('a.yaml', 'addons/a.yaml', Bu
 const objects = (text: string) => addon(text).objects.map(({ kind, name }) => `${kind} ${name}`);
 const map = (name: string, more = '') => `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: ${name}${more}}\n`;
 
-test('a file holds any number of objects, lists and empty documents', () => {
+test('an addon file can contain any number of objects, lists and empty documents', () => {
   const list =
     '{"apiVersion": "v1", "kind": "List", "items": [{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "c"}}]}';
   expect(objects(['# nothing\n', map('a'), map('b'), list].join('\n---\n'))).toEqual([
@@ -17,13 +17,13 @@ test('a file holds any number of objects, lists and empty documents', () => {
   expect(objects('')).toEqual([]);
 });
 
-test('of a chart’s hooks those come that belong to its installation, and none that tests or removes it', () => {
+test('the install hooks of a Helm chart are included, but its test and delete hooks are not', () => {
   const hook = (name: string, when: string) => map(name, `, annotations: {helm.sh/hook: "${when}"}`);
   const all = [hook('certificates', 'pre-install,pre-upgrade'), hook('uninstall', 'pre-delete'), hook('probe', 'test')];
   expect(objects(all.join('---\n'))).toEqual(['ConfigMap certificates']);
 });
 
-test('dates and times stay the texts that they are', () => {
+test('dates and times stay strings', () => {
   const [object] = addon(`${map('a')}data: {version: 2012-10-17, at: 22:30, mode: 0644}\n`).objects;
   expect(object?.data['data']).toEqual({ version: '2012-10-17', at: '22:30', mode: 420 });
 });
@@ -54,7 +54,7 @@ test('long integers are sent to the API with all digits', () => {
   expect(sameJson(data, parseJson(json.replaceAll('433', '434')))).toBe(false);
 });
 
-test('a large file is read in a time that grows only with its size', () => {
+test('a file with 100,000 keys is parsed in less than 20 seconds of CPU time', () => {
   const keys = (count: number) => Array.from({ length: count }, (_, i) => `  key${i}: value\n`).join('');
   const seconds = (text: string) => {
     const before = process.cpuUsage();
@@ -65,6 +65,6 @@ test('a large file is read in a time that grows only with its size', () => {
   expect(seconds(`${map('a')}data:\n${keys(100_000)}`)).toBeLessThan(20);
 });
 
-test('reports an invalid object with its line', () => {
+test('an invalid object is rejected with the name of its file', () => {
   expect(() => addon(`${map('a')}---\n- 1\n`)).toThrow('addons/a.yaml cannot be applied');
 });

@@ -67,8 +67,8 @@ const dropIn = (command: string) =>
 const idsOf = (found: readonly Audited[], verdict: Verdict) =>
   found.flatMap((each) => (each.verdict === verdict ? [each.check.id] : []));
 
-describe('the CIS benchmark', () => {
-  test('finds of the default profiles what it finds of kubeadm, but for the mode of the kubelet configuration', async () => {
+describe('the CIS benchmark audit', () => {
+  test('passes 64 of 97 checks with the profile ha, and fails eleven known checks', async () => {
     const found = await audited(`profiles: [ha]\n${THREE}`);
     expect(found).toHaveLength(97);
     expect(idsOf(found, 'pass')).toHaveLength(64);
@@ -87,14 +87,14 @@ describe('the CIS benchmark', () => {
     ]);
   });
 
-  test('with the profile hardened, only lists encryption and settings that cost more than they help', async () => {
+  test('fails no check with the profile hardened, and warns only about encryption and check 1.2.11', async () => {
     const found = await audited(`profiles: [ha, hardened]\n${THREE}`);
     expect(idsOf(found, 'pass')).toHaveLength(85);
     expect(idsOf(found, 'fail')).toEqual([]);
     expect(idsOf(found, 'warn')).toEqual(['1.2.11', '1.2.27', '1.2.28']);
   });
 
-  test('says of every check that can fail how it passes', () => {
+  test('has a remedy for every check that can fail', () => {
     const silent = CIS_CHECKS.filter((check) => check.op !== 'review' && !remedyFor(check));
     expect(silent).toEqual([]);
   });
@@ -103,7 +103,7 @@ describe('the CIS benchmark', () => {
     ['1.2.5', 'spec.kubelet.serverCertificates'],
     ['1.2.27', 'spec.encryption '],
     ['1.2.28', 'spec.encryption '],
-  ])('advises in %s what does a living cluster no harm: %s', (id, setting) => {
+  ])('recommends a setting for check %s that is safe for a running cluster: %s', (id, setting) => {
     const [check] = CIS_CHECKS.filter((each) => each.id === id);
     expect(check && remedyFor(check)).toContain(`set ${setting}`);
   });
@@ -128,7 +128,7 @@ describe('the CIS benchmark', () => {
     ['1.4.1', schedulerFile('parallelism: 16')],
     ['2.3', 'etcd: {local: {extraEnvs: [{name: ETCD_AUTO_TLS, value: "true"}]}}'],
     ['1.2.8', authorizersFile('Node')],
-  ])('fails in %s with %s', async (id, more) => {
+  ])('fails check %s with %s', async (id, more) => {
     expect(idsOf(await audited(`${THREE}\n${more}`), 'fail')).toContain(id);
   });
 
@@ -150,7 +150,7 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
     ['4.2.4', dropIn('/usr/bin/kubelet --config=/var/lib/kubelet/config.yaml $MORE')],
     ['4.2.4', dropIn('/usr/local/bin/start-kubelet')],
     ['4.2.1', dropIn('/usr/bin/kubelet --config=/etc/other.yaml')],
-  ])('warns in %s with %s', async (id, more) => {
+  ])('warns about check %s with %s', async (id, more) => {
     expect(idsOf(await audited(`${THREE}\n${more}`), 'warn')).toContain(id);
   });
 
@@ -161,17 +161,17 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
     ['1.2.28', encryptionFile('secrets')],
     ['1.4.1', schedulerFile('enableProfiling: false')],
     ['4.2.11', 'kubelet: {extraArgs: {feature-gates: NodeSwap=true}}'],
-  ])('passes in %s with %s', async (id, more) => {
+  ])('passes check %s with %s', async (id, more) => {
     expect(idsOf(await audited(`${THREE}\n${more}`), 'pass')).toContain(id);
   });
 
-  test('checks the clients that a kubelet accepts if a flag enables its server', async () => {
+  test('checks the authorization of a standalone kubelet if a flag enables its server', async () => {
     const alone = 'nodes: [{name: w1, role: worker, addresses: [10.0.0.21]}]';
     const bad = 'kubelet: {extraArgs: {enable-server: true}, config: {authorization: {mode: AlwaysAllow}}}';
     expect(idsOf(await audited(`${alone}\n${bad}`), 'fail')).toContain('4.2.2');
   });
 
-  test('is about files as they are: modes and owners', async () => {
+  test('checks the actual modes and owners of files', async () => {
     const [fileSet] = await bundlesOf(`profiles: [ha, hardened]\n${THREE}`);
     if (!fileSet) throw new Error('nothing was rendered');
     const spoilt = fileSet.files.map((each) =>
@@ -186,13 +186,13 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
     ]);
   });
 
-  test('advises cipher suites for keys of either kind', () => {
+  test('recommends cipher suites for both ECDSA and RSA keys', () => {
     const advice = CIS_CHECKS.filter(({ op }) => op === 'subset').map(remedyFor);
     expect(advice).toHaveLength(2);
     for (const text of advice) expect(text).toMatch(/_ECDSA_.* and .*_RSA_/);
   });
 
-  test('asks whose keys sign for etcd, whatever the files are called', async () => {
+  test('warns if etcd trusts the cluster CA, whatever the files are called', async () => {
     for (const profile of ['ha', 'hardened']) {
       const verdicts = (etcd: Authority) =>
         bundlesOf(`profiles: [${profile}]\n${THREE}`, etcd).then(([fileSet]) =>
@@ -217,7 +217,7 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
     });
   });
 
-  test('leaves to a person what is only known in part, as the state of pod networks', async () => {
+  test('marks a check for manual review if some of its files, such as the CNI state, were not checked', async () => {
     const [fileSet] = await bundlesOf(THREE);
     const [one] = fileSet?.files ?? [];
     if (!fileSet || !one) throw new Error('nothing was rendered');
@@ -229,7 +229,7 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
     });
   });
 
-  test('asks of a host without control plane what its kubelet is to be asked', async () => {
+  test('runs only the kubelet checks on a worker', async () => {
     const joined = await bundlesOf(
       `profiles: [hardened]\n${THREE}\n  - {name: w1, role: worker, addresses: [10.0.0.21]}`,
     );
@@ -243,9 +243,12 @@ files: [{path: /etc/own/ca.crt, mode: "0666", content: ${JSON.stringify(ofCluste
 });
 
 describe('the profile hardened', () => {
-  test.each(KNOWN_MINORS)('is one that nothing is wrong with in 1.%i', async (minor) => {
-    const cluster = clusterOf(file(`profiles: [ha, hardened]\nkubernetesVersion: v1.${minor}.0\n${THREE}`));
-    const told = checkCluster(cluster, await contextFor(cluster)).map(describeDiagnostic);
-    expect(told.filter((text) => !/etcd|kubernetesVersion/.test(text))).toEqual([]);
-  });
+  test.each(KNOWN_MINORS)(
+    'causes no diagnostics in 1.%i, except about etcd or the Kubernetes version',
+    async (minor) => {
+      const cluster = clusterOf(file(`profiles: [ha, hardened]\nkubernetesVersion: v1.${minor}.0\n${THREE}`));
+      const told = checkCluster(cluster, await contextFor(cluster)).map(describeDiagnostic);
+      expect(told.filter((text) => !/etcd|kubernetesVersion/.test(text))).toEqual([]);
+    },
+  );
 });

@@ -28,18 +28,18 @@ describe('a cluster with default settings', () => {
     expect(await diagnostics({ kubernetesVersion: `v1.${minor}.1` }, 3)).toEqual([]);
   });
 
-  it('has none in a patch release that is newer than this program', async () => {
+  it('has no diagnostics in a patch release that is newer than bootstrap', async () => {
     expect(await diagnostics({ kubernetesVersion: 'v1.37.9' })).toEqual([]);
   });
 
-  it('has none with an etcd of another minor than the default', async () => {
+  it('has no diagnostics with an etcd minor version other than the default', async () => {
     expect(await diagnostics({ kubernetesVersion: 'v1.33.1', etcd: { local: { imageTag: '3.6.16-0' } } })).toEqual([]);
     expect(await diagnostics({ kubernetesVersion: 'v1.36.2', etcd: { local: { imageTag: '3.5.33-0' } } })).toEqual([]);
   });
 });
 
-describe('an etcd with a known diagnostic', () => {
-  it('is reported at its tag, with the recommended one', async () => {
+describe('an etcd with a known vulnerability', () => {
+  it('is reported at its image tag, with the recommended tag', async () => {
     expect(await diagnostics({ etcd: { local: { imageTag: '3.6.8-0' } } }, 3)).toEqual([
       'warning spec.etcd.local.imageTag: etcd 3.6.8-0 has a known vulnerability: any client that can connect to its port can make it hang, without a certificate (GHSA-6vch-q96h-7gc3); use 3.6.16-0',
     ]);
@@ -47,7 +47,7 @@ describe('an etcd with a known diagnostic', () => {
 });
 
 describe('flags', () => {
-  it('are placed where they stand in the cluster file', async () => {
+  it('an invalid flag is reported at its position in the cluster file', async () => {
     expect(await diagnosticsOf(specOf(1, { apiServer: { extraArgs: { 'no-such-flag': 1 } } }))).toEqual([
       expect.stringMatching(
         /^error cluster\.yaml:1:\d+: spec\.apiServer\.extraArgs\.no-such-flag: kube-apiserver 1\.36 has no flag --no-such-flag/,
@@ -55,7 +55,7 @@ describe('flags', () => {
     ]);
   });
 
-  it('are reported all at once, for all components, once for all nodes', async () => {
+  it('the errors of all components are reported in one run, and are not repeated for each node', async () => {
     const bad = { extraArgs: { 'max-requests-inflight': 'banana' } };
     const found = await diagnostics(
       {
@@ -69,13 +69,13 @@ describe('flags', () => {
     expect(found).toHaveLength(5);
   });
 
-  it('that are deprecated warn', async () => {
+  it('a deprecated flag causes a warning', async () => {
     expect(await diagnostics({ kubelet: { extraArgs: { 'max-pods': 50 } } })).toEqual([
       'warning spec.kubelet.extraArgs.max-pods: kubelet 1.36: --max-pods is deprecated; set spec.kubelet.config.maxPods instead',
     ]);
   });
 
-  it('set by a patch are placed at the patch', async () => {
+  it('an invalid flag from a patch is reported at the patch', async () => {
     const patches = [
       {
         target: 'kube-scheduler',
@@ -89,7 +89,7 @@ describe('flags', () => {
   });
 });
 
-describe('files that flags name', () => {
+describe('files that flags refer to', () => {
   it('must be on a volume; the hint shows the one to add', async () => {
     expect(
       await diagnostics({ apiServer: { extraArgs: { 'audit-policy-file': '/etc/kubernetes/audit/policy.yaml' } } }),
@@ -98,7 +98,7 @@ describe('files that flags name', () => {
     ]);
   });
 
-  it('warn where what is written is lost, and must not be written on a read-only volume', async () => {
+  it('writing outside of a volume causes a warning, and writing to a read-only volume is reported', async () => {
     expect(await diagnostics({ apiServer: { extraArgs: { 'audit-log-path': '/var/log/k8s/audit.log' } } })).toEqual([
       expect.stringMatching(
         /^warning spec\.apiServer\.extraArgs\.audit-log-path: what kube-apiserver writes to .* is lost/,
@@ -110,7 +110,7 @@ describe('files that flags name', () => {
     expect(await diagnostics({ apiServer: { extraArgs: { 'audit-log-path': '-' } } })).toEqual([]);
   });
 
-  it('that are read again should not be mounted one by one', async () => {
+  it('a file that the component reloads causes a warning if it is mounted as a single file', async () => {
     const volume = {
       name: 'authn',
       hostPath: '/etc/kubernetes/authn.yaml',
@@ -137,12 +137,12 @@ describe('files that flags name', () => {
     ]);
   });
 
-  it('may be missing where the process makes them: the directory for FlexVolume drivers', async () => {
+  it('the FlexVolume directory needs no volume, because the process creates it', async () => {
     const extraArgs = { 'flex-volume-plugin-dir': '/usr/libexec/kubernetes/kubelet-plugins/volume/exec' };
     expect(await diagnostics({ controllerManager: { extraArgs } })).toEqual([]);
   });
 
-  it('must not be mounted at a path that is taken', async () => {
+  it('two volumes cannot be mounted at the same path', async () => {
     const extraVolumes = [{ name: 'mine', hostPath: '/opt/certs', mountPath: '/etc/ssl/certs/' }];
     expect(await diagnostics({ apiServer: { extraVolumes } })).toEqual([
       expect.stringMatching(
@@ -174,13 +174,13 @@ describe('ports', () => {
       { etcd: { local: { extraArgs: { 'listen-metrics-urls': 'http://127.0.0.1:10248' } } } },
       'spec.etcd.local.extraArgs.listen-metrics-urls: etcd (--listen-metrics-urls): port 10248 is already used by kubelet (healthzPort)',
     ],
-  ])('that two processes want are an error: %j', async (more, message) => {
+  ])('a port that two processes use is an error: %j', async (more, message) => {
     expect((await diagnostics(more)).filter((diagnostic) => diagnostic.includes('is already used by'))).toEqual([
       expect.stringContaining(`error ${message}`),
     ]);
   });
 
-  it('of kube-proxy are only a warning: it may not be there', async () => {
+  it('a conflict with a kube-proxy port is only a warning, because kube-proxy may not be installed', async () => {
     expect(await diagnostics({ controllerManager: { extraArgs: { 'secure-port': 10249 } } })).toEqual([
       expect.stringContaining(
         'warning spec.controllerManager.extraArgs.secure-port: kube-controller-manager (--secure-port): port 10249 is already used by kube-proxy (metrics)',
@@ -248,11 +248,11 @@ describe('probes', () => {
       },
       'its probes refer to a container port that does not exist',
     ],
-  ])('that can never succeed are an error: %j', async (more, message) => {
+  ])('a probe that can never succeed is an error: %j', async (more, message) => {
     expect(await diagnostics(more)).toEqual([expect.stringContaining(message)]);
   });
 
-  it('of the API server need anonymous requests; the hint says how to allow just them', async () => {
+  it('API server probes need anonymous requests, and the hint shows how to allow only these', async () => {
     expect(await diagnostics({ apiServer: { extraArgs: { 'anonymous-auth': false } } })).toEqual([
       expect.stringMatching(
         /^error spec\.apiServer\.extraArgs\.anonymous-auth: --anonymous-auth: the kubelet's probes of \/livez and \/readyz would be rejected.*AuthenticationConfiguration \(apiserver\.config\.k8s\.io\/v1\): anonymous: \{enabled: true, conditions: \[\{path: \/livez\}, \{path: \/readyz\}\]\}$/,
@@ -275,7 +275,7 @@ describe('probes', () => {
 });
 
 describe('processes of one node', () => {
-  it('must find etcd where it listens', async () => {
+  it('must connect to etcd at a URL that it listens on', async () => {
     const listen = (url: string) => ({ etcd: { local: { extraArgs: { 'listen-client-urls': url } } } });
     expect(await diagnostics(listen('https://10.0.0.11:2379'))).toEqual([
       'error spec.etcd.local.extraArgs.listen-client-urls: kube-apiserver connects to etcd at https://127.0.0.1:2379, but it listens for them at https://10.0.0.11:2379',
@@ -289,7 +289,7 @@ describe('processes of one node', () => {
     ]);
   });
 
-  it('are warned about where the API server hides from them', async () => {
+  it('an API server that listens only on loopback causes a warning', async () => {
     expect(await diagnostics({ apiServer: { extraArgs: { 'bind-address': '127.0.0.1' } } })).toEqual([
       expect.stringMatching(
         /^warning spec\.apiServer\.extraArgs\.bind-address: kube-apiserver listens on 127\.0\.0\.1 only/,
@@ -299,7 +299,7 @@ describe('processes of one node', () => {
 });
 
 describe('settings that are merged into a pod', () => {
-  it('must leave it a pod that Kubernetes reads', async () => {
+  it('must result in a valid Pod', async () => {
     const patches = [
       { target: 'kube-apiserver', patch: { spec: { terminationGracePeriodSeconds: 5 } } },
       { target: 'kube-apiserver', patch: { spec: { hostNetwrk: true, dnsPolicy: 'clusterfirst' } } },
@@ -321,21 +321,21 @@ describe('settings that are merged into a pod', () => {
     ]);
   });
 
-  it('must not limit it to less than it requests', async () => {
+  it('must not set a resource limit below the request', async () => {
     expect(await diagnostics({ apiServer: { resources: { limits: { cpu: '100m' } } } })).toEqual([
       'error spec.apiServer.resources.limits.cpu: kube-apiserver: the limit of cpu is 100m, less than the 250m that it requests; also set requests.cpu',
     ]);
     expect(await diagnostics({ etcd: { local: { resources: { limits: { cpu: 1, memory: '0.1Gi' } } } } })).toEqual([]);
   });
 
-  it('must hold environment as static pods can have it', async () => {
+  it('must not take environment variables from a Secret, which static pods cannot use', async () => {
     const extraEnvs = [{ name: 'A', valueFrom: { secretKeyRef: { name: 'x', key: 'y' } } }];
     expect(await diagnostics({ scheduler: { extraEnvs } })).toEqual([
       'error spec.scheduler.extraEnvs: kube-scheduler: spec.containers[0].env[0].valueFrom.secretKeyRef: a static pod cannot use a Secret: the kubelet of 1.36 rejects the pod; write the value, or let the program read a file of the node',
     ]);
   });
 
-  it('reports that it has no effect', async () => {
+  it('an etcd patch causes a warning if etcd is external', async () => {
     const etcd = { external: { endpoints: ['https://10.9.9.9:2379'], caFile: '/etc/etcd/ca.crt' } };
     expect(await diagnostics({ etcd, patches: [{ target: 'etcd', patch: {} }] })).toEqual([
       'warning spec.patches[0].patch: has no effect, because etcd is external',
@@ -362,14 +362,14 @@ describe("the kubelet's configuration", () => {
     ]);
   });
 
-  it('names the field that a patch has spoilt', async () => {
+  it('an invalid value from a patch is reported with the name of its field', async () => {
     expect(await diagnostics({ patches: [{ target: 'kubeletconfiguration', patch: { maxPods: 'x' } }] })).toEqual([
       expect.stringMatching(/^error spec\.patches\[0\]\.patch: maxPods: "x" is not/),
     ]);
   });
 });
 
-describe('files of the user', () => {
+describe('user-supplied files', () => {
   it.each([
     ['/etc/kubernetes/manifests/mine.yaml', 'the kubelet runs every file in /etc/kubernetes/manifests as a pod'],
     ['/etc/kubernetes/pki/ca.crt', 'is already a rendered file'],

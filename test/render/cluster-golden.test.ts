@@ -34,17 +34,14 @@ const CLUSTERS = {
   'no-addons': { dns: { disabled: true }, proxy: { disabled: true } },
 };
 
-test.each(Object.entries(CLUSTERS))(
-  'the objects of a cluster of kind %s are the ones on record',
-  async (name, more) => {
-    const cluster = clusterOf(specOf(1, more));
-    const { objects, nodes } = clusterObjects(cluster, fakePki(cluster), await contextFor(cluster));
-    const text = [...objects.map(({ data }) => emitYaml(data)), `# ${JSON.stringify(nodes)}\n`].join('---\n');
-    const file = fileURLToPath(new URL(`../golden/cluster-objects/${name}.yaml`, import.meta.url));
-    if (process.env['UPDATE_GOLDEN']) {
-      mkdirSync(dirname(file), { recursive: true });
-      writeFileSync(file, text);
-    }
-    expect(text).toBe(existsSync(file) ? readFileSync(file, 'utf8') : '');
-  },
-);
+test.each(Object.entries(CLUSTERS))('the objects of the cluster %s match the golden file', async (name, more) => {
+  const cluster = clusterOf(specOf(1, more));
+  const { objects, nodes } = clusterObjects(cluster, fakePki(cluster), await contextFor(cluster));
+  const text = [...objects.map(({ data }) => emitYaml(data)), `# ${JSON.stringify(nodes)}\n`].join('---\n');
+  const file = fileURLToPath(new URL(`../golden/cluster-objects/${name}.yaml`, import.meta.url));
+  if (process.env['UPDATE_GOLDEN']) {
+    mkdirSync(dirname(file), { recursive: true });
+    writeFileSync(file, text);
+  }
+  expect(text).toBe(existsSync(file) ? readFileSync(file, 'utf8') : '');
+});

@@ -73,7 +73,7 @@ describe('the objects of a cluster', () => {
   it.each([
     [1, undefined],
     [3, 'DoNotSchedule'],
-  ])('with %i control-plane nodes: the second pod of CoreDNS may wait for another node: %s', async (count, wanted) => {
+  ])('with %i control-plane nodes, whenUnsatisfiable in the CoreDNS spread constraint is %s', async (count, wanted) => {
     const { data = {} } = (await objectsOf(specOf(count))).get('Deployment kube-system/coredns') ?? {};
     const path = ['spec', 'template', 'spec', 'topologySpreadConstraints', 0, 'whenUnsatisfiable'];
     expect(below(data, ...path)).toBe(wanted);
@@ -81,7 +81,7 @@ describe('the objects of a cluster', () => {
 
   const kubeadms = { kubernetesVersion: 'v1.36.2', pki: { algorithm: 'RSA-2048' } };
 
-  it('are those that kubeadm 1.36.2 makes, the binding of its administrators, and what readers may', async () => {
+  it('are the objects of kubeadm 1.36.2, plus the cluster-admins binding and the RBAC objects for read-only access', async () => {
     const names = [...(await objectsOf(specOf(1, kubeadms))).keys()];
     const readers = ['ClusterRole', 'ClusterRoleBinding', 'Role', 'RoleBinding'].map(
       (kind) => `${kind} ${kind.startsWith('Cluster') ? '' : 'kube-system/'}bootstrap:readers`,
@@ -91,7 +91,7 @@ describe('the objects of a cluster', () => {
   });
 
   it.each(Object.entries(ofKubeadm as unknown as Readonly<Record<string, JsonMap>>))(
-    'mean the same: %s',
+    '%s is equivalent to the object that kubeadm creates',
     async (name, theirs) => {
       const ours = (await objectsOf(specOf(1, kubeadms))).get(name);
       if (!ours) throw new Error(`there is no ${name}`);
@@ -110,7 +110,7 @@ describe('the objects of a cluster', () => {
     },
   );
 
-  it.each([33, 34, 35, 36, 37])('are made for Kubernetes 1.%s with its CoreDNS and its kube-proxy', async (minor) => {
+  it.each([33, 34, 35, 36, 37])('use the CoreDNS and kube-proxy images for Kubernetes 1.%s', async (minor) => {
     const objects = await objectsOf(specOf(3, { kubernetesVersion: `v1.${minor}.1` }));
     const image = (name: string) =>
       below(objects.get(name)?.data, 'spec', 'template', 'spec', 'containers', 0, 'image');
@@ -118,7 +118,7 @@ describe('the objects of a cluster', () => {
     expect(image('Deployment kube-system/coredns')).toMatch(/^registry\.k8s\.io\/coredns\/coredns:v1\.1[2-4]\.\d$/);
   });
 
-  it('restart the pods of kube-proxy for a new endpoint, which they only read at startup, and no others', async () => {
+  it('a new endpoint restarts kube-proxy, which reads it only at startup, but not CoreDNS', async () => {
     const template = async (name: string, host: string) =>
       below((await objectsOf({ ...specOf(1), controlPlaneEndpoint: host })).get(name)?.data, 'spec', 'template');
     const proxy = (host: string) => template('DaemonSet kube-system/kube-proxy', host);
@@ -128,14 +128,14 @@ describe('the objects of a cluster', () => {
     expect(await dns('a.example.com')).toEqual(await dns('b.example.com'));
   });
 
-  it('leave out CoreDNS and kube-proxy, each with all that belongs to it', async () => {
+  it('include no CoreDNS or kube-proxy objects if that addon is disabled', async () => {
     const names = async (more: object) => [...(await objectsOf(specOf(1, more))).keys()];
     expect((await names({ dns: { disabled: true } })).filter((name) => /dns/i.test(name))).toEqual([]);
     expect((await names({ proxy: { disabled: true } })).filter((name) => /prox/.test(name))).toEqual([]);
     expect(await names({ dns: { disabled: true }, proxy: { disabled: true } })).toHaveLength(20);
   });
 
-  it('take images from where the cluster file says, as kubeadm does', async () => {
+  it('use the image repositories of the cluster file, as kubeadm does', async () => {
     const image = async (more: object) =>
       below(
         (await objectsOf(specOf(1, more))).get('Deployment kube-system/coredns')?.data,
@@ -155,7 +155,7 @@ describe('the objects of a cluster', () => {
     );
   });
 
-  it('follow the address families', async () => {
+  it('use the address families of the cluster', async () => {
     const spec = specOf(1, {
       nodes: [{ name: 'cp1', addresses: ['fd00::11', '10.0.0.11'] }],
       networking: {
@@ -184,7 +184,7 @@ describe('the objects of a cluster', () => {
 });
 
 describe('the settings of workers', () => {
-  it('are the cluster-wide ones of the kubelet, not those of a node', async () => {
+  it('the kubelet-config ConfigMap contains the cluster-wide settings, not the settings of a node', async () => {
     const nodes = [{ name: 'cp1', addresses: ['10.0.0.11'], kubelet: { config: { maxPods: 9, failSwapOn: false } } }];
     const config = { maxPods: 50, shutdownGracePeriod: '90s', rotateCertificates: null, protectKernelDefaults: true };
     const made = await configOf(specOf(1, { nodes, kubelet: { config } }), 'kube-system/kubelet-config', 'kubelet');
@@ -201,7 +201,7 @@ describe('the settings of workers', () => {
     expect(made).not.toHaveProperty('containerRuntimeEndpoint');
   });
 
-  it('of kube-proxy are merged into the defaults', async () => {
+  it('kube-proxy settings are merged into the defaults', async () => {
     const config = { mode: 'nftables', clusterCIDR: null, conntrack: { min: 0 } };
     const made = await configOf(specOf(1, { proxy: { config } }), 'kube-system/kube-proxy', 'config.conf');
     expect(made).toEqual({
@@ -243,7 +243,7 @@ describe('flannel', () => {
     expect((await flanneld(ipv6First)).flags).toEqual([...byAddress, '--public-ipv6=$(NODE_IP)']);
   });
 
-  it('sends packets to another UDP port where VMware NSX takes its own', async () => {
+  it('uses the UDP port from vxlanPort if it is set', async () => {
     expect((await flanneld(flannel)).config['Backend']).toEqual({ Type: 'vxlan' });
     const { config } = await flanneld({ networking: { plugin: 'flannel', vxlanPort: 4789 } });
     expect(config['Backend']).toEqual({ Type: 'vxlan', Port: 4789 });
@@ -251,7 +251,7 @@ describe('flannel', () => {
 });
 
 describe('CoreDNS', () => {
-  it('restarts when kubelets give other name servers to pods: it keeps those that it started with', async () => {
+  it('restarts if resolvConf of the kubelets changes, because it reads its name servers only at startup', async () => {
     const template = async (more: object) =>
       below((await objectsOf(specOf(3, more))).get('Deployment kube-system/coredns')?.data, 'spec', 'template');
     const corrected = { kubelet: { config: { resolvConf: '/run/systemd/resolve/resolv.conf' } } };
@@ -260,8 +260,8 @@ describe('CoreDNS', () => {
   });
 });
 
-describe('the description for kubeadm', () => {
-  it('holds what the cluster file says for the whole cluster', async () => {
+describe('the kubeadm-config ConfigMap', () => {
+  it('contains the cluster-wide settings of the cluster file', async () => {
     const made = await configOf(
       specOf(3, {
         kubernetesVersion: 'v1.36.2',
@@ -326,7 +326,7 @@ describe('the description for kubeadm', () => {
     });
   });
 
-  it('names an etcd that runs elsewhere', async () => {
+  it('contains the settings of an external etcd', async () => {
     const external = { endpoints: ['https://e:2379'], caFile: '/etc/e/ca', certFile: '/etc/e/c', keyFile: '/etc/e/k' };
     const made = await configOf(
       specOf(1, { etcd: { external } }),
@@ -337,8 +337,8 @@ describe('the description for kubeadm', () => {
   });
 });
 
-describe("templates of the user's", () => {
-  it('replace ours: a Corefile of one’s own, or more objects in one file', async () => {
+describe('custom templates', () => {
+  it('replace built-in templates such as the Corefile, and can contain several objects', async () => {
     const corefile = '.:53 {\n    # "quotes", {$HOME}: as they are\n    whoami {{word dnsDomain}}\n}\n';
     const more =
       'apiVersion: v1\nkind: Namespace\nmetadata: {name: extra}\n---\n# nothing\n---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: c, namespace: extra}\ndata:\n  text: "a: b"\n  map:\n    list: [1, "2"]\n';
@@ -370,11 +370,11 @@ describe("templates of the user's", () => {
       'apiVersion: v1\nkind: ServiceAccount\nmetadata: {name: coredns, namespace: kube-system}\n',
       'the templates contain ServiceAccount kube-system/coredns twice',
     ],
-  ])('are refused with their place where they make something else: %j', async (text, expected) => {
+  ])('are rejected with the position of the error if they do not produce valid objects: %j', async (text, expected) => {
     expect((await diagnosticsOf(specOf(1), { 'cluster/access.yaml': text })).join('\n')).toContain(expected);
   });
 
-  it('must leave a map where settings of the cluster file go', async () => {
+  it('must contain the map that the settings of the cluster file are merged into', async () => {
     const text =
       'apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kubelet-config, namespace: kube-system}\ndata: {kubelet: "a: b"}\n';
     expect(await diagnosticsOf(specOf(1), { 'cluster/kubelet-config.yaml': text })).toEqual([
@@ -386,7 +386,7 @@ describe("templates of the user's", () => {
     ['x{{word dnsDomain}}\n', '{{word}} must be a separate word'],
     ['{{yaml dnsDomain}}\n', '{{yaml}} does not quote its value; the helpers are word'],
     ['{{dnsDomain}}\n', '{{dnsDomain}} does not quote its value; write {{word dnsDomain}}'],
-  ])('cannot put half a word into a Corefile: %j', async (text, expected) => {
+  ])('can insert values into a Corefile only as separate, quoted words: %j', async (text, expected) => {
     expect((await diagnosticsOf(specOf(1), { 'cluster/Corefile': text })).join('\n')).toContain(expected);
   });
 });

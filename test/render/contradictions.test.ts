@@ -20,7 +20,7 @@ async function diagnostics(more: object, count = 1): Promise<readonly string[]> 
 const args = (block: string, extraArgs: object) =>
   block === 'etcd' ? { etcd: { local: { extraArgs } } } : { [block]: { extraArgs } };
 
-describe('a flag that a control-plane node cannot be without', () => {
+describe('a required control-plane flag', () => {
   it.each([
     ['apiServer', 'etcd-servers'],
     ['apiServer', 'service-account-issuer'],
@@ -41,7 +41,7 @@ describe('a flag that a control-plane node cannot be without', () => {
     ['etcd', 'cert-file'],
     ['etcd', 'peer-key-file'],
     ['etcd', 'trusted-ca-file'],
-  ])('of %s cannot be taken away: %s', async (block, flag) => {
+  ])('cannot be removed from %s: --%s', async (block, flag) => {
     const path = `error spec.${block === 'etcd' ? 'etcd.local' : block}.extraArgs.${flag}`;
     const found = await diagnostics(args(block, { [flag]: null }));
     expect(found).toContainEqual(expect.stringContaining(`${path}: --${flag} is missing: `));
@@ -52,7 +52,7 @@ describe('a flag that a control-plane node cannot be without', () => {
     }
   });
 
-  it('may be absent where something else takes its place', async () => {
+  it('may be missing if another flag replaces it or the cluster does not need it', async () => {
     const signer = {
       extraArgs: {
         'service-account-key-file': null,
@@ -65,7 +65,7 @@ describe('a flag that a control-plane node cannot be without', () => {
     expect((await diagnostics(args('etcd', { 'initial-cluster': null }), 3)).join()).toContain('its own cluster');
   });
 
-  it('is placed at the patch that takes it away', async () => {
+  it('is reported at the patch that removes it', async () => {
     const patch = [{ op: 'replace', path: '/spec/containers/0/command', value: ['kube-scheduler'] }];
     const found = await diagnostics({
       patches: [
@@ -77,7 +77,7 @@ describe('a flag that a control-plane node cannot be without', () => {
   });
 });
 
-describe('a flag that says something else than the cluster file', () => {
+describe('a flag that contradicts the cluster file', () => {
   it.each([
     ['apiServer', 'service-cluster-ip-range', '10.97.0.0/16', 'set spec.networking.serviceSubnet'],
     ['controllerManager', 'cluster-cidr', '10.10.0.0/16', 'set spec.networking.podSubnet'],
@@ -87,7 +87,7 @@ describe('a flag that says something else than the cluster file', () => {
     ['kubelet', 'config', '/etc/kubelet.yaml', 'set spec.kubelet.config'],
     ['kubelet', 'kubeconfig', '/etc/kubelet.conf', '/etc/kubernetes/kubelet.conf'],
     ['kubelet', 'hostname-override', 'other', 'system:node:cp1'],
-  ])('of %s is an error: %s=%s', async (block, flag, value, text) => {
+  ])('is an error in %s: --%s=%s', async (block, flag, value, text) => {
     const found = (await diagnostics(args(block, { [flag]: value }))).filter((diagnostic) =>
       diagnostic.startsWith('error'),
     );
@@ -95,7 +95,7 @@ describe('a flag that says something else than the cluster file', () => {
     expect(found[0]).toContain(text);
   });
 
-  it('may say the same in other words', async () => {
+  it('an equivalent or compatible value is accepted', async () => {
     const apiServer = {
       certSANs: ['10.9.9.9'],
       extraArgs: { 'service-cluster-ip-range': '10.96.0.1/12', 'advertise-address': '10.9.9.9' },
@@ -108,20 +108,20 @@ describe('a flag that says something else than the cluster file', () => {
     expect(await diagnostics(args('etcd', { name: 'member-1' }))).toEqual([]);
   });
 
-  it('is an error where several members of etcd have one name', async () => {
+  it('giving several etcd members the same name is an error', async () => {
     expect((await diagnostics(args('etcd', { name: 'same' }), 3)).join()).toContain('every member needs a unique name');
   });
 
   it.each([
     ['kubelet', 'node-ip'],
     ['apiServer', 'advertise-address'],
-  ])('is a warning where an address is not one of the node: %s %s', async (block, flag) => {
+  ])('an address that the node does not have causes a warning: %s --%s', async (block, flag) => {
     expect(await diagnostics(args(block, { [flag]: '10.0.0.99' }))).toEqual([
       expect.stringMatching(/^warning .*10\.0\.0\.99.* is not an address of the node/),
     ]);
   });
 
-  it('is an error where a patch advertises an address that the certificate is not for', async () => {
+  it('a patch that advertises an address that is not in the certificate is an error', async () => {
     const patch = [{ op: 'add', path: '/spec/containers/0/command/-', value: '--advertise-address=10.0.0.99' }];
     expect(await diagnostics({ patches: [{ target: 'kube-apiserver', type: 'json', patch }] })).toContainEqual(
       expect.stringMatching(/^error .*10\.0\.0\.99 is not in the certificate/),
@@ -135,7 +135,7 @@ describe('volumes', () => {
       block === 'etcd' ? { etcd: { local: { extraVolumes: [value] } } } : { [block]: { extraVolumes: [value] } },
     );
 
-  it('that take the place of a rendered one must bring the rendered files', async () => {
+  it('a volume that replaces a built-in volume must contain the rendered files', async () => {
     expect(
       await volume('apiServer', { name: 'k8s-certs', hostPath: '/opt/pki', mountPath: '/etc/kubernetes/pki' }),
     ).toEqual([
@@ -153,13 +153,13 @@ describe('volumes', () => {
     ]);
   });
 
-  it.each(['/', '/usr', '/usr/local/bin'])('must not hide the program: %s', async (mountPath) => {
+  it.each(['/', '/usr', '/usr/local/bin'])('must not hide the executable of the component: %s', async (mountPath) => {
     expect(await volume('scheduler', { name: 'mine', hostPath: '/opt/x', mountPath })).toContainEqual(
       expect.stringMatching(/^error spec\.scheduler\.extraVolumes\[0\]: .* hides the program/),
     );
   });
 
-  it('above the PKI are doubted', async () => {
+  it('a volume that is mounted at a parent of the PKI directory causes a warning', async () => {
     expect(await volume('apiServer', { name: 'mine', hostPath: '/opt/x', mountPath: '/etc/kubernetes' })).toEqual([
       expect.stringMatching(
         /^warning spec\.apiServer\.extraVolumes\[0\]: .*\/etc\/kubernetes\/pki is mounted inside of it/,
@@ -167,7 +167,7 @@ describe('volumes', () => {
     ]);
   });
 
-  it('are never suggested for the root or a directory of the system', async () => {
+  it('are never suggested for the root directory or a system directory', async () => {
     for (const file of ['/policy.yaml', '/etc/policy.yaml']) {
       const [found] = await diagnostics(args('apiServer', { 'audit-policy-file': file }));
       expect(found).toContain('move it to a separate directory, such as /etc/kubernetes/audit-policy-file');
@@ -202,7 +202,7 @@ describe('the data directory of etcd', () => {
 describe('a patch', () => {
   const targets = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
 
-  it.each(targets)('cannot take %s out of the network of the host', async (target) => {
+  it.each(targets)('cannot disable hostNetwork for %s', async (target) => {
     for (const hostNetwork of [false, null]) {
       expect(await diagnostics({ patches: [{ target, patch: { spec: { hostNetwork } } }] })).toEqual([
         expect.stringContaining(`error spec.patches[0].patch: ${target}: spec.hostNetwork must stay true`),
@@ -210,7 +210,7 @@ describe('a patch', () => {
     }
   });
 
-  it('cannot give the container another name or program', async () => {
+  it('cannot change the name or the executable of the container', async () => {
     const patch = [
       { op: 'replace', path: '/spec/containers/0/name', value: 'x' },
       { op: 'replace', path: '/spec/containers/0/command/0', value: 'sh' },
@@ -223,7 +223,7 @@ describe('a patch', () => {
     ]);
   });
 
-  it('is named for what it breaks, not the default that it breaks', async () => {
+  it('errors that a patch causes are reported at that patch, not at the default settings', async () => {
     const harmless = { target: 'kube-apiserver', patch: { metadata: { labels: { a: 'b' } } } };
     const patch = [{ op: 'replace', path: '/spec/containers/0/volumeMounts', value: [] }];
     const found = await diagnostics({
@@ -239,19 +239,22 @@ describe('flags that a program accepts, but that are mistakes', () => {
     ['apiServer', 'allow-privileged', false],
     ['etcd', 'force-new-cluster', true],
     ['etcd', 'client-cert-auth', false],
-  ])('warns: %s %s=%s', async (block, flag, value) => {
+  ])('cause a warning: %s --%s=%s', async (block, flag, value) => {
     expect(await diagnostics(args(block, { [flag]: value }))).toEqual([
       expect.stringMatching(new RegExp(`^warning spec\\.${block}(\\.local)?\\.extraArgs\\.${flag}: `)),
     ]);
   });
 
-  it.each(['Node,RBAC,AlwaysAllow', null])('is an error where the probes are refused for it: %s', async (mode) => {
-    expect(await diagnostics(args('apiServer', { 'authorization-mode': mode }))).toEqual([
-      expect.stringMatching(/^error spec\.apiServer\.extraArgs\.authorization-mode: .*AlwaysAllow.*probes/),
-    ]);
-  });
+  it.each(['Node,RBAC,AlwaysAllow', null])(
+    'an authorization mode that makes the probes fail is an error: %s',
+    async (mode) => {
+      expect(await diagnostics(args('apiServer', { 'authorization-mode': mode }))).toEqual([
+        expect.stringMatching(/^error spec\.apiServer\.extraArgs\.authorization-mode: .*AlwaysAllow.*probes/),
+      ]);
+    },
+  );
 
-  it('warns in the configuration of the kubelet too', async () => {
+  it('unsafe settings in the kubelet configuration also cause warnings', async () => {
     const config = { authentication: { anonymous: { enabled: true } }, authorization: { mode: 'AlwaysAllow' } };
     expect(await diagnostics({ kubelet: { config } })).toEqual([
       expect.stringMatching(/^warning spec\.kubelet\.config\.authentication\.anonymous\.enabled: /),
@@ -261,7 +264,7 @@ describe('flags that a program accepts, but that are mistakes', () => {
 });
 
 describe('the name of a flag', () => {
-  it.each(['service-account-issuer=https://a', '--v', 'v x', '..', '-v', ' '])('is refused: %j', async (name) => {
+  it.each(['service-account-issuer=https://a', '--v', 'v x', '..', '-v', ' '])('cannot be %j', async (name) => {
     for (const block of ['apiServer', 'kubelet']) {
       const found = await diagnostics({ [block]: { extraArgs: { [name]: 'b' } } });
       expect(found).toContainEqual(expect.stringContaining(`error spec.${block}.extraArgs[${JSON.stringify(name)}]: `));
@@ -270,7 +273,7 @@ describe('the name of a flag', () => {
 });
 
 describe('an environment variable', () => {
-  it('that is set twice is reported at the second place', async () => {
+  it('is reported at its second occurrence if it is set twice', async () => {
     const extraEnvs = [
       { name: 'A', value: '1' },
       { name: 'B', value: '2' },
@@ -294,8 +297,8 @@ describe('durations and quantities', () => {
   });
 });
 
-describe('a field of the kubelet', () => {
-  it('is explained by its source', async () => {
+describe('a kubelet configuration field', () => {
+  it('is explained with its value and its origin', async () => {
     const cluster = clusterOf(
       specOf(1, {
         kubelet: { config: { maxPods: 50, cgroupDriver: null } },

@@ -30,7 +30,7 @@ test('all API servers have the same file with the key, which they reload automat
   expect(flagValues(output, 'kube-apiserver', 'encryption-provider-config-automatic-reload')).toEqual(['true']);
 });
 
-test('keep the keys that API servers still need, whatever the cluster file says', async () => {
+test('API servers keep the encryption provider that they still need, even if the cluster file no longer sets it', async () => {
   const output = await rendered({ provider: 'kms', kms: KMS }, {});
   expect(flagValues(output, 'kube-apiserver', 'encryption-provider-config')).toEqual([CONFIG]);
   expect(containerOf(output, 'kube-apiserver').volumeMounts).toContainEqual(
@@ -38,7 +38,7 @@ test('keep the keys that API servers still need, whatever the cluster file says'
   );
 });
 
-test('a KMS plugin stands once in that file, and its socket is reached by its directory', async () => {
+test('a KMS plugin is listed once in the EncryptionConfiguration, and the directory of its socket is mounted', async () => {
   const output = await rendered({ provider: 'kms', kms: KMS, resources: ['secrets', 'configmaps'] });
   expect(textOf(output, CONFIG)).toBe(`apiVersion: apiserver.config.k8s.io/v1
 kind: EncryptionConfiguration
@@ -71,7 +71,7 @@ test.each([
       apiServer: { extraArgs: { 'encryption-provider-config': '/etc/kubernetes/pki/mine.yaml' } },
     },
   ],
-])('what does not go together is told: %s', (said, more) => {
+])('invalid or conflicting encryption settings are reported: %s', (said, more) => {
   const told = () => {
     try {
       clusterOf(specOf(1, more));

@@ -5,7 +5,7 @@ const SERVICE = '/etc/systemd/system/bootstrap-backup.service';
 const TIMER = '/etc/systemd/system/bootstrap-backup.timer';
 const withBackup = (backup: object) => specOf(1, { etcd: { backup } });
 
-test('a node with snapshots has a timer and a service for them, and others have neither', async () => {
+test('a node has a timer and a service for etcd snapshots only if backups are configured', async () => {
   const command = ['/opt/keep it', '--to=$HOME/100%'];
   const output = await render(withBackup({ schedule: '*-*-* 00/6:00', directory: '/srv/a b', command }));
   expect(textOf(output, TIMER)).toContain('\nOnCalendar=*-*-* 00/6:00\n');
@@ -30,7 +30,7 @@ ExecStart=/bin/sh \\
   expect(paths).not.toContain(TIMER);
 });
 
-test('a schedule is what systemd understands, and an etcd elsewhere is not for these nodes to copy', () => {
+test('a backup schedule must be a systemd calendar expression, and backups of an external etcd are rejected', () => {
   // as systemd-analyze calendar of 252 takes and refuses them
   for (const schedule of [
     ...['daily', 'Quarterly', 'daily UTC', 'Mon..Fri 02:30 Europe/Berlin', 'Sat', 'Mon,Thu *-*-* 3:05:00'],

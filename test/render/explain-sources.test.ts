@@ -105,7 +105,7 @@ async function decidingFields(profiles: string, spec: string): Promise<ReadonlyM
 }
 
 test.each(Object.entries(PROFILES))(
-  'explain names what decides a flag, and nothing else: %s',
+  'explain lists exactly the fields that determine a flag: %s',
   async (profiles, spec) => {
     const cluster = clusterWith(profiles, spec);
     const [node] = cluster.controlPlaneNodes;
@@ -134,7 +134,7 @@ test.each(Object.entries(PROFILES))(
   },
 );
 
-test('a flag of the kubelet that is not given is explained by the field that has taken its place', async () => {
+test('a kubelet flag that is not set is explained by the configuration field that replaces it', async () => {
   const explained = async (profiles: string) => {
     const cluster = clusterWith(profiles, MANY);
     const [node] = cluster.controlPlaneNodes;

@@ -14,7 +14,7 @@ async function explain(component: PodComponent | 'kubelet', flag: string, more: 
 }
 
 describe('explainFlag', () => {
-  it('leads a default to its line in the template and to the fields that it comes from', async () => {
+  it('traces a default to its template line and to the fields that it is derived from', async () => {
     const { values, origin } = await explain('kube-apiserver', 'service-cluster-ip-range');
     expect(values).toEqual(['10.96.0.0/12']);
     if (origin.kind !== 'template') throw new Error(origin.kind);
@@ -26,7 +26,7 @@ describe('explainFlag', () => {
     ]);
   });
 
-  it('names of several fields only the one that decides', async () => {
+  it('lists only the field that takes effect if several could set the flag', async () => {
     const { origin } = await explain('kube-apiserver', 'etcd-servers');
     expect(origin).toMatchObject({ kind: 'template', from: [{ path: 'spec.nodes[0].addresses[0]' }] });
     const moved = await explain('kube-apiserver', 'etcd-servers', {
@@ -37,7 +37,7 @@ describe('explainFlag', () => {
     });
   });
 
-  it("tells the user's values, those of a patch, and what was taken away", async () => {
+  it('distinguishes flags that the user set, flags from a patch and removed flags', async () => {
     expect(await explain('kube-apiserver', 'v', { apiServer: { extraArgs: { v: [1, 2] } } })).toMatchObject({
       values: ['1', '2'],
       origin: { kind: 'user', at: { path: 'spec.apiServer.extraArgs.v' } },
@@ -67,7 +67,7 @@ describe('explainFlag', () => {
     });
   });
 
-  it('tells a flag that is not given from one that does not exist', async () => {
+  it('distinguishes a flag that is not set from a flag that does not exist', async () => {
     expect((await explain('kube-apiserver', 'audit-log-maxage')).origin).toEqual({ kind: 'unset' });
     expect((await explain('kube-controller-manager', 'cluster-cidr', { networking: {} })).origin).toEqual({
       kind: 'unset',
@@ -78,7 +78,7 @@ describe('explainFlag', () => {
     });
   });
 
-  it('knows the sources of every name that a template uses for a flag', async () => {
+  it('has a source for every variable that a template uses in a flag', async () => {
     const cluster = clusterOf(specOf(1));
     const { templates } = await contextFor(cluster);
     for (const component of POD_COMPONENTS) {

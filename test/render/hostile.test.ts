@@ -171,7 +171,7 @@ describe('hostile strings in every field', () => {
       execFileSync('kubectl', ['label', '--local', '-f', '-', 'a=b', '-o', 'json'], { input, encoding: 'utf8' }),
     ) as unknown;
 
-  it.skipIf(!hasKubectl)('are read by kubectl as the strings that they are', () => {
+  it.skipIf(!hasKubectl)('are read unchanged by kubectl', () => {
     let i = 0;
     const attacks = ATTACKS.filter((attack) => !/\p{Surrogate}/u.test(attack));
     const [fileSet] = bundlesOf(withStrings(() => attacks[i++ % attacks.length] ?? 'x'));

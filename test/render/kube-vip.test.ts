@@ -8,7 +8,7 @@ import { clusterOf, contextFor, diagnosticsOf, fakePki, render, specOf, textOf }
 const held = (more: object = {}) =>
   specOf(3, { controlPlaneEndpoint: '10.0.0.10', loadBalancer: { type: 'kube-vip', interface: 'eth1' }, ...more });
 
-test('kube-vip asks the apiserver of its own machine whether it may have the address, never the address itself', async () => {
+test('kube-vip connects to the API server of its own node, never to the virtual IP', async () => {
   const output = await render(held());
   for (const [i, address] of ['10.0.0.11', '10.0.0.12', '10.0.0.13'].entries()) {
     const [container] = parse(textOf(output, '/etc/kubernetes/manifests/kube-vip.yaml', i)).spec.containers;
@@ -25,7 +25,7 @@ test('kube-vip asks the apiserver of its own machine whether it may have the add
   }
 });
 
-test('a machine that was removed from the cluster must not hold the address, even if another one has its name', async () => {
+test('the kube-vip user includes the node address, so a removed machine loses access even if its name is reused', async () => {
   const cluster = clusterOf(held());
   const { objects } = clusterObjects(cluster, fakePki(cluster), await contextFor(cluster));
   const { data } = objects.find(({ kind, name }) => kind === 'RoleBinding' && name === 'kube-vip') ?? {};
@@ -50,7 +50,7 @@ test('kube-vip does not run with an external load balancer, or on workers', asyn
   expect(on.map(({ node }) => node)).toEqual(['cp1', 'cp2', 'cp3']);
 });
 
-test('by BGP every control-plane node has the address, and announces it as long as its own apiserver is ready', async () => {
+test('with BGP, every control-plane node has the virtual IP and announces it while its own API server is ready', async () => {
   const bgp = {
     as: 65000,
     peers: [
@@ -102,7 +102,7 @@ test('without `interface`, kube-vip sets the address on the network interface th
   expect(found('default via 10.0.2.2 dev eth0')).toBe('interface:\n');
 });
 
-test('kube-vip may use only so much memory, and checks its apiserver every 5 s', async () => {
+test('kube-vip has a memory limit, and checks its API server every 5 seconds', async () => {
   const bgp = { as: 65000, peers: [{ address: '10.0.0.1', as: 65001 }] };
   const output = await render(held({ loadBalancer: { type: 'kube-vip', bgp } }));
   const [{ env, resources }] = parse(textOf(output, '/etc/kubernetes/manifests/kube-vip.yaml')).spec.containers;
@@ -110,7 +110,7 @@ test('kube-vip may use only so much memory, and checks its apiserver every 5 s',
   expect(resources.limits).toEqual({ memory: '256Mi' });
 });
 
-test('a router that would never hear of the address is rejected', () => {
+test('a BGP peer of the wrong address family is an error, or a warning if another peer gets the route', () => {
   const diagnostics = (...routers: readonly string[]) => {
     const bgp = { as: 65000, peers: routers.map((address) => ({ address, as: 65001 })) };
     const spec = held({ loadBalancer: { type: 'kube-vip', bgp } });
@@ -128,7 +128,7 @@ test('a router that would never hear of the address is rejected', () => {
   expect(diagnostics('10.0.0.1', 'fd00::1')).toEqual(['warning spec.loadBalancer.bgp.peers[1].address']);
 });
 
-test('an endpoint that kube-vip cannot hold is refused', async () => {
+test('an endpoint that kube-vip cannot serve is rejected', async () => {
   const why = (endpoint: string) => {
     try {
       clusterOf(held({ controlPlaneEndpoint: endpoint }));

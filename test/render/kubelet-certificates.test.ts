@@ -37,12 +37,12 @@ describe('spec.kubelet.serverCertificates', () => {
     }
   });
 
-  it('makes API servers verify them, and workers that join with kubeadm request theirs', async () => {
+  it('makes API servers verify kubelet certificates, and makes workers that join with kubeadm request one', async () => {
     expect(textOf(await render(ON), API_SERVER)).toContain(FLAG);
     expect(await joinersConfig(ON)).toMatchObject({ serverTLSBootstrap: true });
   });
 
-  it('leaves apiservers as they are as long as one node does without', async () => {
+  it('does not make API servers verify kubelet certificates if it is disabled on any node', async () => {
     const [cp1, w1] = NODES;
     const output = await render(
       specWith({ serverCertificates: true }, [cp1 ?? {}, { ...w1, kubelet: { serverCertificates: false } }]),
@@ -52,7 +52,7 @@ describe('spec.kubelet.serverCertificates', () => {
     expect(textOf(output, CONFIG, 1)).not.toContain('tlsCertFile');
   });
 
-  it('changes nothing where it is not set', async () => {
+  it('changes nothing if it is not set', async () => {
     const output = await render(specWith({}));
     expect(output.fileSets.flatMap(({ files }) => files).filter(({ path }) => path === PAIR[0])).toEqual([]);
     expect(textOf(output, API_SERVER)).not.toContain('kubelet-certificate-authority');
@@ -60,7 +60,7 @@ describe('spec.kubelet.serverCertificates', () => {
   });
 
   it.runIf(needTool('openssl'))(
-    'makes certificates that are for the node, its host name and all its addresses',
+    'issues certificates that are valid for the node name, the host name and all addresses of the node',
     async () => {
       const dir = temporaryDirectory();
       await ensure(pkiInventory(clusterOf(ON)), dir);

@@ -35,7 +35,7 @@ const command = (text: string) =>
     .map((line) => line.trim().replace(/ \\$/, ''));
 
 describe("the kubelet's drop-in", () => {
-  it('resets the command of the unit and starts the kubelet with what it needs, one word a line', async () => {
+  it('resets ExecStart and starts the kubelet with the required flags, one per line', async () => {
     expect(textOf(await render(specOf(1)), DROP_IN)).toMatch(/^# Made by bootstrap; .*\n\[Unit\]\n/);
     expect(textOf(await render(specOf(1)), DROP_IN)).toContain(`
 ExecStart=
@@ -47,20 +47,20 @@ ExecStart=/usr/bin/kubelet \\
 `);
   });
 
-  it('sets the kernel where the kubelet would end rather than do so', async () => {
+  it('sets kernel parameters only if protectKernelDefaults is enabled', async () => {
     const text = async (isProtected: boolean) =>
       textOf(await render(specOf(1, { kubelet: { config: { protectKernelDefaults: isProtected } } })), DROP_IN);
     expect(await text(true)).toMatch(/^ExecStartPre=-\/bin\/sh -c "cd \/proc\/sys; echo 1 >vm\/overcommit_memory; /m);
     expect(await text(false)).not.toContain('/proc/sys');
   });
 
-  it('names all addresses of a dual-stack node', async () => {
+  it('passes both addresses of a dual-stack node in --node-ip', async () => {
     expect(command(textOf(await render(node({ addresses: ['10.0.0.11', 'fd00:0::11'] })), DROP_IN))).toContain(
       '--node-ip=10.0.0.11,fd00::11',
     );
   });
 
-  it("registers the node by its own name, whatever the cloud calls the machine, unless the user's flag says otherwise", async () => {
+  it('registers the node under its node name, whatever its host name is, unless the user overrides the flag', async () => {
     const hostnameFlags = async (more: object) =>
       command(textOf(await render(node(more)), DROP_IN)).filter((word) => word.startsWith('--hostname-override'));
     expect(await hostnameFlags({})).toEqual(['--hostname-override=cp1']);
@@ -86,13 +86,13 @@ ExecStart=/usr/bin/kubelet \\
     expect(flag).toBe('--node-labels=example.com/rack=r1,topology.kubernetes.io/zone=a,x.node.kubernetes.io/y=z');
   });
 
-  it("takes the user's flags by the same rule as manifests do", async () => {
+  it('applies extraArgs by the same rules as the manifests', async () => {
     const output = await render(specOf(1, { kubelet: { extraArgs: { v: 2, 'node-ip': '10.0.0.99' } } }));
     expect(command(textOf(output, DROP_IN)).slice(-2)).toEqual(['--v=2', '--node-ip=10.0.0.99']);
     expect(command(textOf(output, DROP_IN)).filter((word) => word.startsWith('--node-ip'))).toHaveLength(1);
   });
 
-  it('comes with the unit itself where that is asked for', async () => {
+  it('is accompanied by the kubelet unit only if installUnit is set', async () => {
     const without = await render(specOf(1));
     expect(without.fileSets[0]?.files.some(({ path }) => path === UNIT)).toBe(false);
     expect(fileOf(await render(specOf(1, { kubelet: { installUnit: true } })), UNIT)).toMatchObject({
@@ -103,7 +103,7 @@ ExecStart=/usr/bin/kubelet \\
 });
 
 describe("the kubelet's configuration", () => {
-  it("is kubeadm's, with the user's fields over it and null for what is to go", async () => {
+  it("merges the user's fields into kubeadm's defaults, and removes fields that are set to null", async () => {
     const config = parse(
       textOf(
         await render(
@@ -176,7 +176,7 @@ describe('the name servers of pods', () => {
   const resolved = { 'run/systemd/resolve/resolv.conf': 'nameserver 10.0.0.1\n' };
   const toStub = { 'etc/resolv.conf': ['../run/systemd/resolve/stub-resolv.conf'] } as const;
 
-  it("are those of the machine's own file, unless a pod cannot use them", async () => {
+  it('come from /etc/resolv.conf of the node, unless pods cannot use them', async () => {
     expect(await resolverOn({ 'etc/resolv.conf': 'nameserver 10.0.0.1\n', ...resolved })).toBe('/etc/resolv.conf');
     expect(await resolverOn({ 'etc/resolv.conf': 'nameserver 10.127.0.1\n' })).toBe('/etc/resolv.conf');
     expect(await resolverOn({ ...toStub, ...resolved, 'run/systemd/resolve/stub-resolv.conf': stub })).toBe(
@@ -193,7 +193,7 @@ describe('the name servers of pods', () => {
     expect(await resolverOn(toStub)).toBe('/run/systemd/resolve/resolv.conf');
   });
 
-  it("come from the user's file if the cluster file names one, and as before with a drop-in template that makes no link", async () => {
+  it('come from resolvConf if the cluster file sets it, and do not depend on a link that a custom drop-in does not create', async () => {
     const resolvConf = async (kubelet: object) =>
       (parse(textOf(await render(specOf(1, { kubelet })), CONFIG)) as { resolvConf?: string }).resolvConf;
     expect(await resolvConf({})).toBe('/run/kubelet-resolv.conf');
@@ -210,7 +210,7 @@ describe('the name servers of pods', () => {
 });
 
 describe('systemdWord', () => {
-  it('is one line, and read back unchanged', () => {
+  it('writes any argument on one line, from which it is parsed unchanged', () => {
     fc.assert(
       fc.property(fc.array(argument, { minLength: 1, maxLength: 4 }), (words) => {
         const text = emitUnit({ before: ['[Service]'], after: ['Restart=always'], command: ['/bin/true', ...words] });
@@ -221,7 +221,7 @@ describe('systemdWord', () => {
     );
   });
 
-  it('leaves out NUL, which no argument can hold', () => {
+  it('removes NUL, which no argument can contain', () => {
     expect(systemdWord('a\0b')).toBe('"ab"');
   });
 });
@@ -239,7 +239,7 @@ describe.skipIf(!hasAnalyze)('systemd', () => {
     writeFileSync(join(dir, 'kubelet.service.d/20-bootstrap.conf'), dropIn.replaceAll('/usr/bin/kubelet', '/bin/true'));
   }
 
-  it('finds nothing wrong with unit and drop-in', async () => {
+  it('accepts the unit and the drop-in without warnings', async () => {
     const output = await render(
       specOf(1, { kubelet: { installUnit: true, extraArgs: { 'provider-id': 'a=b,c="d e"%n$HOME\\' } } }),
     );
@@ -271,7 +271,7 @@ describe.skipIf(!hasAnalyze)('systemd', () => {
     return /Command Line: \/bin\/true (.*)/.exec(`${stdout}${stderr}`)?.[1];
   }
 
-  it.skipIf(!manager)('gives the process just the argument that was meant', (context) => {
+  it.skipIf(!manager)('passes an argument with special characters to the process unchanged', (context) => {
     const value = `--flag=a b"c\\d%n%%$HOME\${X}\t;#'é*{}`;
     write(
       '[Unit]\nDefaultDependencies=no\n[Service]\nExecStart=/bin/true\n',

@@ -38,7 +38,7 @@ const filesOn = ({ fileSets }: Output, node: number) =>
   (fileSets[node]?.files ?? []).filter(({ path }) => /haproxy|keepalived/.test(path));
 
 describe.each(Object.entries(SPECS))('a load balancer of type %s', (name, spec) => {
-  test('is the one on record', async () => {
+  test('matches its golden file', async () => {
     const output = await render(spec);
     const text = filesOn(output, output.fileSets.length - 1)
       .map(({ path, content }) => `==> ${path}\n${content}\n`)
@@ -53,7 +53,7 @@ describe.each(Object.entries(SPECS))('a load balancer of type %s', (name, spec) 
 
   test.runIf(
     needTool('haproxy') && needTool('keepalived') && needTool('openssl') && needTool('unshare') && needTool('ip'),
-  )('is understood by the programs themselves', async () => {
+  )('has configuration files that the real programs accept', async () => {
     const dir = mkdtempSync(join(tmpdir(), 'balancer-'));
     const ca = join(dir, 'ca.crt');
     const key = ['-newkey', 'rsa:2048', '-nodes', '-keyout', join(dir, 'ca.key')];
@@ -108,7 +108,7 @@ test('an API server that shuts down serves requests until no load balancer uses 
   expect(await shutdown(own(null))).toEqual([undefined]);
 });
 
-test('what goes into the address moving needs no API, and none of it is left to chance at a cold start', async () => {
+test('HAProxy and keepalived can start and move the virtual IP while the API is down', async () => {
   const output = await render(held());
   for (const pod of ['haproxy', 'keepalived']) {
     const { spec } = parse(textOf(output, `/etc/kubernetes/manifests/${pod}.yaml`));
@@ -123,7 +123,7 @@ test('what goes into the address moving needs no API, and none of it is left to 
   expect(textOf(output, '/etc/kubernetes/haproxy/haproxy.cfg')).not.toContain('10.0.0.10:');
 });
 
-test('another CA restarts HAProxy, and another member both, since they read their files once', async () => {
+test('a new CA restarts HAProxy, and a new control-plane node also restarts keepalived, because both read files only at startup', async () => {
   const effect = (output: Output, path: string) => fileOf(output, path).effect;
   const output = await render(held());
   expect(effect(output, '/etc/kubernetes/haproxy/ca-bundle.crt')).toEqual({ kind: 'pods', pods: ['haproxy'] });
@@ -139,7 +139,7 @@ test('another CA restarts HAProxy, and another member both, since they read thei
   for (const pod of ['haproxy', 'keepalived']) expect(digest(grown, pod)).not.toBe(digest(output, pod));
 });
 
-test('a worker has its own way to the API before its kubelet needs one; people go to a control-plane node', async () => {
+test('a worker kubelet and admin.conf use the local HAProxy, and a control-plane kubelet uses its own API server', async () => {
   const output = await render(SPECS.local);
   const worker = output.fileSets.length - 1;
   const serverOf = (path: string, node = worker) => parse(textOf(output, path, node)).clusters[0].cluster.server;
@@ -150,7 +150,7 @@ test('a worker has its own way to the API before its kubelet needs one; people g
   expect(filesOn(await render(held({ nodes: [...NODES, WORKER] })), worker)).toEqual([]);
 });
 
-test('an address that HAProxy and keepalived cannot serve is refused, with one that they can', async () => {
+test('an endpoint that HAProxy and keepalived cannot serve is rejected, and a usable one is suggested', async () => {
   const why = (spec: object) => {
     try {
       clusterOf(held(spec));

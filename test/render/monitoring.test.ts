@@ -91,7 +91,7 @@ describe('spec.monitoring', () => {
       { etcd: { external: EXTERNAL } },
       ['Service kube-system/bootstrap-metrics-etcd', 'DaemonSet kube-system/bootstrap-metrics-etcd'],
     ],
-  ])('with %j leaves out %j', async (more, expected) => {
+  ])('the settings %j omit the objects %j', async (more, expected) => {
     const { services, proxies, unused } = await objectsOf(more);
     expect(unused).toEqual(expected);
     expect(services.length + proxies.length).toBe(8 - expected.length);
@@ -111,7 +111,7 @@ describe('spec.monitoring', () => {
     [{}, []],
     [ON, ['quay.io/brancz/kube-rbac-proxy']],
     [{ ...ON, imageRepository: 'registry.example.com/k8s' }, ['registry.example.com/k8s/kube-rbac-proxy']],
-  ])('with %j needs the images %j', async (more, expected) => {
+  ])('the settings %j need the images %j', async (more, expected) => {
     const cluster = clusterOf(specOf(1, more));
     const images = usedImages(cluster, await contextFor(cluster)).map(({ image }) => image.split(':')[0] ?? '');
     expect([...new Set(images.filter((image) => image.includes('rbac')))]).toEqual(expected);

@@ -69,8 +69,8 @@ const trusting =
 
 const ADMISSION = 'apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\n';
 
-describe('a bundle', () => {
-  it('holds every file of a control-plane node with stacked etcd, with its mode', async () => {
+describe('a file set', () => {
+  it('contains every file of a control-plane node with stacked etcd, with its mode', async () => {
     const { fileSets } = await render(specOf(3));
     const files = fileSets[0]?.files.map(({ path, mode, owner }) => `${mode.toString(8)} ${owner} ${path}`);
     expect(files).toEqual([
@@ -127,7 +127,7 @@ describe('a bundle', () => {
     ]);
   });
 
-  it('marks every file with a private key as sensitive, and no key is in any other', async () => {
+  it('marks exactly the files that contain a private key as sensitive', async () => {
     for (const file of (await render(specOf(1))).fileSets[0]?.files ?? []) {
       const holdsKey = /PRIVATE KEY|client-key-data/.test(file.content.toString());
       expect([file.path, file.sensitive]).toEqual([file.path, holdsKey]);
@@ -135,7 +135,7 @@ describe('a bundle', () => {
     }
   });
 
-  it('holds nothing of etcd where etcd runs elsewhere', async () => {
+  it('contains no etcd files if etcd is external', async () => {
     const etcd = { external: { endpoints: ['https://10.9.9.9:2379'], caFile: '/etc/etcd/ca.crt' } };
     const { fileSets } = await render(specOf(1, { etcd }));
     expect(fileSets[0]?.files.filter(({ path }) => path.includes('etcd'))).toEqual([]);
@@ -147,7 +147,7 @@ describe('a bundle', () => {
     expect(one.fileSets.map(nodeFilesDigest)).toEqual(two.fileSets.map(nodeFilesDigest));
   });
 
-  it("carries the user's files as they are", async () => {
+  it("contains the user's files unchanged", async () => {
     const files = [
       { path: '/etc/motd', content: 'hello\n', mode: '0640', owner: 'root:adm', sensitive: true, nodes: ['cp2'] },
     ];
@@ -163,7 +163,7 @@ describe('a bundle', () => {
     expect(output.fileSets[0]?.files.some(({ path }) => path === '/etc/motd')).toBe(false);
   });
 
-  it('goes without the key of a CA that is kept elsewhere, and then the controller-manager signs nothing', async () => {
+  it('lacks the key of an external CA, and signing is then disabled in the controller-manager', async () => {
     const cluster = clusterOf(specOf(1));
     const context = await contextFor(cluster);
     const output = { cluster, context, ...renderCluster(cluster, fakePki(cluster, '', { caKey: false }), context) };
@@ -173,7 +173,7 @@ describe('a bundle', () => {
   });
 });
 
-describe('what has to happen on the node', () => {
+describe('the effect of a changed file', () => {
   it.each([
     ['/etc/kubernetes/pki/apiserver.crt', { kind: 'none' }],
     ['/etc/kubernetes/pki/scheduler/client.crt', { kind: 'none' }],
@@ -193,11 +193,11 @@ describe('what has to happen on the node', () => {
     ['/etc/kubernetes/pki/kubelet/client.key', { kind: 'none' }],
     ['/etc/systemd/system/kubelet.service.d/20-bootstrap.conf', { kind: 'kubelet-unit' }],
     ['/etc/kubernetes/manifests/etcd.yaml', { kind: 'manifest', pod: 'etcd' }],
-  ])('once %s has changed', async (path, effect) => {
+  ])('a change of %s has the expected effect on the node', async (path, effect) => {
     expect(fileOf(await render(specOf(1)), path).effect).toEqual(effect);
   });
 
-  it('is the same up to 1.35 for what a kubelet logs in with', async () => {
+  it('a new kubelet client certificate or key needs no restart in 1.35 either', async () => {
     const output = await render(specOf(1, { kubernetesVersion: 'v1.35.1' }));
     expect(fileOf(output, '/etc/kubernetes/pki/kubelet/client.crt').effect).toEqual({ kind: 'none' });
     expect(fileOf(output, '/etc/kubernetes/pki/kubelet/client.key').effect).toEqual({ kind: 'none' });
@@ -205,7 +205,7 @@ describe('what has to happen on the node', () => {
 });
 
 describe('the digest in a manifest', () => {
-  it('is a SHA-256, and that of a pod with other inputs is another', async () => {
+  it('is a SHA-256 hash, and differs between pods with different inputs', async () => {
     const output = await render(specOf(1));
     const digests = (['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const).map(
       (pod) => podOf(output, pod).metadata.annotations[DIGEST],
@@ -225,7 +225,7 @@ describe('the digest in a manifest', () => {
     ['scheduler'],
     ['kubelet'],
     ['admin'],
-  ])('stays when the certificate %s is renewed: nothing restarts', async (leaf) => {
+  ])('does not change when the certificate %s is renewed, so nothing restarts', async (leaf) => {
     expect(await restarts({ pki: renewed(leaf) })).toEqual([]);
   });
 
@@ -290,14 +290,14 @@ describe('the digest in a manifest', () => {
       ),
     ],
     [
-      'a kubeconfig that does not say its kind',
+      'a kubeconfig without a kind',
       'audit-webhook-config-file',
       `clusters: [{name: a, cluster: {server: "https://a", certificate-authority: other}}]
 contexts: [{name: a, context: {cluster: a}}]
 current-context: a
 `,
     ],
-  ])('covers a file that is named in %s', async (_, flag, content) => {
+  ])('covers a file that is referenced in %s', async (_, flag, content) => {
     const withFiles = (other: string) => ({
       apiServer: {
         extraArgs: { [flag]: '/audit/config' },
@@ -332,7 +332,7 @@ current-context: a
 });
 
 describe('kubeconfigs', () => {
-  it('of processes point to files and to the API server of their own node', async () => {
+  it('a component kubeconfig refers to certificate files and to the API server of its own node', async () => {
     expect(textOf(await render(specOf(3)), '/etc/kubernetes/scheduler.conf', 1)).toBe(`apiVersion: v1
 clusters:
 - cluster:
@@ -354,7 +354,7 @@ users:
 `);
   });
 
-  it('of people hold everything and use the endpoint of the cluster', async () => {
+  it('the admin kubeconfig embeds the CA certificate and uses the cluster endpoint', async () => {
     const output = await render(specOf(3));
     const admin = textOf(output, '/etc/kubernetes/admin.conf');
     expect(admin).toContain('server: https://lb.example.com:6443\n');
@@ -371,7 +371,7 @@ users:
     ).toContain('server: "https://[fd00::1]:6443"\n');
   });
 
-  it('of the cluster directory are those of the admin and of the super-admin', async () => {
+  it('the cluster directory gets admin.conf and super-admin.conf', async () => {
     const { cluster, context } = await render(specOf(3));
     const files = clusterKubeconfigs(cluster, fakePki(cluster), context);
     expect(
@@ -379,7 +379,7 @@ users:
     ).toEqual(['admin.conf kubernetes-admin@kubernetes', 'super-admin.conf kubernetes-super-admin@kubernetes']);
   });
 
-  it('of the kubelet points to files outside of the directory in which the kubelet keeps its own', async () => {
+  it('the kubelet kubeconfig refers to files outside of /var/lib/kubelet/pki', async () => {
     const output = await render(specOf(1));
     expect(textOf(output, '/etc/kubernetes/kubelet.conf')).toContain(`
     client-certificate: /etc/kubernetes/pki/kubelet/client.crt

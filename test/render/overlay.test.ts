@@ -4,7 +4,7 @@ import { containerOf, flagValues, podOf, render, specOf } from '../support/rende
 const api = (extraArgs: object) => specOf(1, { apiServer: { extraArgs } });
 
 describe('extraArgs', () => {
-  it('stand after the sorted defaults, in the order in which the user wrote them', async () => {
+  it('follow the sorted defaults, in the order in which the user wrote them', async () => {
     const { command } = containerOf(
       await render(api({ v: 4, 'audit-log-maxage': 30, 'allow-privileged': false })),
       'kube-apiserver',
@@ -14,7 +14,7 @@ describe('extraArgs', () => {
     expect(defaults).toEqual([...defaults].sort());
   });
 
-  it('take every default of their name away, even where the value is the same', async () => {
+  it('replace every default with the same name, even if the value is the same', async () => {
     const output = await render(api({ 'secure-port': 6443 }));
     expect(flagValues(output, 'kube-apiserver', 'secure-port')).toEqual(['6443']);
     expect(containerOf(output, 'kube-apiserver').command.at(-1)).toBe('--secure-port=6443');
@@ -44,12 +44,12 @@ describe('extraArgs', () => {
     expect([0, 1].map((node) => flagValues(output, 'kube-apiserver', 'v', node))).toEqual([['9'], ['2']]);
   });
 
-  it('drop authorization-mode where authorization-config is given, which excludes it', async () => {
+  it('remove authorization-mode if they set authorization-config, because the two flags conflict', async () => {
     const output = await render(api({ 'authorization-config': '/etc/ssl/certs/authorization.yaml' }));
     expect(flagValues(output, 'kube-apiserver', 'authorization-mode')).toEqual([]);
   });
 
-  it('of one port reach everything that depends on it', async () => {
+  it('a custom secure-port is used by everything that depends on it', async () => {
     const output = await render(api({ 'secure-port': 7443 }));
     const { ports } = containerOf(output, 'kube-apiserver');
     expect(ports?.[0]?.containerPort).toBe(7443);
@@ -65,7 +65,7 @@ describe('extraArgs', () => {
     }
   });
 
-  it("of etcd's peer URL and name reach the list that all members have", async () => {
+  it('custom etcd peer URLs are used in --initial-cluster of every member', async () => {
     const nodes = [1, 2, 3].map((i) => ({
       name: `cp${i}`,
       addresses: [`10.0.0.1${i}`],
@@ -87,7 +87,7 @@ describe('extraArgs', () => {
     ]);
   });
 
-  it("of etcd's client URL reach the API server, as with kubeadm", async () => {
+  it('a custom etcd client URL is used by the API server, as in kubeadm', async () => {
     const output = await render(
       specOf(1, { etcd: { local: { extraArgs: { 'advertise-client-urls': 'https://10.0.0.11:2379' } } } }),
     );
@@ -124,14 +124,14 @@ describe('probes', () => {
     expect(await probe({ apiServer: { bindPort: 8443 } }, 'kube-apiserver')).toEqual(['HTTPS', '10.0.0.11', 8443]);
   });
 
-  it('of etcd follow the first metrics URL; a wildcard is asked on loopback', async () => {
+  it('etcd probes use the first metrics URL, or loopback if it has a wildcard address', async () => {
     const metrics = (url: string) => probe({ etcd: { local: { extraArgs: { 'listen-metrics-urls': url } } } }, 'etcd');
     expect(await metrics('http://0.0.0.0:12381')).toEqual(['HTTP', '127.0.0.1', 12381]);
     expect(await metrics('http://[::]:12381')).toEqual(['HTTP', '::1', 12381]);
     expect(await metrics('https://10.0.0.11:2382,http://127.0.0.1:2381')).toEqual(['HTTPS', '10.0.0.11', 2382]);
   });
 
-  it('allow the time of the cluster file, at a look every other second', async () => {
+  it('the startup probe runs every two seconds until the timeout from the cluster file is reached', async () => {
     const output = await render(specOf(1, { timeouts: { controlPlaneComponentHealthCheck: '6m21s' } }));
     expect(containerOf(output, 'etcd').startupProbe).toMatchObject({
       failureThreshold: 191,
@@ -141,7 +141,7 @@ describe('probes', () => {
 });
 
 describe('environment, volumes and resources', () => {
-  it('are sorted by name; a volume of an existing name replaces it', async () => {
+  it('variables and volumes are sorted by name, and a volume replaces the built-in volume with the same name', async () => {
     const apiServer = {
       extraEnvs: [
         { name: 'GOMEMLIMIT', value: '2GiB' },
@@ -170,7 +170,7 @@ describe('environment, volumes and resources', () => {
     ]);
   });
 
-  it('merge resources over the default requests', async () => {
+  it('resources are merged into the default requests', async () => {
     const output = await render(
       specOf(1, { etcd: { local: { resources: { requests: { memory: '1Gi' }, limits: { memory: '2Gi' } } } } }),
     );
@@ -180,7 +180,7 @@ describe('environment, volumes and resources', () => {
     });
   });
 
-  it('mount the directories of an external etcd, each once and only where they are not mounted anyway', async () => {
+  it('each certificate directory of an external etcd is mounted once, unless another volume already contains it', async () => {
     const external = (dir: string, keyDir = dir) => ({
       etcd: {
         external: {
@@ -206,7 +206,7 @@ describe('environment, volumes and resources', () => {
     expect(await dirs(external('/etc/kubernetes/pki-etcd'))).toEqual(['etcd-certs-0 /etc/kubernetes/pki-etcd']);
   });
 
-  it('are only directories that can be created on a read-only /usr, and those of the Red Hat family among them', async () => {
+  it('the default CA directories work with a read-only /usr, and include the Red Hat directories', async () => {
     const pathsIn = async (more: object, component: 'kube-apiserver' | 'kube-controller-manager' = 'kube-apiserver') =>
       podOf(await render(specOf(1, more)), component)
         .spec.volumes.map(({ hostPath }) => hostPath.path)
@@ -227,7 +227,7 @@ describe('environment, volumes and resources', () => {
     expect(await pathsIn({ hostCACertDirs: [] })).toEqual(['/etc/ssl/certs']);
   });
 
-  it("give way to the user's own volume for the same directory", async () => {
+  it('a default CA directory is not mounted if a custom volume contains it', async () => {
     const extraVolumes = [{ name: 'pki', hostPath: '/etc/pki', mountPath: '/etc/pki', readOnly: true }];
     const { volumeMounts } = containerOf(await render(specOf(1, { apiServer: { extraVolumes } })), 'kube-apiserver');
     expect(volumeMounts?.map(({ mountPath }) => mountPath).filter((path) => path.startsWith('/etc/pki'))).toEqual([
@@ -235,7 +235,7 @@ describe('environment, volumes and resources', () => {
     ]);
   });
 
-  it('name the volume of a host directory by its path, where that can be a name', async () => {
+  it('the volume of a host directory is named after its path if that gives a valid, unique name', async () => {
     const hostCACertDirs = ['/etc/pki/tls/', '/etc/pki/tls', '/ca-certs', '/Opt/CA', '/etc/ssl/certs'];
     const { volumes } = podOf(await render(specOf(1, { hostCACertDirs })), 'kube-controller-manager').spec;
     const named = new Map(volumes.map(({ name, hostPath }) => [hostPath.path, name]));
@@ -247,7 +247,7 @@ describe('environment, volumes and resources', () => {
 });
 
 describe('patches', () => {
-  it('come last, in order, each only on its target', async () => {
+  it('are applied last and in order, each only to its target', async () => {
     const patches = [
       {
         target: 'kube-scheduler',

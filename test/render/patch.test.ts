@@ -27,7 +27,7 @@ describe('mergePatch', () => {
     [{ e: null }, { a: 1 }, { e: null, a: 1 }],
     [[1, 2], { a: 'b', c: null }, { a: 'b' }],
     [{}, { a: { bb: { ccc: null } } }, { a: { bb: {} } }],
-  ])('lays %3$j on %1$j', (target, patch, result) => {
+  ])('returns %3$j when it patches %1$j', (target, patch, result) => {
     expect(plain(mergePatch(target, patch))).toEqual(result);
   });
 
@@ -58,13 +58,13 @@ describe('jsonPatch', () => {
     ['removes a member', { baz: 'qux', foo: 'bar' }, [{ op: 'remove', path: '/baz' }], { foo: 'bar' }],
     ['removes from a list', { foo: ['a', 'b', 'c'] }, [{ op: 'remove', path: '/foo/1' }], { foo: ['a', 'c'] }],
     [
-      'replaces',
+      'replaces a value',
       { baz: 'qux', foo: 'bar' },
       [{ op: 'replace', path: '/baz', value: 'boo' }],
       { baz: 'boo', foo: 'bar' },
     ],
     [
-      'moves',
+      'moves a value',
       { foo: { bar: 'baz', waldo: 'fred' }, qux: {} },
       [{ op: 'move', from: '/foo/waldo', path: '/qux/thud' }],
       { foo: { bar: 'baz' }, qux: { thud: 'fred' } },
@@ -75,9 +75,9 @@ describe('jsonPatch', () => {
       [{ op: 'move', from: '/foo/1', path: '/foo/3' }],
       { foo: ['a', 'c', 'd', 'b'] },
     ],
-    ['copies', { a: { b: 1 } }, [{ op: 'copy', from: '/a', path: '/c' }], { a: { b: 1 }, c: { b: 1 } }],
+    ['copies a value', { a: { b: 1 } }, [{ op: 'copy', from: '/a', path: '/c' }], { a: { b: 1 }, c: { b: 1 } }],
     [
-      'tests',
+      'tests a value',
       { a: [{ b: 1, c: null }] },
       [{ op: 'test', path: '/a', value: [{ c: null, b: 1 }] }],
       { a: [{ b: 1, c: null }] },
@@ -92,7 +92,7 @@ describe('jsonPatch', () => {
       ],
       { '~1': 10 },
     ],
-    ['replaces the whole', { a: 1 }, [{ op: 'replace', path: '', value: { b: 2 } }], { b: 2 }],
+    ['replaces the entire document', { a: 1 }, [{ op: 'replace', path: '', value: { b: 2 } }], { b: 2 }],
     ['adds null', { a: 1 }, [{ op: 'add', path: '/b', value: null }], { a: 1, b: null }],
   ])('%s', (_, document, patch, result) => {
     expect(plain(jsonPatch(document, patch))).toEqual(result);
@@ -122,7 +122,7 @@ describe('jsonPatch', () => {
     [{ a: 1 }, [{ op: 'test', path: '/a', value: '1' }], 'the value at /a is different'],
     [{ a: 1 }, [{ op: 'remove', path: '' }], 'the entire document cannot be removed'],
     [{ a: 1 }, [{ op: 'remove', path: '/__proto__' }], 'nothing exists at /__proto__'],
-  ])('refuses on %j: %j', (document, patch, message) => {
+  ])('cannot patch %j with %j', (document, patch, message) => {
     expect(() => jsonPatch(document, patch)).toThrow(message);
   });
 

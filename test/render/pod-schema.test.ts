@@ -23,23 +23,26 @@ const v6 = {
   networking: { serviceSubnet: 'fd00:96::/112' },
 };
 
-describe('the templates of this program', () => {
-  it.each([33, 34, 35, 36, 37])('make Pods of whatever settings have no shape of their own, in 1.%s', async (minor) => {
-    for (const more of [
-      {},
-      { networking: {} },
-      { hostCACertDirs: [] },
-      { etcd: external },
-      { apiServer, controllerManager: { extraVolumes: apiServer.extraVolumes } },
-      v6,
-    ]) {
-      const output = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));
-      const [node] = output.cluster.controlPlaneNodes;
-      if (!node) throw new Error('no node');
-      for (const { path, content } of output.fileSets[0]?.files ?? []) {
-        if (!path.includes('/manifests/')) continue;
-        expect([path, podProblems({ cluster: output.cluster, node }, parse(content.toString()))]).toEqual([path, []]);
+describe('the built-in templates', () => {
+  it.each([33, 34, 35, 36, 37])(
+    'produce Pods that match the schema of 1.%s with a range of settings',
+    async (minor) => {
+      for (const more of [
+        {},
+        { networking: {} },
+        { hostCACertDirs: [] },
+        { etcd: external },
+        { apiServer, controllerManager: { extraVolumes: apiServer.extraVolumes } },
+        v6,
+      ]) {
+        const output = await render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));
+        const [node] = output.cluster.controlPlaneNodes;
+        if (!node) throw new Error('no node');
+        for (const { path, content } of output.fileSets[0]?.files ?? []) {
+          if (!path.includes('/manifests/')) continue;
+          expect([path, podProblems({ cluster: output.cluster, node }, parse(content.toString()))]).toEqual([path, []]);
+        }
       }
-    }
-  });
+    },
+  );
 });

@@ -40,7 +40,7 @@ describe('the documents of templates/policy', () => {
     expect(found[2]?.content.toString()).toContain(`config.k8s.io/v1${minor < 34 ? 'beta1' : ''}\n`);
   });
 
-  test('come only where a flag names them, and are read at the start', async () => {
+  test('are rendered only if a flag refers to them, and restart the pod when they change', async () => {
     const found = policiesIn(
       await bundleOf(
         'apiServer: {extraArgs: {admission-control-config-file: null, enable-admission-plugins: NodeRestriction}}',
@@ -52,13 +52,13 @@ describe('the documents of templates/policy', () => {
     ]);
   });
 
-  test("give way to a file of the user's", async () => {
+  test('are replaced by a user-supplied file with the same path', async () => {
     const mine = 'apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata}]\n';
     const fileSet = await bundleOf(`files: [{path: ${POLICIES}audit.yaml, content: ${JSON.stringify(mine)}}]`);
     expect(policiesIn(fileSet).map(({ content }) => content.toString())).toContain(mine);
   });
 
-  test("are checked where a template of the user's makes them", async () => {
+  test('are validated if a custom template generates them', async () => {
     const policy = (rules: string) => `apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n${rules}`;
     expect(await faultsWith('audit', policy('- level: Metadata\n'))).toEqual([]);
     expect(await faultsWith('audit', policy('- level: Meta\n'))).toEqual([
@@ -74,7 +74,7 @@ describe('the documents of templates/policy', () => {
     );
   });
 
-  test('give EventRateLimit its limits, or say that it has none', async () => {
+  test('must configure EventRateLimit if it is enabled', async () => {
     const bare = 'apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\nplugins: []\n';
     expect((await faultsWith('admission', bare)).join()).toContain(
       'plugins EventRateLimit is enabled, but not configured',
@@ -104,7 +104,7 @@ describe('spec.leastPrivilege', () => {
       return part === component && KEYS.test(name) ? [name] : [];
     });
 
-  test('shows each component the keys that it uses, and no other', async () => {
+  test('mounts only the keys that each component uses', async () => {
     const fileSet = await bundleOf();
     expect(seen(fileSet, 'kube-apiserver')).toEqual([
       'apiserver-etcd-client.key',
@@ -121,7 +121,7 @@ describe('spec.leastPrivilege', () => {
       ).not.toContainEqual(expect.objectContaining({ path: '/etc/kubernetes/pki' }));
   });
 
-  test('shows kube-apiserver what a kubeconfig of the user names', async () => {
+  test('mounts the keys that a user-supplied kubeconfig refers to in kube-apiserver', async () => {
     const keys = 'client-certificate: ../pki/scheduler/client.crt, client-key: ../pki/scheduler/client.key';
     const hook = `apiVersion: v1
 kind: Config
@@ -147,10 +147,10 @@ files: [{path: /etc/kubernetes/hook/a.conf, content: ${JSON.stringify(hook)}}]`,
   });
 
   test.each([
-    ['as itself', '', '232'],
-    ['as root at a port that nobody else can have', 'extraArgs: {listen-metrics-urls: "http://127.0.0.1:381"}', 'root'],
+    ['as its own user', '', '232'],
+    ['as root if it uses a privileged port', 'extraArgs: {listen-metrics-urls: "http://127.0.0.1:381"}', 'root'],
     ["as root with volumes that may be root's", 'extraVolumes: [{name: a, hostPath: /a, mountPath: /a}]', 'root'],
-  ])('has etcd run %s, and its data belong to that user', async (_, more, user) => {
+  ])('runs etcd %s, and makes that user the owner of the data', async (_, more, user) => {
     const { directories, files } = await bundleOf(`etcd: {local: {${more}}}`);
     const text = files.find(({ path }) => path.endsWith('manifests/etcd.yaml'))?.content.toString();
     expect(text?.includes('runAsUser: 232\n')).toBe(user === '232');
@@ -160,7 +160,7 @@ files: [{path: /etc/kubernetes/hook/a.conf, content: ${JSON.stringify(hook)}}]`,
     expect(files.some(({ path }) => path.startsWith('/etc/sysusers.d/'))).toBe(user === '232');
   });
 
-  test('gives the data to another number that a patch has etcd run as', async () => {
+  test('changes the owner of the etcd data if a patch runs etcd with a different UID', async () => {
     const patch =
       '[{op: replace, path: /spec/containers/0/securityContext/runAsUser, value: 990}, {op: replace, path: /spec/containers/0/securityContext/runAsGroup, value: 990}]';
     const { directories, files } = await bundleOf(`patches: [{target: etcd, type: json, patch: ${patch}}]`);
@@ -169,7 +169,7 @@ files: [{path: /etc/kubernetes/hook/a.conf, content: ${JSON.stringify(hook)}}]`,
     expect(files.find(({ path }) => path === '/etc/sysusers.d/etcd.conf')?.content.toString()).toMatch(/^u etcd 990 /);
   });
 
-  test("says what to do with a file of the user's among the keys", async () => {
+  test('reports a user-supplied file in the PKI directory, and suggests moving it', async () => {
     const cluster = hardened(
       'files: [{path: /etc/kubernetes/pki/tokens.csv, content: x}]\napiServer: {extraArgs: {token-auth-file: /etc/kubernetes/pki/tokens.csv}}',
     );

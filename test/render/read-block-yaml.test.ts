@@ -93,7 +93,7 @@ const document = fc
   .map((lines) => lines.map(([indent, before, text]) => `${' '.repeat(indent)}${before}${text}\n`).join(''));
 
 describe('readBlockYaml', () => {
-  it('reads what it reads just as the library does, and gives up on the rest', () => {
+  it('returns the same data as the YAML library, or nothing', () => {
     let read = 0;
     fc.assert(
       fc.property(document, (text) => {
@@ -107,7 +107,7 @@ describe('readBlockYaml', () => {
     expect(read).toBeGreaterThan(500);
   });
 
-  it('reads every document that the emitter writes, or leaves it to the library', () => {
+  it('returns the same data as the YAML library for emitted documents, or nothing', () => {
     const leaf = fc.oneof(
       fc.string({ unit: 'binary' }),
       fc.constantFrom('--a=b', '/etc', 'x', '100m', 'yes', '1', ''),
@@ -134,7 +134,7 @@ describe('readBlockYaml', () => {
     );
   });
 
-  it('reads scalars over several lines like the library', () => {
+  it('parses multi-line scalars like the YAML library', () => {
     const lines = [
       'a: |',
       'a: >',
@@ -178,7 +178,7 @@ describe('readBlockYaml', () => {
     expect(read).toBeGreaterThan(500);
   });
 
-  it('keeps a key named __proto__ a key', () => {
+  it('treats __proto__ as an ordinary key', () => {
     expect(JSON.stringify(readBlockYaml('a: {"__proto__": 1}\n"__proto__": 2\n'))).toBe(
       '{"a":{"__proto__":1},"__proto__":2}',
     );
@@ -186,7 +186,7 @@ describe('readBlockYaml', () => {
 });
 
 describe('readOwnYaml', () => {
-  it('returns the same data as the parser that reads like Kubernetes, or nothing', () => {
+  it('returns the same data as the Kubernetes-compatible parser, or nothing', () => {
     const emitted = fc.dictionary(fc.oneof(key, fc.constant('<<')), fc.oneof(scalar, fc.jsonValue()));
     const texts = fc.oneof(
       document,

@@ -6,7 +6,7 @@ const version = (minor: number, more: object = {}) =>
   render(specOf(1, { kubernetesVersion: `v1.${minor}.1`, ...more }));
 
 describe('a manifest', () => {
-  it('has probes with a number in 1.33 and with a named port from 1.34 on', async () => {
+  it('has probes with a port number in 1.33 and with a named port from 1.34 on', async () => {
     const old = containerOf(await version(33), 'kube-apiserver');
     expect([old.livenessProbe.httpGet.port, old.ports]).toEqual([6443, undefined]);
     const recent = containerOf(await version(34), 'kube-apiserver');
@@ -16,7 +16,7 @@ describe('a manifest', () => {
     ]);
   });
 
-  it('mounts the flexvolume directory up to 1.35, where the flag says', async () => {
+  it('mounts the FlexVolume directory up to 1.35, at the path that the flag sets', async () => {
     const volume = async (minor: number, more: object = {}) =>
       podOf(await version(minor, more), 'kube-controller-manager').spec.volumes.find(
         ({ name }) => name === 'flexvolume-dir',
@@ -32,7 +32,7 @@ describe('a manifest', () => {
     ['3.5.21-0', '3.5'],
     ['3.6.8-0', '3.6'],
     ['3.7.0-0', '3.7'],
-  ] as const)('of etcd %s has the flags of that etcd, whatever the version of Kubernetes', async (imageTag, minor) => {
+  ] as const)('uses the flags of etcd %s, regardless of the Kubernetes version', async (imageTag, minor) => {
     const output = await version(36, { etcd: { local: { imageTag } } });
     const wanted = etcdCheckFlags(minor);
     const flags = [
@@ -70,7 +70,7 @@ describe('a manifest', () => {
     expect(containerOf(output, 'etcd').image).toBe('registry.example.com:5000/k8s/etcd:3.7.0-0');
   });
 
-  it('uses the loopback address of the family of the node', async () => {
+  it("uses the loopback address of the node's address family", async () => {
     const nodes = [{ name: 'a', addresses: ['fd00:10::11', '10.0.0.11'] }];
     const output = await render(
       specOf(1, {

@@ -39,7 +39,7 @@ const listing = ({ fileSets }: Output, node: number) => ({
 });
 
 describe('a worker of a cluster with control-plane nodes', () => {
-  it('comes after the control-plane nodes, with its kubelet, its certificate and its pods, and nothing of the control plane', async () => {
+  it('is listed after the control-plane nodes, and gets only its kubelet files, certificates and pods', async () => {
     const output = await render(joined({}, { kubelet: { installUnit: true } }));
     expect(output.fileSets.map(({ node }) => node)).toEqual(['cp1', 'w1']);
     expect(listing(output, 1)).toEqual({
@@ -58,7 +58,7 @@ describe('a worker of a cluster with control-plane nodes', () => {
     });
   });
 
-  it('leaves the files of the control-plane nodes as they are without it', async () => {
+  it('does not change the files of the control-plane nodes', async () => {
     const output = await render(joined());
     const without = await render(specOf(1));
     expect(output.fileSets[0]).toEqual(without.fileSets[0]);
@@ -91,7 +91,7 @@ describe('a worker of a cluster with control-plane nodes', () => {
     });
   });
 
-  it('has the kubelet of a control-plane node, and is tainted when it joins', async () => {
+  it('has the kubelet settings of a control-plane node, except syncFrequency, and registers with its taints', async () => {
     const output = await render(
       joined({
         taints: [
@@ -117,7 +117,7 @@ registerWithTaints:
     expect(textOf(output, DROP_IN, 1)).toBe(dropIn);
   });
 
-  it("takes settings, flags, patches and labels as control-plane nodes do, and the others' of the control plane not", async () => {
+  it('gets kubelet settings, flags, patches and labels like a control-plane node, and ignores control-plane patches', async () => {
     const spec = joined(
       { labels: { 'example.com/rack': 'r1' }, kubelet: { config: { maxPods: 40 }, extraArgs: { v: 4 } } },
       {
@@ -139,7 +139,7 @@ registerWithTaints:
     expect(await diagnosticsOf(spec)).toEqual([]);
   });
 
-  it('reports labels that kubelets must not set, and patches for components that it does not run', async () => {
+  it('gets diagnostics for labels that kubelets must not set, and for patches of components that it does not run', async () => {
     const spec = joined(
       { labels: { 'node-role.kubernetes.io/worker': '', a: 'b' } },
       { patches: [{ target: 'etcd', type: 'merge', patch: {}, nodes: ['w1'] }] },
@@ -152,7 +152,7 @@ registerWithTaints:
     ]);
   });
 
-  it('never holds a key of a CA, the key of service accounts, or an admin', async () => {
+  it('never gets a CA key, the service account key or admin credentials', async () => {
     for (const { path, content } of (await render(joined())).fileSets[1]?.files ?? []) {
       expect(path).not.toMatch(/ca\.key|sa\.|admin\.conf|controller-manager|scheduler|etcd/);
       for (const key of ['key of ca', 'key of sa', 'key of admin', 'key of front-proxy-ca', 'key of etcd-ca'])
@@ -160,7 +160,7 @@ registerWithTaints:
     }
   });
 
-  it('gets the files and pods that are for it', async () => {
+  it('gets only the user-supplied files that list it in `nodes`', async () => {
     const content = 'x';
     const output = await render(
       joined(
@@ -179,8 +179,8 @@ registerWithTaints:
   });
 });
 
-describe('a worker where there are no control-plane nodes', () => {
-  it('has a kubelet that runs alone: no kubeconfig, no certificate, no server', async () => {
+describe('a worker of a cluster without control-plane nodes', () => {
+  it('has a standalone kubelet without a kubeconfig, certificate or server', async () => {
     const output = await render(alone());
     expect(output.warnings).toEqual([]);
     expect(listing(output, 0)).toEqual({
@@ -226,7 +226,7 @@ ExecStart=/usr/bin/kubelet \\
     expect(clusterKubeconfigs(cluster, pki, context)).toEqual([]);
   });
 
-  it('has the port of the kubelet free for a pod, until that answers', async () => {
+  it('lets a pod use the kubelet port unless the kubelet server is enabled', async () => {
     const ports = (...all: readonly number[]) =>
       manifest({ containers: [container({ ports: all.map((port) => ({ containerPort: port, hostPort: port })) })] });
     const said = (more: object) =>
@@ -254,7 +254,7 @@ ExecStart=/usr/bin/kubelet \\
     expect(await diagnosticsOf(joined({}, { kubelet: { config } }))).toEqual([]);
   });
 
-  it('refuses a kubeconfig for its kubelet, and says what does nothing', async () => {
+  it('cannot have a kubelet kubeconfig, and gets warnings for taints and labels that have no effect', async () => {
     expect(
       await diagnosticsOf(alone({}, { kubelet: { extraArgs: { kubeconfig: '/etc/kubernetes/kubelet.conf' } } })),
     ).toEqual([
@@ -276,7 +276,7 @@ describe('pods of a worker', () => {
       line.replace(/cluster\.yaml:\d+:\d+: spec\.staticPods\[0\]\.manifest\./, ''),
     );
 
-  it('may use what only keeps a mirror pod from being shown: nothing has to be proven by it', async () => {
+  it('get at most a warning for settings that affect only the mirror pod', async () => {
     const pod = manifest(
       { priorityClassName: 'mine', readinessGates: [{ conditionType: 'x' }] },
       { name: 'web', namespace: 'monitoring' },
@@ -299,12 +299,12 @@ describe('pods of a worker', () => {
       { activeDeadlineSeconds: 5 },
       'error spec.activeDeadlineSeconds: apply waits until the pod is running, but the kubelet would stop it',
     ],
-  ])('may not end by themselves: %j', async (spec, what) => {
+  ])('must not terminate: %j', async (spec, what) => {
     for (const cluster of [joined, alone])
       expect(await told(manifest(spec), cluster)).toEqual([expect.stringContaining(what)]);
   });
 
-  it('may name no RuntimeClass: with control-plane nodes it may not be there, and without the kubelet ignores it', async () => {
+  it('cannot use a RuntimeClass, because a new cluster has none and a standalone kubelet ignores it', async () => {
     const pod = manifest({ runtimeClassName: 'kata' });
     expect(await told(pod, joined)).toEqual([expect.stringContaining('a new cluster has no RuntimeClass')]);
     expect(await told(pod, alone)).toEqual([
@@ -312,7 +312,7 @@ describe('pods of a worker', () => {
     ]);
   });
 
-  it('may be called and listen as the control plane does, which is not there', async () => {
+  it('may use the names and ports of control-plane components, but not the kubelet port', async () => {
     const ports = [{ containerPort: 6443, hostPort: 6443 }];
     const pod = manifest({ containers: [container({ ports })] }, { name: 'kube-apiserver', namespace: 'kube-system' });
     expect(await told(pod, joined)).toEqual([]);
@@ -324,8 +324,8 @@ describe('pods of a worker', () => {
 describe('explain', () => {
   it.each([
     ['with control-plane nodes', joined()],
-    ['without', alone()],
-  ])('says of a worker what it has, %s', async (_, spec) => {
+    ['without control-plane nodes', alone()],
+  ])('reports the flags and kubelet fields of a worker in a cluster %s', async (_, spec) => {
     const cluster = clusterOf(spec);
     const [node] = cluster.workers;
     if (!node) throw new Error('no node');

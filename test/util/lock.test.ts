@@ -86,7 +86,7 @@ describe('the lock of a directory', () => {
     expect(readdirSync(dir)).toEqual([]);
   });
 
-  test('of an earlier version on a different machine is valid until it is removed', () => {
+  test('a lock from an earlier version on a different machine is valid until it is removed', () => {
     const dir = emptyDir();
     const path = foreign(dir, 600, { boot: undefined, namespace: undefined, host: 'other' });
     expect(errorOf(() => acquireLock(dir, 'bootstrap render', NOW)).hint).toContain('remove .bootstrap.lock');
@@ -94,7 +94,7 @@ describe('the lock of a directory', () => {
     acquireLock(dir, 'bootstrap render', NOW).release();
   });
 
-  test('cannot be acquired in a read-only directory, with an error', () => {
+  test('acquiring it in a read-only directory is an error', () => {
     const dir = emptyDir();
     chmodSync(dir, 0o555);
     const refused = withoutRootsRights(() => errorOf(() => acquireLock(dir, 'bootstrap render', NOW)));
@@ -105,7 +105,7 @@ describe('the lock of a directory', () => {
     expect(readdirSync(dir)).toEqual([]);
   });
 
-  test('cannot be acquired in a missing directory, with an error', () => {
+  test('acquiring it in a missing directory is an error', () => {
     const refused = errorOf(() => acquireLock(join(emptyDir(), 'gone'), 'bootstrap render', NOW));
     expect([refused.code, refused.message]).toEqual([
       'failed',
@@ -124,7 +124,7 @@ describe('the lock of a directory', () => {
     expect(readdirSync(dir)).toEqual(['.bootstrap.lock']);
   });
 
-  test('is not replaced if it is a directory, with an error', () => {
+  test('a directory at the path of the lock is an error and is not replaced', () => {
     const dir = emptyDir();
     mkdirSync(join(dir, '.bootstrap.lock'));
     const refused = errorOf(() => acquireLock(dir, 'bootstrap render', NOW));

@@ -108,7 +108,7 @@ describe('an invalid value', () => {
     expect(diagnostics(both('networking: {podSubnet: x, dnsDomain: 5}\nimageRepository: "A B"'))).toHaveLength(3);
   });
 
-  it('from the command line is reported with its option', () => {
+  it('an invalid value from the command line is reported with its option', () => {
     expect(
       diagnostics(INIT, { endpoint: 'https://x', extraNodes: [{ name: 'cp1', addresses: ['10.0.0.999'] }] }),
     ).toEqual([

@@ -47,7 +47,7 @@ describe('the ConfigMap kubeadm-config', () => {
     });
   });
 
-  it('has errors reported with the lines of the configuration in it', () => {
+  it('errors are reported at their lines in the embedded configuration', () => {
     const wrong = { ...kubeadmConfig, data: { ClusterConfiguration: CLUSTER.replace('10.244.0.0/16', '10.244.0.0') } };
     expect(diagnostics(stringify(wrong))).toEqual([
       'cm.yaml (data.ClusterConfiguration):6:14: networking.podSubnet: "10.244.0.0" is not an IP network such as 10.96.0.0/12',

@@ -102,7 +102,7 @@ describe('skipped phases', () => {
     ['addon/kube-proxy', { proxy: { disabled: true } }],
     ['addon/coredns', { dns: { disabled: true } }],
     ['addon', { proxy: { disabled: true }, dns: { disabled: true } }],
-  ])('%s: bootstrap does not install the addon either', (phase, expected) => {
+  ])('if %s is skipped, bootstrap does not install the addon either', (phase, expected) => {
     expect(init(phase).spec).toMatchObject(expected);
     expect(init(phase).left).toEqual([]);
   });
@@ -161,7 +161,7 @@ describe('the endpoint', () => {
     expect(convert(text).spec['controlPlaneEndpoint']).toBe(expected);
   });
 
-  it('and cluster name from the command line override the configuration, which is reported', () => {
+  it('an endpoint and a cluster name from the command line override the configuration, and this is reported', () => {
     const { text, spec, metadata, left } = cluster('controlPlaneEndpoint: a:6443\nclusterName: old', 'v1beta4', {
       endpoint: 'b:6443',
       name: 'new',
@@ -177,7 +177,7 @@ describe('the endpoint', () => {
 });
 
 describe('flags', () => {
-  it('of v1beta4 that are repeated become lists in the same order', () => {
+  it('repeated v1beta4 flags become lists in the same order', () => {
     const { spec } = cluster(
       'apiServer: {extraArgs: [{name: service-account-issuer, value: https://a}, {name: v, value: "4"}, {name: service-account-issuer, value: https://b}, {name: empty}]}',
     );
@@ -188,7 +188,7 @@ describe('flags', () => {
     });
   });
 
-  it('of v1beta3 are already a map', () => {
+  it('v1beta3 flags are already a map', () => {
     expect(cluster('scheduler: {extraArgs: {v: "4", profiling: "false"}}', 'v1beta3').spec['scheduler']).toEqual({
       extraArgs: { v: '4', profiling: 'false' },
     });
@@ -314,7 +314,7 @@ describe('external etcd', () => {
   });
 });
 
-describe('the file', () => {
+describe('the generated cluster file', () => {
   it('shows its source and what is missing, without secrets', () => {
     const { text } = convert(
       `${INIT}certificateKey: ${'0f'.repeat(32)}\nbootstrapTokens: [{token: abcdef.0123456789abcdef}]`,

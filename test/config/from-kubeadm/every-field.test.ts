@@ -28,7 +28,7 @@ function expectAllNamed(document: Document, { notCarried, text }: KubeadmConvers
 const convert = (...documents: readonly Document[]) =>
   convertKubeadm({ file: 'kubeadm.yaml', text: yamlOf(...documents) });
 
-describe.each<Version>(['v1beta2', 'v1beta3', 'v1beta4'])('of kubeadm %s', (version) => {
+describe.each<Version>(['v1beta2', 'v1beta3', 'v1beta4'])('the fields of kubeadm %s', (version) => {
   it.each([
     ['local', /^etcd\.external/],
     ['external', /^etcd\.local/],
@@ -92,7 +92,7 @@ function convertOf(version: Version, kind: string, without: RegExp): KubeadmConv
       });
 }
 
-describe('of other kinds', () => {
+describe('documents of other kinds', () => {
   it.each(['ResetConfiguration', 'UpgradeConfiguration'])('%s is reported as a whole', (kind) => {
     const { notCarried } = convert(init('v1beta4'), fullDocument('v1beta4', kind));
     expect(notCarried.map(({ at }) => at.path)).toEqual([kind]);

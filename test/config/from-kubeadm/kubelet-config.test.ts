@@ -48,7 +48,7 @@ staticPodPath: /etc/kubernetes/manifests
 `;
 
 describe('a KubeletConfiguration', () => {
-  it('with only kubeadm’s defaults is not carried over', () => {
+  it('is not carried over if it has only kubeadm’s defaults', () => {
     expect(convert(PRINTED)).toEqual({ kubelet: undefined, left: [] });
   });
 

@@ -270,7 +270,7 @@ describe('any other file', () => {
     }
   };
 
-  it('is rejected with placed diagnostics, or becomes a valid file, wherever it is corrupted', () => {
+  it('is rejected with the positions of its errors, or becomes a valid file, wherever it is corrupted', () => {
     const seen = new Set<string>();
     fc.assert(
       fc.property(fc.constantFrom(...whole), fc.nat(), junk, (text, where, value) => {
@@ -281,7 +281,7 @@ describe('any other file', () => {
     expect([...seen].sort()).toEqual(['accepted', 'refused']);
   });
 
-  it('is rejected with placed diagnostics if its text is truncated or shuffled', () => {
+  it('is rejected with the positions of its errors if its text is truncated or shuffled', () => {
     fc.assert(
       fc.property(fc.constantFrom(...whole), fc.nat(), hostile, (text, where, value) => {
         const at = where % text.length;

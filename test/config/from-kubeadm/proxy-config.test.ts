@@ -53,7 +53,7 @@ describe('a KubeProxyConfiguration', () => {
     });
   });
 
-  it('as printed by `kubeadm config print` contributes only its bind address', () => {
+  it('only the bind address is carried over from the output of `kubeadm config print`', () => {
     const printed = readFileSync(new URL('kubeadm-proxy-defaults.yaml', import.meta.url), 'utf8');
     expect(convert(printed)).toEqual({ proxy: { config: { bindAddress: '0.0.0.0' } }, left: [] });
   });
@@ -66,14 +66,14 @@ describe('a KubeProxyConfiguration', () => {
     expect(left).toEqual([]);
   });
 
-  it('has unknown fields reported with the most similar name', () => {
+  it('unknown fields are reported with the most similar name', () => {
     expect(convert('mod: ipvs\n').left).toEqual([
       'mod: is not a known field of KubeProxyConfiguration; did you mean "mode"?',
     ]);
     expect(convert('conntrack: {mim: 1}\n').left[0]).toContain('did you mean "min"?');
   });
 
-  it('with wrong types is rejected at the right place', () => {
+  it('values of the wrong type are rejected at their position', () => {
     expect(diagnostics('mode: 5\nipvs: x\nconfigSyncPeriod: soon\nnodePortAddresses: 10.0.0.0/8\n')).toEqual([
       'kubeadm.yaml:12:7: mode: 5 is not a string; write "5" in quotes',
       'kubeadm.yaml:13:7: ipvs: "x" is not a map',

@@ -16,7 +16,7 @@ it.each([
   'claims.?a[?0].hasValue() // comment',
   "!user.groups.exists(group, group.startsWith('system:'))",
   "has(request.resourceAttributes) && request.resourceAttributes.verb in ['get', 'list']",
-])('%s returns true or false', (expression) => {
+])('the expression %s is accepted as a condition', (expression) => {
   expect(check(expression)).toBeUndefined();
 });
 
@@ -34,6 +34,6 @@ it.each([
   ["claims.groups.exists(g, g == 'a')", 'write dyn(…).exists(…)'],
   ["user.name != ''", 'field "name" does not exist; use username, uid, groups or extra'],
   ['request.resourceAttributes.fieldSelector.x == 1', 'field "x" does not exist'],
-])('%s does not: %s', (expression, problem) => {
+])('the expression %s is rejected: %s', (expression, problem) => {
   expect(check(expression)).toContain(problem);
 });

@@ -68,7 +68,7 @@ type Case = readonly [
 function each(title: string, context: Context, document: JsonMap, cases: readonly Case[]) {
   describe(title, () => {
     const named = cases.map(([path, good, bad, says, more = {}]) => ({ path, good, bad, says, more }));
-    test.each(named)('$path: $good, not $bad', ({ path, good, bad, says, more }) => {
+    test.each(named)('$path accepts $good and rejects $bad', ({ path, good, bad, says, more }) => {
       expect(problems(withValue(document, path, good), { ...context, ...more })).toEqual([]);
       expect(problems(withValue(document, path, bad), { ...context, ...more }).join('\n')).toContain(says);
     });
@@ -490,7 +490,7 @@ describe('files without fields', () => {
       `apiVersion: ${API}\nkind: AuthenticationConfiguration\njwt: []\njwt: []\n`,
       'unique',
     ],
-  ])('--%s: %j, not %j', (flag, good, bad, says) => {
+  ])('--%s accepts the content %j and rejects %j', (flag, good, bad, says) => {
     expect(problems(good, { flag })).toEqual([]);
     expect(problems(bad, { flag }).join('\n')).toContain(says);
   });

@@ -30,7 +30,7 @@ it.each([
   '--max-learners=0',
   '--auth-token=',
   '--auth-token=jwt,priv-key=/sa.key,sign-method=RS256,ttl=10m',
-])('starts with %s', (words) => {
+])('etcd starts with %s', (words) => {
   expect(found(words)).toEqual([]);
 });
 
@@ -78,11 +78,11 @@ it.each([
   ['--auth-token=jwt,sign-method=RS256', 'needs a key'],
   ['--auth-token=jwt,priv-key=/sa.key', 'needs a signing method'],
   ['--auth-token=jwt,priv-key=/sa.key,sign-method=ES256,ttl=5', 'ttl=5 is not a duration'],
-])('does not start with %s', (words, message) => {
+])('etcd does not start with %s', (words, message) => {
   expect(found(words)).toEqual([expect.stringContaining(message)]);
 });
 
-it('knows the differences of the minor versions', () => {
+it('the rules depend on the minor version of etcd', () => {
   expect(found('--log-level=warning', 5)).toHaveLength(1);
   expect(found('--discovery-fallback=proxy', 5)).toEqual([]);
   expect(found('--experimental-enable-lease-checkpoint-persist', 5)).toHaveLength(1);

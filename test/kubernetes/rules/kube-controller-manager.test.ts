@@ -21,7 +21,7 @@ it.each([
   '--cluster-signing-kubelet-client-cert-file=/ca.crt --cluster-signing-kubelet-client-key-file=/ca.key',
   '--service-account-private-key-file=/sa.key --root-ca-file=/ca.crt',
   '--legacy-service-account-token-clean-up-period=0s --controllers=*,-legacy-service-account-token-cleaner',
-])('starts with %s', (words) => {
+])('kube-controller-manager starts with %s', (words) => {
   expect(found(words)).toEqual([]);
 });
 
@@ -41,11 +41,11 @@ it.each([
   ['--root-ca-file=/sa.pub', '/sa.pub'],
   ['--legacy-service-account-token-clean-up-period=0s', 'greater than 0'],
   ['--service-cluster-ip-range=10.96.0.0/16,fd00::/112,fd01::/112', 'more than two networks'],
-])('does not start with %s', (words, message) => {
+])('kube-controller-manager does not start with %s', (words, message) => {
   expect(found(words)).toEqual([expect.stringMatching(message)]);
 });
 
-describe('ranges of nodes', () => {
+describe('node CIDRs', () => {
   it.each([
     '--cluster-cidr=10.244.0.0/16',
     '--cluster-cidr=10.0.0.0/8 --node-cidr-mask-size=28',
@@ -53,7 +53,7 @@ describe('ranges of nodes', () => {
     '--cluster-cidr=fd00:244::/48',
     '--cluster-cidr=10.244.0.0/16,fd00:244::/56 --node-cidr-mask-size-ipv4=25 --node-cidr-mask-size-ipv6=72',
     '--cluster-cidr=10.244.0.0/26 --controllers=*,-nodeipam',
-  ])('fit into %s', (words) => {
+  ])('can be allocated with %s', (words) => {
     expect(found(`${NODES} ${words}`)).toEqual([]);
   });
 
@@ -72,7 +72,7 @@ describe('ranges of nodes', () => {
     ['--cluster-cidr=10.244.0.0/16 --node-cidr-mask-size-ipv6=64', 'no IPv6 network'],
     ['--cluster-cidr=fd00:244::/56 --node-cidr-mask-size-ipv4=24', 'no IPv4 network'],
     ['--cluster-cidr=10.244.0.0/16 --node-cidr-mask-size=24 --node-cidr-mask-size-ipv4=24', 'cannot be combined'],
-  ])('do not fit: %s', (words, message) => {
+  ])('cannot be allocated with %s', (words, message) => {
     expect(found(`${NODES} ${words}`)).toEqual([expect.stringContaining(message)]);
   });
 });

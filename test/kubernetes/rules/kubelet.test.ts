@@ -40,7 +40,7 @@ const limits = (memory: string) => [{ numaNode: 0, limits: { memory } }];
 const ALLOWLIST = { imagePullCredentialsVerificationPolicy: 'NeverVerifyAllowlistedImages' };
 const PULLED = 'preloadedImagesVerificationAllowlist';
 
-describe('a kubelet starts with the first configuration, but not with the second', () => {
+describe('kubelet configuration rules', () => {
   it.each<[good: JsonMap, bad: JsonMap, message: string]>([
     [{ imageGCHighThresholdPercent: 81 }, { imageGCHighThresholdPercent: 80 }, 'must be less than'],
     [{ imageMinimumGCAge: '0s' }, { imageMinimumGCAge: '-1s' }, 'is negative'],
@@ -120,13 +120,13 @@ describe('a kubelet starts with the first configuration, but not with the second
       { logging: { format: 'json', vmodule: [{ filePattern: 'a', verbosity: 1 }] } },
       'only works with the log format text',
     ],
-  ])('%j, %j', (good, bad, message) => {
+  ])('the kubelet starts with %j, but not with %j', (good, bad, message) => {
     expect(errorsOf(good)).toEqual([]);
     expect(errorsOf(bad)).toEqual([expect.stringContaining(message)]);
   });
 });
 
-describe('a kubelet starts with the first value of a flag, but not with the second', () => {
+describe('kubelet flag rules', () => {
   it.each<[flag: string, good: string, bad: string, message: string]>([
     ['max-pods', '0', '-5', '-5 is out of range'],
     ['port', '10250', '0', 'must not be empty or 0'],
@@ -140,14 +140,14 @@ describe('a kubelet starts with the first value of a flag, but not with the seco
     ['config-dir', '/srv/kubelet.d', '/etc/kubernetes/missing/', 'does not exist'],
     ['image-credential-provider-bin-dir', '', '/usr/local/bin', 'works only with both'],
     ['feature-gates', 'NodeSwap=true', 'NodeSwap=false', 'is locked to true'],
-  ])('--%s: %s, %s', (flag, good, bad, message) => {
+  ])('--%s accepts %s and rejects %s', (flag, good, bad, message) => {
     expect(errorsOf({}, { [flag]: good })).toEqual([]);
     expect([...new Set(errorsOf({}, { [flag]: bad }))]).toEqual(
       expect.arrayContaining([expect.stringContaining(message)]),
     );
   });
 
-  it('that override fields of its configuration', () => {
+  it('flags override fields of the configuration before the rules are checked', () => {
     expect(errorsOf({ imageGCHighThresholdPercent: 70 }, { 'image-gc-low-threshold': '60' })).toEqual([]);
     expect(errorsOf({ cpuManagerPolicy: 'static' }, { 'kube-reserved': 'cpu=1' })).toEqual([]);
     expect(

@@ -25,7 +25,7 @@ describe.each(['kube-controller-manager', 'kube-scheduler'] as const)('leader el
   });
 });
 
-it('combines the flags of kube-scheduler with its configuration file', () => {
+it('the flags of kube-scheduler are checked together with its configuration file', () => {
   const data = {
     apiVersion: 'kubescheduler.config.k8s.io/v1',
     kind: 'KubeSchedulerConfiguration',
@@ -43,7 +43,7 @@ it('combines the flags of kube-scheduler with its configuration file', () => {
   ]);
 });
 
-it('ignores the client limits of kube-scheduler if it has a configuration file', () => {
+it('the client limits of kube-scheduler are ignored if it has a configuration file', () => {
   expect(check('kube-scheduler', '--kube-api-burst=0')).toHaveLength(1);
   expect(check('kube-scheduler', '--kube-api-burst=0 --config=/c.yaml')).toEqual([]);
 });

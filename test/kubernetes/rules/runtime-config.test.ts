@@ -54,7 +54,7 @@ it.each([
   ['--runtime-config=api/ga=false', ['priority-and-fairness', 'disables v1']],
   ['--runtime-config=v1/pods=false', ['disables v1']],
   ['--runtime-config=api/ga=false,v1=true --enable-priority-and-fairness=false', []],
-] as const)('kube-apiserver needs some APIs: %s', (words, messages) => {
+] as const)('disabled APIs are reported only if kube-apiserver needs them: %s', (words, messages) => {
   expect(check('kube-apiserver', `--authorization-mode=Node,RBAC ${words}`)).toEqual(
     messages.map((message) => expect.stringContaining(message)),
   );

@@ -53,7 +53,7 @@ test('files that were changed, truncated or encrypted for other recipients are r
 });
 
 test.runIf(needTool('age'))(
-  '`age` can decrypt such files, and files encrypted by `age` can be decrypted, armored or not',
+  '`age` can decrypt files that bootstrap encrypted, and bootstrap can decrypt files from `age`, armored or not',
   async () => {
     const dir = emptyDir();
     const [file, identity] = [join(dir, 'file'), join(dir, 'identity')];

@@ -19,8 +19,8 @@ beforeAll(async () => {
 const ask = (url: string, authorization?: string, method = 'GET') => answer(state, { url, method, authorization });
 const bearer = (node: string) => `Bearer ${tokenOf(node)}`;
 
-describe('the server of static pods returns', () => {
-  test('a node with its own list, as JSON', () => {
+describe('the static pod server', () => {
+  test('returns each node its own pod list as JSON', () => {
     const { status, body, headers, node } = ask(podsPath('node01'), bearer('node01'));
     expect({ status, node }).toEqual({ status: 200, node: 'node01' });
     expect(headers['content-type']).toBe('application/json');
@@ -32,27 +32,27 @@ describe('the server of static pods returns', () => {
 
   test.each([
     ['no token', undefined],
-    ['a wrong one', 'Bearer nonsense'],
-    ["another node's", bearer('cp1')],
-    ['one of another kind', `Basic ${tokenOf('node01')}`],
-    ['an empty one', 'Bearer '],
-    ['one with something behind it', `${bearer('node01')} x`],
-  ])('401 to a client with %s', (_, authorization) => {
+    ['a wrong token', 'Bearer nonsense'],
+    ["another node's token", bearer('cp1')],
+    ['a different authorization scheme', `Basic ${tokenOf('node01')}`],
+    ['an empty token', 'Bearer '],
+    ['extra text after its token', `${bearer('node01')} x`],
+  ])('returns 401 to a client with %s', (_, authorization) => {
     const { status, node, body } = ask(podsPath('node01'), authorization);
     expect({ status, node, body: body.toString() }).toEqual({ status: 401, node: undefined, body: 'unauthorized\n' });
   });
 
-  test('the same response for an unknown node', () => {
+  test('returns the same response for an unknown node as for a wrong token', () => {
     const [unknown, wrong] = [ask(podsPath('nobody'), bearer('cp1')), ask(podsPath('cp1'), bearer('node01'))];
     expect(unknown).toEqual(wrong);
   });
 
-  test('404 to a node without pods by URL, never an empty list', () => {
+  test('returns 404 to a node without pods by URL, never an empty list', () => {
     expect(ask(podsPath('idle'), bearer('idle'))).toMatchObject({ status: 404, node: 'idle' });
     expect(ask(podsPath('idle'), bearer('cp1'))).toMatchObject({ status: 401 });
   });
 
-  test('404 for any other path, and 405 for any other method', () => {
+  test('returns 404 for any other path, and 405 for any other method', () => {
     for (const url of [
       '/',
       '/v1/nodes',
@@ -65,7 +65,7 @@ describe('the server of static pods returns', () => {
     expect(ask(podsPath('cp1'), bearer('cp1'), 'POST')).toMatchObject({ status: 405, headers: { allow: 'GET, HEAD' } });
   });
 
-  test('503 for all requests while its files are inconsistent, with the reason only in /healthz', () => {
+  test('returns 503 for all requests while its files are inconsistent, with the reason only in /healthz', () => {
     const doubt = { kind: 'doubt', why: 'index.json does not exist' } as const;
     const said = answer(doubt, { method: 'GET', url: podsPath('cp1'), authorization: bearer('cp1') });
     expect(said).toMatchObject({ status: 503 });

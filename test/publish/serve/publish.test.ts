@@ -88,7 +88,7 @@ describe('the published files', () => {
     expect([generation('cp1'), generation('cp2')]).toEqual(['1', '2']);
   });
 
-  test('lose the list of a node without pods, and everything if nothing is served', async () => {
+  test('the list of a node without pods is deleted, and all files are deleted if nothing is served', async () => {
     const dir = at();
     await publishServed(dir, wantedFor(['cp1', 'cp2'], tls));
     await publishServed(dir, wantedFor(['cp1'], tls, { others: ['cp2'] }));

@@ -81,7 +81,7 @@ json.dump([part.get_payload(decode=True).decode() for part in email.message_from
     return status === 0 ? 'valid' : `${stdout}${stderr}`;
   };
 
-  test('accepts all generated documents, with or without gzip and a part of the user', {
+  test('accepts all generated documents, with or without gzip and a user-supplied part', {
     timeout: 240_000,
   }, async () => {
     const texts = new Set<string>();
@@ -314,7 +314,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
     expectMaster(machine);
   });
 
-  test('without secrets waits for them, with a disabled kubelet', async () => {
+  test('waits with a disabled kubelet if its user-data contains no secrets', async () => {
     const machine = machineWith(await userData({ secrets: { kind: 'none' } }));
     const { output, errors, systemctl } = machine.boot();
     expect(errors).toEqual([]);

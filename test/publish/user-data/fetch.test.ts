@@ -104,7 +104,7 @@ const SHELLS = [['dash'], ['bash', '--posix'], ['busybox', 'sh']] as const;
 
 for (const shell of SHELLS) {
   test.runIf(hasTools && needTool(shell[0]))(
-    `in ${shell.join(' ')} a machine fetches its files byte for byte, mode for mode`,
+    `with ${shell.join(' ')}, a machine downloads its files with their exact content and modes`,
     async () => {
       const fileSet = await real();
       const fetched = sealedOf(fileSet);
@@ -169,13 +169,16 @@ test.runIf(hasTools).each<readonly [string, Answer, RegExp]>([
   ['a server that stops in the middle', hanging(sealed.content), /timed out|too slow/],
   ['a redirect in a circle', redirected('/boot/'), /Maximum \(50\) redirects followed/],
   ['a redirect to a file of the machine', redirected('file:///etc/bootstrap/key'), /Protocol "file"/],
-])('%s does not change the machine, which starts correctly after the cause is fixed', async (_, answer, said) => {
-  const source = await server(answer);
-  const made = box(source.origin);
-  await expectUntouched(made, said);
-  source.now(well);
-  expectInPlace(made, await made.run());
-});
+])(
+  'a failed download (%s) does not change the machine, which starts correctly after the cause is fixed',
+  async (_, answer, said) => {
+    const source = await server(answer);
+    const made = box(source.origin);
+    await expectUntouched(made, said);
+    source.now(well);
+    expectInPlace(made, await made.run());
+  },
+);
 
 tools('a server that hangs causes a timeout', async () => {
   const source = await server(hanging());

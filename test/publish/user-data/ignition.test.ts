@@ -82,7 +82,7 @@ describe('every config conforms to the specification, without unknown fields', (
     ['single, ECDSA', 'single, RSA', 'ha, ECDSA', 'ha, RSA'].flatMap((name) =>
       (['inline', 'none', 'fetch'] as const).map((kind) => ({ name, kind })),
     ),
-  )('$name, secrets $kind', ({ name, kind }) => {
+  )('the config for $name is valid with the secrets mode $kind', ({ name, kind }) => {
     for (const packed of [false, true]) {
       const [plain, compressed] = [false, true].map((compress) => config(machine(name), kind, { compress, packed }));
       if (!plain || !compressed) throw new Error('nothing was made');
@@ -114,7 +114,7 @@ describe('a machine that was set up by Ignition', () => {
   };
 
   test.for(['single, ECDSA', 'ha, RSA', 'secret units'])(
-    '%s: has exactly the same files as after the first boot in other formats',
+    'has exactly the same files as after the first boot in other formats (%s)',
     (name) => {
       const left = leftByInstall(machine(name));
       for (const compress of [false, true]) {
@@ -131,7 +131,7 @@ describe('a machine that was set up by Ignition', () => {
     },
   );
 
-  test('without secrets has all other files, and its kubelet does not start', () => {
+  test('has all other files if secrets are left out, and its kubelet does not start', () => {
     const { root, enabled } = boot(config(machine(), 'none'));
     const expected = without(leftByInstall(machine(), SECRETS.none), '/var');
     expect(without(treeOf(root), '/var', '/etc/hostname')).toEqual(expected);
@@ -141,7 +141,7 @@ describe('a machine that was set up by Ignition', () => {
     expect(enabled.get('kubelet.service')).toBe(false);
   });
 
-  test.for(['fetch', 'packed'])('%s: has the first-boot script and a unit that runs it, but no kubelet yet', (how) => {
+  test.for(['fetch', 'packed'])('has the first-boot script and a unit that runs it, but no kubelet yet (%s)', (how) => {
     const kind = how === 'fetch' ? 'fetch' : 'inline';
     const { root, enabled } = boot(config(machine(), kind, { packed: true }));
     const files = firstBootFiles(machine(), SECRETS[kind], packPayload(machine().fileSet), SCRIPTS);
@@ -161,7 +161,7 @@ describe('a machine that was set up by Ignition', () => {
     expect(unit).toContain('ExecStart=/bin/sh /etc/bootstrap/install.sh\n');
   });
 
-  test('packed: has the same files after the script has run', () => {
+  test('has the same files after the script of a packed config has run', () => {
     const { root, ...machineHere } = scratchBoot();
     boot(config(machine(), 'inline', { packed: true, compress: true }), root);
     expect(machineHere.run()).toMatchObject({ status: 0 });
@@ -190,7 +190,7 @@ describe('a machine that was set up by Ignition', () => {
     expect(treeOf(boot(config(named)).root)['/etc/hostname']).toBe('file 644 cp1.example.com\n');
   });
 
-  test('gets a complete kubelet unit if the bundle contains one', async () => {
+  test('gets a complete kubelet unit if the file set contains one', async () => {
     const spec = `kubernetesVersion: v1.36.2\nkubelet: {installUnit: true}\n${SPECS.single}`;
     const of = cp1(await realBundles(spec));
     const { root } = boot(config(of));
@@ -222,7 +222,7 @@ describe('a machine that was set up by Ignition', () => {
   });
 });
 
-test('without secrets a config contains none; with secrets to download, only the key', () => {
+test('a config without secrets contains none, and a config that downloads them contains only the key', () => {
   const hidden = secretsIn(machine().fileSet);
   expect(hidden.length).toBeGreaterThan(20);
   const shown = (kind: Secrets['kind']): string => {

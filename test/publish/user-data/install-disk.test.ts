@@ -73,7 +73,7 @@ const placed = (boot: ScratchBoot) =>
   Object.keys(filesOf(SMALL)).filter((path) => boot.tree()[path] === filesOf(SMALL)[path]);
 
 describe.runIf(canMount)('a first boot', () => {
-  test('on a disk with too little space reports that, starts nothing, and succeeds once there is space', () => {
+  test('reports a lack of disk space, starts nothing, and succeeds once there is space', () => {
     let failed = 0;
     for (let kib = 0; ; kib += 12) {
       const boot = machine(disk);
@@ -106,7 +106,7 @@ describe.runIf(canMount)('a first boot', () => {
   });
 
   test.each(['/etc', '/etc/kubernetes', '/var/lib', '/var/lib/kubelet'])(
-    'with a read-only %s reports that, starts nothing, and succeeds once it is writable',
+    'reports a read-only %s, starts nothing, and succeeds once it is writable',
     (path) => {
       const boot = machine();
       expect(mount(boot.at(path))).toBe(true);

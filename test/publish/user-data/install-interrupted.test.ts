@@ -128,8 +128,8 @@ const callsOf = (boot: ScratchBoot): number => {
   return calls();
 };
 
-describe('a first boot that is interrupted', () => {
-  test('by a power failure at any of its calls is complete after the next boot', { timeout: 240_000 }, async () => {
+describe('an interrupted first boot', () => {
+  test('completes at the next boot after a power failure at any command', { timeout: 240_000 }, async () => {
     const total = callsOf(machine());
     expect(total).toBeGreaterThan(60);
     for (let at = 1 + randomInt(10); at <= total; at += 10) {
@@ -142,7 +142,7 @@ describe('a first boot that is interrupted', () => {
     }
   });
 
-  test('by repeated power failures finally succeeds', { timeout: 120_000 }, async () => {
+  test('eventually succeeds after repeated power failures', { timeout: 120_000 }, async () => {
     const boot = machine();
     for (let at = 5; boot.has('/etc/bootstrap/settings'); at += 9) {
       await boot.start(shims(boot, at, 'kill -KILL 0').env).ended;
@@ -152,7 +152,7 @@ describe('a first boot that is interrupted', () => {
     expectWhole(boot, SMALL);
   });
 
-  test('by a timeout reports that, and continues at the next boot', { timeout: 120_000 }, async () => {
+  test('reports a timeout, and continues at the next boot', { timeout: 120_000 }, async () => {
     const total = callsOf(machine());
     for (let at = 4 + randomInt(14); at < total - 1; at += 14) {
       const boot = machine();
@@ -169,7 +169,7 @@ describe('a first boot that is interrupted', () => {
     }
   });
 
-  test('at a random time is complete after the next boot', {
+  test('completes at the next boot after an interruption at a random time', {
     timeout: 120_000,
   }, async () => {
     const first = machine();
@@ -192,7 +192,9 @@ describe('a first boot that is interrupted', () => {
     }
   });
 
-  test('by a failing program stops, reports that, and continues at the next boot', { timeout: 240_000 }, async () => {
+  test('stops if a program fails, reports the failure, and continues at the next boot', {
+    timeout: 240_000,
+  }, async () => {
     const total = callsOf(machine());
     const ignored = new Set<string>();
     for (let at = 1 + randomInt(8); at <= total; at += 8) {
@@ -214,7 +216,7 @@ describe('a first boot that is interrupted', () => {
     expect(['bootstrap', 'cut', 'date']).toEqual(expect.arrayContaining([...ignored]));
   });
 
-  test("after the image's kubelet has started the existing manifests continues: the etcd data is its own", async () => {
+  test("continues even if the image's kubelet has already started the installed manifests and etcd has written data", async () => {
     const boot = machine();
     // killed between the last manifest and the record
     const total = callsOf(machine());

@@ -197,7 +197,7 @@ describe('a first boot', () => {
     expect(boot.tree()).toEqual(before);
   });
 
-  test('on a machine with a different revision changes nothing and deletes its secrets', () => {
+  test('changes nothing on a machine with a different revision, and deletes its secrets', () => {
     const boot = machine();
     boot.run();
     boot.systemctl();
@@ -308,7 +308,7 @@ describe.runIf(canTrace())('at any time during a first boot', () => {
 });
 
 describe('a payload', () => {
-  test('with a single wrong bit at any position is detected, and changes nothing', () => {
+  test('a single wrong bit at any position is detected, and nothing is changed', () => {
     const boot = machine();
     const payload = readFileSync(boot.at('/etc/bootstrap/payload'));
     const before = rest(boot);
@@ -327,7 +327,7 @@ describe('a payload', () => {
     expectWhole(boot, SMALL);
   });
 
-  test('that does not match its settings is detected', () => {
+  test('a payload that does not match its settings is detected', () => {
     const boot = machine();
     const unpacked = gunzipSync(readFileSync(boot.at('/etc/bootstrap/payload')));
     for (const [word, other] of [
@@ -342,7 +342,7 @@ describe('a payload', () => {
     expect(files(rest(boot))).toEqual({});
   });
 
-  test('that is incomplete or empty is detected', () => {
+  test('an incomplete or empty payload is detected', () => {
     const boot = machine();
     const payload = readFileSync(boot.at('/etc/bootstrap/payload'));
     for (const length of [payload.length - 1, payload.length - 8, payload.length >> 1, 20, 5, 0]) {
@@ -401,7 +401,7 @@ describe('user-data without secrets', () => {
 });
 
 describe('after a first boot', () => {
-  test('apply installs the next revision, and rollback the first one again, which has no node.sh', async () => {
+  test('apply installs the next revision, and rollback restores the first revision, which has no node.sh', async () => {
     const boot = machine();
     boot.run();
     const box = makeBox({ root: boot.root });

@@ -33,10 +33,10 @@ function told(action: () => unknown): readonly string[] {
   return [];
 }
 
-describe.runIf(needTool('cloud-init'))('cloud-init merges', () => {
+describe.runIf(needTool('cloud-init'))('cloud-init', () => {
   const config = (...parameters: Parameters<typeof merged>) => handled(merged(...parameters)).config;
 
-  it("the user's files and commands before those of bootstrap, except for bootcmd, and everything else unchanged", () => {
+  it("puts the user's files and commands before bootstrap's, except for bootcmd, and keeps everything else unchanged", () => {
     const theirs =
       'package_update: true\nruncmd: [echo hello]\nbootcmd: [date]\nwrite_files: [{path: /etc/motd, content: hi}]\nhostname: cp1\nusers: [default]\n';
     expect(config(theirs)).toEqual({
@@ -49,14 +49,14 @@ describe.runIf(needTool('cloud-init'))('cloud-init merges', () => {
     });
   });
 
-  it("both even if the user's part has its own merge settings", () => {
+  it("merges both parts even if the user's part has its own merge settings", () => {
     expect(config('merge_how: dict(replace)+list(replace)\nruncmd: [theirs]\nbootcmd: []\n')).toEqual({
       ...OURS,
       runcmd: ['theirs', ...OURS.runcmd],
     });
   });
 
-  it('a domain and settings for the host name', () => {
+  it("keeps the user's domain and host name settings", () => {
     const body = 'fqdn: cp1.example.com\nprefer_fqdn_over_hostname: true\npreserve_hostname: false\n';
     const ours = { hostname: 'cp1', fqdn: 'cp1' };
     const keys = { prefer_fqdn_over_hostname: true, preserve_hostname: false };
@@ -64,14 +64,14 @@ describe.runIf(needTool('cloud-init'))('cloud-init merges', () => {
     expect(config('locale: C\n', ours)).toEqual({ ...ours, locale: 'C' });
   });
 
-  it('the example of the documentation, whose commands run before the first boot', () => {
+  it('merges the example from the documentation, whose commands run before the first-boot script', () => {
     const docs = readFileSync(new URL('../../../docs/user-data.md', import.meta.url), 'utf8');
     const { runcmd } = config(/^#cloud-config\n(.*?)^```$/ms.exec(docs)?.[1] ?? '') ?? {};
     expect(runcmd).toEqual(['set -e', 'mkdir -p /srv/volumes', ...OURS.runcmd]);
   });
 });
 
-describe('a cloud-config of the user', () => {
+describe('a user-supplied cloud-config', () => {
   it('cannot write files of the cluster, or to directories of bootstrap', () => {
     const paths = [
       '/etc/kubernetes/pki/../pki//ca.crt',
@@ -111,7 +111,7 @@ describe('a cloud-config of the user', () => {
   });
 });
 
-describe('a file of the user', () => {
+describe('a user-supplied file', () => {
   it.each([
     ['#!/bin/sh\ntrue\n', 'text/x-shellscript'],
     ['\n#!/bin/sh\n', 'text/x-shellscript'],
@@ -119,7 +119,7 @@ describe('a file of the user', () => {
     ['#include\nhttps://a.example/\n', 'text/x-include-url'],
     ['#include-once https://a.example/\n', 'text/x-include-once-url'],
     ['#part-handler\n', 'text/part-handler'],
-  ])("that begins with %j is included unchanged, before bootstrap's part", (content, type) => {
+  ])("is included unchanged before bootstrap's part if it begins with %j", (content, type) => {
     const own = read(content);
     expect(own).toMatchObject({ type, content });
     const document = mergeOwn(OURS, own, PATHS);
@@ -127,7 +127,7 @@ describe('a file of the user', () => {
     expect(document.indexOf(content)).toBeLessThan(document.indexOf('#cloud-config'));
   });
 
-  it('that refers to other URLs cannot be checked, which is reported', () => {
+  it('is reported as not checked if it refers to other URLs', () => {
     expect(read('#include\nhttps://a.example/\n').warnings.map(describeDiagnostic)).toEqual([
       'own.yaml:1:1: the content of this URL is not checked',
     ]);
@@ -144,7 +144,7 @@ describe('a file of the user', () => {
     ['preceded by a byte-order mark', '\ufeff#cloud-config\n'],
     ['a MIME document', 'Content-Type: multipart/mixed; boundary=x\nMIME-Version: 1.0\n'],
     ['anything else', 'echo hello\n'],
-  ])('that is %s is rejected', (_, content) => {
+  ])('is rejected if it is %s', (_, content) => {
     expect(told(() => readOwn('own.yaml', Buffer.from(content)))[0]).toContain(
       'own.yaml:1: is not a text in UTF-8 that begins with #cloud-config, #cloud-boothook, #include-once, ',
     );
@@ -163,7 +163,7 @@ describe('a file of the user', () => {
       `a: &a [x, x, x, x, x, x, x, x]\n${[...'bcdefgh'].map((k, i) => `${k}: &${k} [${`*${'abcdefg'[i]},`.repeat(8)}]`).join('\n')}\n`,
       /alias/,
     ],
-  ])('that contains %j is rejected with the position', (body, message) => {
+  ])('is rejected with the position of the error if it contains %j', (body, message) => {
     expect(told(() => cloudConfig(body))[0]).toMatch(message);
   });
 });

@@ -7,7 +7,7 @@ const SCRIPT = '#!/bin/sh\necho own\n';
 const CONFIG = '#cloud-config\nruncmd:\n  - [sh, ours]\n';
 
 describe.runIf(needTool('cloud-init'))('a document of several parts', () => {
-  it('is split by cloud-init into exactly these, whatever they contain', () => {
+  it('is split by cloud-init into exactly the original parts, whatever they contain', () => {
     const contents = [
       '',
       '\n',

@@ -201,7 +201,7 @@ describe.each([
   ["one control-plane node with RSA keys and its user's files", SINGLE + RSA + OWN_FILES, []],
   ['three control-plane nodes', HA, ['slow']],
   ['control-plane nodes with etcd elsewhere', EXTERNAL, ['slow']],
-])('%s', (_, spec, tags) => {
+])('the files of %s', (_, spec, tags) => {
   test('are identical after unpacking', { tags }, async () => {
     for (const fileSet of await realBundles(spec)) expectSame(fileSet);
   });

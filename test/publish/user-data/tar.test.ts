@@ -82,7 +82,7 @@ test('files that an unprivileged etcd reads and writes belong to its UID', async
   ]);
 });
 
-test('without secrets it contains no secrets, no manifests and no revision', async () => {
+test('an archive without secrets also contains no manifests and no revision', async () => {
   const tar = await tarOf(machine, { kind: 'none' });
   const tree = treeOf(unpacked(tar));
   expect(without(tree, '/var/lib/bootstrap')).toEqual(

@@ -47,7 +47,7 @@ const names = ({ served }: Output) =>
   served.map(({ node, pods }) => [node, ...pods.map((each) => (each['metadata'] as { name: string }).name)]);
 
 describe('a node with a pod by URL', () => {
-  it('polls its own address with its own token, trusts the CA of the cluster, and has no file of the pod', async () => {
+  it('polls its own URL with its own token, trusts the cluster CA, and has no manifest file for the pod', async () => {
     const output = await render(spec([byUrl(pod('web'), { nodes: ['w1', 'cp2'] })]));
     for (const [node, name] of [
       [1, 'cp2'],
@@ -79,7 +79,7 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     }
   });
 
-  it('is the only one that changes', async () => {
+  it('is the only node whose files change', async () => {
     const output = await render(spec([byUrl(pod('web'), { nodes: ['cp2'] })]));
     const without = await render(spec([]));
     const withoutNodeName = await render(spec([], { serve: undefined }));
@@ -88,14 +88,14 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     expect([output.served.length, without.served, withoutNodeName.served]).toEqual([1, [], []]);
   });
 
-  it('polls as often and where the cluster file says, on IPv6 too', async () => {
+  it('polls the configured endpoint at the configured interval, also over IPv6', async () => {
     const serve = { endpoint: '[fd00::5]:9443', httpCheckFrequency: '90s' };
     const text = textOf(await render(spec([byUrl(pod('web'))], { serve })), CONFIG, 3);
     expect(text).toContain('httpCheckFrequency: "1m30s"\n');
     expect(text).toContain('staticPodURL: "https://[fd00::5]:9443/v1/nodes/w1/pods"\n');
   });
 
-  it('works where there are no control-plane nodes: no API, but a CA for the server of the pods', async () => {
+  it('works without control-plane nodes, and still gets the CA of the pod server', async () => {
     const output = await render({
       kubernetesVersion: 'v1.36.2',
       nodes: [NODES[0]],
@@ -107,7 +107,7 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     expect(output.warnings).toEqual([]);
   });
 
-  it('needs the token: without one nothing is rendered', async () => {
+  it('cannot be rendered without its token', async () => {
     const cluster = clusterOf(spec([byUrl(pod('web'))]));
     const context = await contextFor(cluster);
     expect(() => renderCluster(cluster, { ...fakePki(cluster), serve: undefined }, context)).toThrow(
@@ -115,7 +115,7 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     );
   });
 
-  it('never shows the token in what is planned or explained', async () => {
+  it('never shows its token in plans or explanations', async () => {
     const cluster = clusterOf(spec([byUrl(pod('web'))]));
     const context = await contextFor(cluster);
     renderCluster(cluster, fakePki(cluster), context);
@@ -141,8 +141,8 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
   });
 });
 
-describe('what is served', () => {
-  it('is for each node its own pods, by name, with the same digests as by file', async () => {
+describe('the served pod list', () => {
+  it('contains the pods of its node, sorted by name, with the same digests as in manifest files', async () => {
     const pods = [pod('b'), pod('a', {}, { namespace: 'kube-system' }), pod('c')];
     const output = await render(spec([...pods.map((one) => byUrl(one)), byUrl(pod('d'), { nodes: ['cp3'] })]));
     expect(names(output)).toEqual([
@@ -163,7 +163,7 @@ describe('what is served', () => {
     });
   });
 
-  it('changes with a file that the pod mounts, which has no effect itself', async () => {
+  it('changes if a mounted file changes, and the file itself triggers no restart', async () => {
     const mounting = pod('web', {
       containers: [container({ volumeMounts: [{ name: 'v', mountPath: '/v', readOnly: true }] })],
       volumes: [{ name: 'v', hostPath: { path: '/etc/web' } }],
@@ -181,7 +181,7 @@ describe('what is served', () => {
 });
 
 describe('a stopped pod', () => {
-  it('is stored elsewhere with the same bytes, and without effect', async () => {
+  it('is stored unchanged in /etc/kubernetes/stopped-pods, where it has no effect', async () => {
     const files = [{ path: '/etc/web/a', content: 'a', nodes: ['w1', 'cp1', 'cp2'] }];
     const mounting = pod('web', {
       containers: [container({ volumeMounts: [{ name: 'v', mountPath: '/v', readOnly: true }] })],
@@ -207,7 +207,7 @@ describe('a stopped pod', () => {
     expect(output.fileSets[1]).toEqual(running.fileSets[1]);
   });
 
-  it('by URL is not served or stored, and the last one removes the settings', async () => {
+  it('a stopped pod by URL is not served or stored, and stopping the last one removes the URL settings of the kubelet', async () => {
     const output = await render(spec([byUrl(pod('web'), { stopped: ['w1'] })]));
     const without = await render(spec([]));
     expect(output.fileSets[3]).toEqual(without.fileSets[3]);
@@ -221,7 +221,7 @@ describe('a stopped pod', () => {
     expect(other.fileSets[0]).toEqual(without.fileSets[0]);
   });
 
-  it('gives its port away and keeps its name', async () => {
+  it('releases its host port, but its name stays reserved', async () => {
     const ports = [{ containerPort: 80, hostPort: 8080 }];
     const taking = (name: string) => pod(name, { containers: [container({ ports })] });
     expect(await diagnosticsOf(spec([{ manifest: taking('a'), stopped: true }, { manifest: taking('b') }]))).toEqual(
@@ -235,13 +235,13 @@ describe('a stopped pod', () => {
     ]);
   });
 
-  it('has to be as right as one that runs', async () => {
+  it('is validated like a running pod', async () => {
     expect(await diagnosticsOf(spec([{ manifest: pod('Web'), stopped: true }]))).toEqual([
       expect.stringMatching(/^error .*"Web" is not a valid pod name/),
     ]);
   });
 
-  it("has its directory to itself: no file of the user's goes there", async () => {
+  it('user-supplied files cannot be in the directory for stopped pods', async () => {
     const files = [{ path: '/etc/kubernetes/stopped-pods/x', content: 'x' }];
     expect(await diagnosticsOf(spec([], { files }))).toEqual([
       expect.stringContaining('/etc/kubernetes/stopped-pods is reserved for stopped pods of spec.staticPods'),
@@ -249,10 +249,10 @@ describe('a stopped pod', () => {
   });
 });
 
-describe('what is refused of pods by URL', () => {
+describe('validation of pods by URL', () => {
   const short = (lines: readonly string[]) => lines.map((line) => line.replace(/cluster\.yaml:\d+:\d+: /, ''));
 
-  it('settings of the user about another URL, wherever they are', async () => {
+  it('rejects custom kubelet settings for a static pod URL, wherever they are set', async () => {
     const config = { staticPodURL: 'https://other/', staticPodURLHeader: { A: ['b'] }, httpCheckFrequency: '5s' };
     const one = [byUrl(pod('web'), { nodes: ['w1'] })];
     const hint = 'w1 gets pods by URL from spec.serve; remove it, or set "via: file" for the pods of this node';
@@ -275,7 +275,7 @@ describe('what is refused of pods by URL', () => {
     );
   });
 
-  it("templates of the user's in which the settings are missing", async () => {
+  it('rejects custom templates that lack the URL settings', async () => {
     const cluster: Cluster = clusterOf(spec([byUrl(pod('web'), { nodes: ['w1'] })]));
     const config =
       'apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nstaticPodPath: /etc/kubernetes/manifests\n';
@@ -294,7 +294,7 @@ describe('what is refused of pods by URL', () => {
     ]);
   });
 
-  it('the same pod by file and by URL, and a pod of the control plane', async () => {
+  it('rejects a pod that has the same name as a pod from a file or a control-plane pod', async () => {
     expect(await diagnosticsOf(spec([{ manifest: pod('web') }, byUrl(pod('web'), { nodes: ['cp2'] })]))).toEqual([
       expect.stringMatching(
         /^error .*cp2 has two pods with the name default\/web: .*; with one from a file and one by URL/,
@@ -308,7 +308,7 @@ describe('what is refused of pods by URL', () => {
     ]);
   });
 
-  it('ports that are in use on the node, a UID, and pods that terminate', async () => {
+  it('rejects ports that are in use on the node, a UID, and pods that terminate', async () => {
     const taking = (port: number) =>
       pod('web', { containers: [container({ ports: [{ containerPort: 80, hostPort: port }] })] });
     expect(await diagnosticsOf(spec([byUrl(taking(6443), { nodes: ['cp1'] })]))).toEqual([
@@ -323,7 +323,7 @@ describe('what is refused of pods by URL', () => {
     ]);
   });
 
-  it('ignores what only its mirror pod needs, and reports a missing toleration', async () => {
+  it('accepts settings that affect only the mirror pod, and warns about a missing toleration', async () => {
     const other = pod('web', { readinessGates: [{ conditionType: 'x' }] }, { namespace: 'monitoring' });
     expect((await diagnosticsOf(spec([byUrl(other)]))).filter((line) => !line.startsWith('warning'))).toEqual([]);
     expect(await diagnosticsOf(spec([byUrl(manifest())]))).toEqual([

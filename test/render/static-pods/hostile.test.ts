@@ -49,8 +49,8 @@ function use(text: string) {
 const hasError = (diagnostics: readonly { readonly severity: string }[]) =>
   diagnostics.some(({ severity }) => severity === 'error');
 
-describe('any names of manifests', () => {
-  it('never breaks the program, and gives pods or an error', () => {
+describe('arbitrary manifest input', () => {
+  it('never causes a crash, and results in pods or an error', () => {
     fc.assert(
       fc.property(
         fc.oneof(fc.string(), fc.string({ unit: fc.constantFrom(...'{}[]:,-#&*!|>\'"%@` \n\tab0') })),
@@ -63,7 +63,7 @@ describe('any names of manifests', () => {
     );
   });
 
-  it('is never left out without a word, be it an object of any shape among others', () => {
+  it('no object is dropped silently, whatever its shape, even in a list', () => {
     const object = fc.record(
       {
         apiVersion: fc.constantFrom<unknown>('v1', 'apps/v1', 'batch/v1', 1, null),
@@ -137,10 +137,10 @@ describe('any names of manifests', () => {
     ],
     ['a list ten thousand levels deep', '['.repeat(10000)],
     [
-      'infinity where nobody looks',
+      'infinity in an unchecked field',
       'apiVersion: v1\nkind: Pod\nmetadata: {name: x, managedFields: [{fieldsV1: .inf}]}\nspec: {containers: [{name: c, image: x}]}',
     ],
-    ['a quantity as long as a book', JSON.stringify(manifest({ overhead: { cpu: '9'.repeat(100000) } }))],
+    ['an extremely long quantity', JSON.stringify(manifest({ overhead: { cpu: '9'.repeat(100000) } }))],
   ])('%s is an error', (_, text) => {
     expect(hasError(use(text).all)).toBe(true);
   });

@@ -50,8 +50,8 @@ async function toldOf(files: Readonly<Record<string, string>>, staticPods: strin
   };
 }
 
-describe('a pod of the user', () => {
-  test('is a manifest on its node alone, beside those of the control plane, which stay as they are', async () => {
+describe('a user-defined static pod', () => {
+  test('gets a manifest only on its own node, and does not change the control-plane manifests', async () => {
     const plain = await render(specOf(3));
     const output = await render(controlPlane([{ manifest: parse(WEB) as object, nodes: ['cp2'] }]));
     const [cp1, cp2, cp3] = manifestsOf(output);
@@ -87,7 +87,7 @@ describe('a pod of the user', () => {
     expect(await digestOf(WEB.replace('nginx:1.29', 'nginx:1.30'))).not.toBe(digest);
   });
 
-  test('is on all nodes where none is named, and in kube-system called by its name alone', async () => {
+  test('runs on all nodes if none are listed, and is identified without its namespace if that is kube-system', async () => {
     const output = await render(controlPlane([{ manifest: named('agent', { namespace: 'kube-system' }) }]));
     for (const pods of manifestsOf(output)) expect(pods).toContain('agent');
     expect(output.fileSets[2]?.files.map(({ path }) => path)).toContain(
@@ -95,12 +95,12 @@ describe('a pod of the user', () => {
     );
   });
 
-  test('may be called as a component is, in another namespace', async () => {
+  test('may have the name of a control-plane component in a different namespace', async () => {
     const output = await render(controlPlane([{ manifest: named('etcd') }]));
     expect(manifestsOf(output)[0]).toEqual(expect.arrayContaining(['etcd', 'default/etcd']));
   });
 
-  test('gets another digest with the files of the user that it mounts, and with no others', async () => {
+  test('gets a new digest only for changes to the user-supplied files that it mounts', async () => {
     const mounting = (path: string) =>
       manifest(
         {
@@ -128,8 +128,8 @@ describe('a pod of the user', () => {
   });
 });
 
-describe('errors are reported with their place', () => {
-  test('in a file beside the cluster file', async () => {
+describe('static pod errors', () => {
+  test('are reported at their position in a separate manifest file', async () => {
     const { lines } = await toldOf({ 'web.yaml': WEB.replace('image:', 'imige:') }, '    - {source: web.yaml}');
     expect(lines).toEqual([
       expect.stringMatching(/^error web\.yaml:8:7: spec\.containers\[0\]\.image: /),
@@ -137,7 +137,7 @@ describe('errors are reported with their place', () => {
     ]);
   });
 
-  test('in the cluster file itself', async () => {
+  test('are reported at their position in the cluster file', async () => {
     const { lines } = await toldOf(
       {},
       `    - manifest:
@@ -157,7 +157,7 @@ describe('errors are reported with their place', () => {
     ]);
   });
 
-  test('of several pods in one file, of their names, and of a name for all of them', async () => {
+  test('duplicate pod names are reported, and so is a single name for a file with several pods', async () => {
     const two = `${WEB}---\n${WEB.replace('static-web', 'other')}`;
     const { cluster, lines } = await toldOf({ 'two.yaml': two }, '    - {source: two.yaml}');
     expect(lines).toEqual([]);
@@ -177,7 +177,7 @@ describe('errors are reported with their place', () => {
     ]);
   });
 
-  test('of names and ports that the control plane has', async () => {
+  test('names and ports that the control plane uses are reported', async () => {
     expect(await told(named('etcd', { namespace: 'kube-system' }))).toEqual([
       expect.stringMatching(
         /^error metadata\.name: cp1 has two pods with the name kube-system\/etcd: .* control plane's etcd/,
@@ -206,13 +206,13 @@ describe('errors are reported with their place', () => {
       named('web', { namespace: 'monitoring' }),
       'metadata.namespace: the API server rejects the mirror pod until the namespace "monitoring" exists',
     ],
-  ])('of pods that apply would wait for in vain: %#', async (pod, what) => {
+  ])('a pod that apply would wait for forever is rejected (case %#)', async (pod, what) => {
     const found = await told(pod);
     expect(found).toEqual([expect.stringContaining(`error ${what}`)]);
   });
 });
 
-test('two control-plane nodes of one pod share what was read of it', () => {
+test('two control-plane nodes with the same pod share its source object', () => {
   const { controlPlaneNodes: nodes } = clusterOf(controlPlane([{ manifest: named('web') }]));
   expect(nodes[0]?.staticPods[0]?.source).toBe(nodes[1]?.staticPods[0]?.source);
 });

@@ -25,12 +25,12 @@ function isRefused(path: string, value: unknown): boolean {
   return ofKubelet.some(({ severity }) => severity === 'error');
 }
 
-describe('errors of a kubelet are reported before a pod is installed', () => {
-  it('of one in which most fields are set', () => {
+describe('pod validation', () => {
+  it('accepts a valid pod in which most fields are set', () => {
     expect(isRefused('kind', 'Pod')).toBe(false);
   });
 
-  it.each(values)('of its %s', (path, refused, taken) => {
+  it.each(values)('agrees with the kubelet about the recorded values of %s', (path, refused, taken) => {
     expect(refused.filter((value) => !isRefused(path, value))).toEqual([]);
     expect(taken.filter((value) => isRefused(path, value))).toEqual([]);
   });

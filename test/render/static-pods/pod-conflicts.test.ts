@@ -51,8 +51,8 @@ const conflicts = (pods: readonly Placed[]) =>
     }),
   );
 
-describe('two pods of one name', () => {
-  it('are refused on one node, and both are named', () => {
+describe('two pods with the same name', () => {
+  it('are rejected on the same node, and the error lists both', () => {
     expect(conflicts([placed('web'), placed('web')])).toEqual([
       expect.stringMatching(
         /^error metadata\.name: node01 has two pods with the name default\/web: this and the pod default\/web \(pod\.yaml:\d+\); the kubelet would run only one of them, and could switch between them/,
@@ -60,7 +60,7 @@ describe('two pods of one name', () => {
     ]);
   });
 
-  it('are refused also one by file and one by URL', () => {
+  it('are rejected if one comes from a file and the other from a URL', () => {
     expect(conflicts([placed('web'), placed('web', [], { via: 'http' })])).toEqual([
       expect.stringContaining('with one from a file and one by URL, the kubelet would run both'),
     ]);
@@ -71,7 +71,7 @@ describe('two pods of one name', () => {
     expect(conflicts([placed('web'), placed('web', [], { node: 'node02' }), other])).toEqual([]);
   });
 
-  it('are refused where one is of the control plane', () => {
+  it('are rejected if one is a control-plane pod', () => {
     const etcd = placed('etcd', [], { namespace: 'kube-system', via: 'http' });
     expect(conflicts([etcd])).toEqual([
       expect.stringMatching(
@@ -81,7 +81,7 @@ describe('two pods of one name', () => {
     expect(conflicts([{ ...etcd, node: 'node02' }])).toEqual([]);
   });
 
-  it('are refused also where one is stopped: it is to be started some day', () => {
+  it('are rejected even if one is stopped, because it can be started later', () => {
     expect(conflicts([placed('web', [], { isStopped: true }), placed('web', [], { via: 'http' })])).toEqual([
       expect.stringContaining(
         '; when both are started, with one from a file and one by URL, the kubelet would run both',
@@ -90,10 +90,10 @@ describe('two pods of one name', () => {
   });
 });
 
-describe('a port of the host', () => {
+describe('a host port', () => {
   const http = { containerPort: 80, hostPort: 8080 };
 
-  it('is taken once, and both are named', () => {
+  it('cannot be used by two pods, and the error lists both', () => {
     expect(conflicts([placed('a', [http]), placed('b', [http])])).toEqual([
       expect.stringMatching(
         /^error spec\.containers\[0\]\.ports\[0\]\.hostPort: the pod default\/b \(pod\.yaml:\d+\): port 8080 is already used by the pod default\/a \(pod\.yaml:\d+\)/,
@@ -101,7 +101,7 @@ describe('a port of the host', () => {
     ]);
   });
 
-  it('is taken by every port of a pod in the network of the host', () => {
+  it('every container port of a hostNetwork pod counts as a host port', () => {
     const spec = { hostNetwork: true };
     expect(conflicts([placed('a', [http]), placed('b', [{ containerPort: 8080 }], { spec })])).toHaveLength(1);
     expect(conflicts([placed('a', [http]), placed('b', [{ containerPort: 8080 }])])).toEqual([]);
@@ -113,16 +113,16 @@ describe('a port of the host', () => {
     ['the same address', { ...http, hostIP: '10.0.0.1' }, 1],
     ['all addresses', { ...http, hostIP: '0.0.0.0' }, 1],
     ['no address', http, 1],
-  ])('is another one with %s', (_, port, count) => {
+  ])('conflicts only if the protocol and the address overlap: %s', (_, port, count) => {
     expect(conflicts([placed('a', [{ ...http, hostIP: '10.0.0.1' }]), placed('b', [port])])).toHaveLength(count);
   });
 
-  it('is free as long as the other one is stopped', () => {
+  it('is free while the other pod that uses it is stopped', () => {
     expect(conflicts([placed('a', [http], { isStopped: true }), placed('b', [http])])).toEqual([]);
     expect(conflicts([placed('a', [http]), placed('b', [http], { isStopped: true })])).toEqual([]);
   });
 
-  it('is not that of the control plane or of the kubelet', () => {
+  it('cannot be a port of the control plane or the kubelet', () => {
     const ports = [6443, 10250, 10251].map((port) => ({ containerPort: port, hostPort: port }));
     expect(conflicts([placed('a', ports)])).toEqual([
       expect.stringContaining('port 6443 is already used by kube-apiserver (--secure-port)'),
@@ -130,20 +130,20 @@ describe('a port of the host', () => {
     ]);
   });
 
-  it('on one address is free beside one on loopback', () => {
+  it('a port on a specific address does not conflict with the same port on loopback', () => {
     expect(conflicts([placed('a', [{ containerPort: 1, hostPort: 2381, hostIP: '10.0.0.1' }])])).toEqual([]);
     expect(conflicts([placed('a', [{ containerPort: 1, hostPort: 2381 }])])).toEqual([
       expect.stringContaining('is already used by etcd (--listen-metrics-urls)'),
     ]);
   });
 
-  it('of a kube-proxy is only warned of: it may not be there', () => {
+  it('a conflict with a kube-proxy port is only a warning, because kube-proxy may not be installed', () => {
     expect(conflicts([placed('a', [{ containerPort: 1, hostPort: 10256 }])])).toEqual([
       expect.stringMatching(/^warning /),
     ]);
   });
 
-  it('of an init container is taken only where that stays', () => {
+  it('the port of an init container conflicts only if the container is a sidecar', () => {
     const initContainers = (more: object) => ({
       spec: { initContainers: [container({ name: 'i', ports: [http], ...more })] },
     });

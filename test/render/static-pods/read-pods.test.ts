@@ -80,19 +80,19 @@ spec:
         ports: [{containerPort: 80}]
 `;
 
-describe('manifests of real life', () => {
+describe('real-world manifests', () => {
   it.each([
     ["the tutorial's static-web", STATIC_WEB, []],
-    ['a node exporter in the network of the host', NODE_EXPORTER, ['9100/TCP']],
+    ['a node exporter with hostNetwork', NODE_EXPORTER, ['9100/TCP']],
     ['a registry mirror on loopback', REGISTRY_MIRROR, ['5000/TCP']],
-  ])('%s is read as it is, without a diagnostic', (_, text, ports) => {
+  ])('%s is read unchanged, without diagnostics', (_, text, ports) => {
     const { pods, diagnostics } = read(text);
     expect(lines([...diagnostics, ...pods.flatMap((pod) => checkPod(pod, WHERE))])).toEqual([]);
     expect(pods.map(({ manifest }) => JSON.parse(JSON.stringify(manifest)))).toEqual([parse(text)]);
     expect(pods[0]?.ports.map(({ port, protocol }) => `${port}/${protocol}`)).toEqual(ports);
   });
 
-  it('an nginx Deployment becomes a pod of its name, with a warning of what is lost', () => {
+  it('an nginx Deployment becomes a pod with the same name, with a warning about ignored settings', () => {
     const { pods, diagnostics } = read(NGINX_DEPLOYMENT);
     expect(lines(diagnostics)).toEqual([
       expect.stringMatching(/^warning pod\.yaml:2:7: kind: Deployment: .* these settings are ignored: replicas/),
@@ -108,8 +108,8 @@ describe('manifests of real life', () => {
   });
 });
 
-describe('a text', () => {
-  it('may hold several documents, lists and empty ones between them', () => {
+describe('a manifest file', () => {
+  it('may contain several documents, lists and empty documents', () => {
     const podList = JSON.stringify({ apiVersion: 'v1', kind: 'PodList', items: [manifest({}, { name: 'b' })] });
     const withoutNodeName = JSON.stringify({
       apiVersion: 'v1',
@@ -156,20 +156,20 @@ describe('a text', () => {
       expect.stringContaining('a CronJob cannot be a static pod: it needs a controller'),
     ],
     ['apiVersion: v1\nkind: Secret\ndata: {a: c2VjcmV0}', expect.stringContaining('a Secret cannot be a static pod')],
-  ])('%j is refused with the reason', (text, diagnostic) => {
+  ])('the content %j is rejected with the reason', (text, diagnostic) => {
     const { pods, diagnostics } = read(text);
     expect(pods).toEqual([]);
     expect(lines(diagnostics)).toContainEqual(diagnostic);
   });
 
-  it('of a PodList may hold nothing but pods', () => {
+  it('a PodList may contain only pods', () => {
     const items = [JSON.parse(JSON.stringify({ apiVersion: 'v1', kind: 'Service', metadata: { name: 'x' } }))];
     const { diagnostics } = read(JSON.stringify({ apiVersion: 'v1', kind: 'PodList', items }));
     expect(short(diagnostics)).toEqual(['error items[0].kind: a PodList cannot contain a Service; use kind: List']);
   });
 });
 
-describe('what does not fit a Pod', () => {
+describe('the Pod schema check', () => {
   it('reports all errors with their places', () => {
     const { diagnostics } = read(`apiVersion: v1
 kind: Pod
@@ -223,12 +223,12 @@ spec:
       manifest({ containers: [{}] }),
       ['containers[0].name: is missing', 'containers[0].image: a container needs an image'],
     ],
-  ])('%j lacks what a pod needs', (object, wanted) => {
+  ])('reports the missing required fields of %j', (object, wanted) => {
     const found = told(object).join('\n');
     for (const part of wanted) expect(found).toContain(part);
   });
 
-  it('leaves out the status, with a warning where there is something in it', () => {
+  it('removes the status, with a warning if it is not empty', () => {
     expect(told({ ...manifest(), status: {} })).toEqual([]);
     const object = { ...manifest(), status: { phase: 'Running' } };
     expect(told(object)).toEqual([expect.stringMatching(/^warning status: is ignored/)]);
@@ -236,8 +236,8 @@ spec:
   });
 });
 
-describe('a manifest on its way to the node', () => {
-  it('has its numbers as the kubelet reads them, and nothing where nothing was said', () => {
+describe('a rendered manifest', () => {
+  it('contains numbers as the kubelet parses them, and omits null fields', () => {
     const text = `apiVersion: v1
 kind: Pod
 metadata: {name: web, creationTimestamp: null}

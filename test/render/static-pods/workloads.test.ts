@@ -18,7 +18,7 @@ function workload(kind: string, apiVersion: string, spec: object): object {
 
 const selector = { matchLabels: { app: 'x' } };
 
-describe('what has a pod template', () => {
+describe('a workload with a pod template', () => {
   it.each([
     ['Deployment', 'apps/v1', { selector }, 'is never moved or scaled'],
     ['ReplicaSet', 'apps/v1', { selector, replicas: 2 }, 'ignored: replicas'],
@@ -26,7 +26,7 @@ describe('what has a pod template', () => {
     ['DaemonSet', 'apps/v1', { selector, updateStrategy: { type: 'OnDelete' } }, 'ignored: updateStrategy'],
     ['StatefulSet', 'apps/v1', { selector, serviceName: 's' }, 'ignored: serviceName'],
     ['Job', 'batch/v1', { backoffLimit: 3 }, 'ignored: backoffLimit'],
-  ])('is split where it means the same: a %s, with a warning of what is lost', (kind, apiVersion, spec, lost) => {
+  ])('a %s becomes a static pod, with a warning about the features that are lost', (kind, apiVersion, spec, lost) => {
     const { pods, diagnostics } = read(stringify(workload(kind, apiVersion, spec)));
     expect(short(diagnostics)).toEqual([expect.stringContaining(lost)]);
     expect(short(diagnostics)[0]).toMatch(new RegExp(`^warning kind: ${kind}: as a static pod`));
@@ -35,7 +35,7 @@ describe('what has a pod template', () => {
     ]);
   });
 
-  it('is a PodTemplate, which loses nothing', () => {
+  it('a PodTemplate is accepted without a warning', () => {
     expect(told({ apiVersion: 'v1', kind: 'PodTemplate', metadata: { name: 'x' }, template })).toEqual([]);
   });
 
@@ -58,7 +58,7 @@ describe('what has a pod template', () => {
     ['Deployment', 'apps/v1', { selector, template: undefined }, 'error spec.template: is missing'],
     ['ReplicationController', 'v1', { template: undefined }, 'error spec.template: is missing'],
     ['ReplicationController', 'v1', { template: {} }, 'error spec.template.spec: is missing'],
-  ])('is refused where it cannot mean anything: a %s', (kind, apiVersion, spec, wanted) => {
+  ])('a %s that cannot work as a static pod is rejected', (kind, apiVersion, spec, wanted) => {
     const { pods, diagnostics } = read(stringify(workload(kind, apiVersion, spec)));
     expect(pods).toEqual([]);
     expect(short(diagnostics).filter((diagnostic) => diagnostic.startsWith('error'))).toEqual([
@@ -66,7 +66,7 @@ describe('what has a pod template', () => {
     ]);
   });
 
-  it('has its diagnostics at their own place in its own document', () => {
+  it('errors are reported with their field paths in the original workload', () => {
     const spec = {
       selector,
       template: { spec: { containers: [container({ ports: [{ containerPort: 99999 }] })], hostNetwork: 1 } },

@@ -16,7 +16,7 @@ function problems(source: string, kind: TemplateKind = 'yaml'): readonly string[
 }
 
 describe('a template', () => {
-  it.each(TEMPLATE_NAMES)('of this program breaks no rule: %s', (name) => {
+  it.each(TEMPLATE_NAMES)('the built-in template %s passes all lint rules', (name) => {
     expect(problems(readFileSync(`templates/${name}.hbs`, 'utf8'), kindOf(name))).toEqual([]);
   });
 
@@ -30,7 +30,7 @@ describe('a template', () => {
     ['{{#each list}}\n- {{yaml this}}\n- {{yaml ../x}}\n{{/each}}\n'],
     ['{{#if x}}\na: 1\n{{else}}\na: 2\n{{/if}}\n'],
     ['{{!-- a note\n  {{#if x}} --}}\na: 1\n'],
-  ])('may place whole values: %j', (source) => {
+  ])('may insert complete values: %j', (source) => {
     expect(problems(source)).toEqual([]);
   });
 
@@ -66,16 +66,16 @@ describe('a template', () => {
     ['{{#if x}}\na: 1\n{{else}} \nb: 2{{/if}}\n', '4:5: a block tag must stand alone on its line'],
     ['a: 1 {{! note }}\n', '1:6: a comment must stand alone on its lines'],
     ['{{#each list as |item|}}\n- 1\n{{/each}}\n', '1:1: "as |name|" is not supported'],
-  ])('may not do this: %j', (source, problem) => {
+  ])('is rejected if it contains %j', (source, problem) => {
     expect(problems(source)).toContain(problem);
   });
 
-  it('that Handlebars cannot read is reported with its line', () => {
+  it('a Handlebars syntax error is reported with its line', () => {
     expect(problems('a: 1\n{{#if x}}\nb: 2\n')[0]).toMatch(/^\d:\d+: Handlebars: /);
     expect(problems('a: {{yaml x\n')[0]).toMatch(/^[12]:1: Handlebars: /);
   });
 
-  it('of a unit file may place whole words only', () => {
+  it('a systemd unit template may insert only complete words', () => {
     expect(problems('ExecStart=/x \\\n    {{flag "a" b}} \\\n    {{word c}}\n', 'systemd')).toEqual([]);
     expect(problems('ExecStart=/x --a={{word b}}\n', 'systemd')).toEqual([
       '1:18: {{word}} must be a separate word, with nothing else in it',
@@ -85,7 +85,7 @@ describe('a template', () => {
     ]);
   });
 
-  it('tells which flags it sets, in which line, and on which names they depend', () => {
+  it('parsing returns the flags that a template sets, with their lines and the variables that they depend on', () => {
     const { flags } = parseTemplate('t.hbs', '- --a=1\n{{#if x}}\n- {{flag "b" y}}\n- --c=2\n{{/if}}\n', 'yaml');
     expect(flags).toEqual({ a: { line: 1, uses: [] }, b: { line: 3, uses: ['x', 'y'] }, c: { line: 4, uses: ['x'] } });
   });

@@ -26,7 +26,7 @@ async function problemsOf(
 const FILE = 'templates/manifests/kube-scheduler.yaml.hbs';
 
 describe('filling a template', () => {
-  it('names template, line, column and name of a value that is missing, and the nearest name', async () => {
+  it('reports a missing variable with the template, line and column, and suggests the most similar name', async () => {
     const template = await userTemplate('a: 1\nb:\n  c: {{yaml imgae}}\n');
     const { code, diagnostics } = await problemsOf(() => template.fill({ image: 'x' }));
     expect(code).toBe('cluster-file');
@@ -44,13 +44,13 @@ describe('filling a template', () => {
     ['- {{flag image image}}\n', '1:3: "image" is not a flag name'],
     ['a: {{yaml constructor}}\n', '1:4: "constructor" has no value'],
     ['a: {{yaml __proto__}}\n', '1:11: "__proto__" is not a name'],
-  ])('refuses what has no sensible value: %j', async (source, problem) => {
+  ])('rejects missing or unsuitable values: %j', async (source, problem) => {
     const view = { image: 'a b', port: 0, none: null };
     const { diagnostics } = await problemsOf(async () => (await userTemplate(source)).fill(view));
     expect(diagnostics.join()).toContain(problem);
   });
 
-  it('leaves what is switched off without a trace', async () => {
+  it('leaves no text or blank lines for a block whose condition is false', async () => {
     const template = await userTemplate(
       'a:\n{{#if no}}\n  b: 1\n{{else}}\n  c: {{yaml text}}\n{{/if}}\n{{#each list}}\n- {{yaml this}}\n{{/each}}\n',
     );
@@ -59,12 +59,12 @@ describe('filling a template', () => {
     );
   });
 
-  it('writes lists of a flag with commas, as kubeadm does', async () => {
+  it('joins the list values of a flag with commas, as kubeadm does', async () => {
     expect((await userTemplate('- {{flag "urls" urls}}\n')).fill({ urls: ['a', 'b'] })).toBe('- "--urls=a,b"\n');
   });
 });
 
-describe("a template of the user's", () => {
+describe('a custom template', () => {
   const minimal = (more = '') =>
     `apiVersion: v1\nkind: Pod\nmetadata: {name: kube-scheduler, namespace: kube-system}\nspec:\n  hostNetwork: true\n  containers:\n  - name: kube-scheduler\n    image: {{yaml image}}\n    command:\n    - kube-scheduler\n    - --kubeconfig=scheduler.conf\n    - --leader-elect=true\n${more}`;
 
@@ -77,17 +77,17 @@ describe("a template of the user's", () => {
     return fileSets[0]?.files.find((file) => file.path.endsWith('kube-scheduler.yaml'))?.content.toString() ?? '';
   }
 
-  it('replaces the one of this program, in any YAML that the library reads', async () => {
+  it('replaces the built-in template, and may use any YAML style', async () => {
     expect(await rendered(minimal("    workingDir: '/a b' # a note\n"))).toContain(
       'image: registry.k8s.io/kube-scheduler:v1.36.2',
     );
   });
 
-  it('may come with CRLF line ends', async () => {
+  it('may have CRLF line endings', async () => {
     expect(await rendered(minimal().replaceAll('\n', '\r\n'))).toContain('- --leader-elect=true\n');
   });
 
-  it('is checked like any other: fields, names, flags, YAML', async () => {
+  it('has its fields, names, flags and YAML syntax checked like a built-in template', async () => {
     expect((await problemsOf(() => rendered(minimal('    imagePolicy: x\n')))).diagnostics).toEqual([
       `${FILE}:1:1: kube-scheduler: spec.containers[0].imagePolicy: unknown field; the kubelet would silently ignore it`,
     ]);
@@ -105,7 +105,7 @@ describe("a template of the user's", () => {
     expect((await problemsOf(() => rendered('a: 1\n---\nb: 2\n'))).diagnostics[0]).toContain('not valid YAML');
   });
 
-  it('with an unknown name is an error that names the nearest', async () => {
+  it('an unknown template name is an error that suggests the most similar name', async () => {
     const { diagnostics } = await problemsOf(() =>
       withUserTemplates(builtinTemplates(), [
         { name: 'manifests/etdc.yaml', file: 'templates/manifests/etdc.yaml.hbs', text: '' },
