@@ -78,7 +78,7 @@ test('only a listed name gets an admin certificate, for twelve hours', () => {
   expect([user, Math.round((Date.parse(notAfter) - Date.now()) / 36e5)]).toEqual(['ann', 12]);
 });
 
-test('--merge keeps the settings of the user, and a copy', () => {
+test("--merge keeps the user's settings and a backup of the kubeconfig", () => {
   const [dir, home] = [cluster(), emptyDir()];
   const file = join(home, '.kube/config');
   const merge = (cwd = dir) => bootstrapWith({ HOME: home }, cwd, 'kubeconfig', 'ann', '--admin', '--merge');

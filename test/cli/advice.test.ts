@@ -403,7 +403,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
 };
 
-describe('suggested commands solve the problem', () => {
+describe('suggested commands', () => {
   const base = mkdtempSync(join(tmpdir(), 'bootstrap-advice-'));
   const made = join(base, 'made');
   beforeAll(async () => {
@@ -420,7 +420,7 @@ describe('suggested commands solve the problem', () => {
     return dir;
   };
 
-  test.each(Object.entries(SITUATIONS))('if %s', async (_, situation) => {
+  test.each(Object.entries(SITUATIONS))('the advice solves the problem: %s', async (_, situation) => {
     const { given, typed, says, advises = [], byHand, after } = situation;
     const dir = copy();
     await given?.(dir);
@@ -443,29 +443,32 @@ describe('suggested commands solve the problem', () => {
     }
   });
 
-  test.runIf(process.geteuid?.() === 0)('after root has rendered the files once', async () => {
-    const dir = copy();
-    const { status, stderr } = await withoutRootsRights(join(dir, '..'), async () => {
-      const user = process.geteuid?.() ?? 0;
-      process.seteuid?.(0);
-      execFileSync('chown', ['-R', '0', join(dir, 'nodes')]);
-      process.seteuid?.(user);
-      return bootstrapHere(dir, 'render');
-    });
-    expect([status, stderr]).toEqual([
-      1,
-      expect.stringMatching(/: cannot be \S+: permission denied\n {2}it belongs to a different user: /),
-    ]);
-    const [line = ''] = linesIn(stderr);
-    expect(line).toBe(`sudo chown -R 65534 ${dir}`);
-    await carryOut(dir, line);
-    process.seteuid?.(65534);
-    try {
-      expect((await bootstrapHere(dir, 'render')).stdout).toContain('nothing to change');
-    } finally {
-      process.seteuid?.(0);
-    }
-  });
+  test.runIf(process.geteuid?.() === 0)(
+    'the suggested chown restores access after root has rendered the files',
+    async () => {
+      const dir = copy();
+      const { status, stderr } = await withoutRootsRights(join(dir, '..'), async () => {
+        const user = process.geteuid?.() ?? 0;
+        process.seteuid?.(0);
+        execFileSync('chown', ['-R', '0', join(dir, 'nodes')]);
+        process.seteuid?.(user);
+        return bootstrapHere(dir, 'render');
+      });
+      expect([status, stderr]).toEqual([
+        1,
+        expect.stringMatching(/: cannot be \S+: permission denied\n {2}it belongs to a different user: /),
+      ]);
+      const [line = ''] = linesIn(stderr);
+      expect(line).toBe(`sudo chown -R 65534 ${dir}`);
+      await carryOut(dir, line);
+      process.seteuid?.(65534);
+      try {
+        expect((await bootstrapHere(dir, 'render')).stdout).toContain('nothing to change');
+      } finally {
+        process.seteuid?.(0);
+      }
+    },
+  );
 
   test('if a CA expires soon, render and certs check report it at the same time', async () => {
     const dir = copy();
@@ -491,7 +494,7 @@ describe('suggested commands solve the problem', () => {
     }
   });
 
-  test('if the program was copied without its files', () => {
+  test('a program that was copied without its files tells the user to copy the whole package', () => {
     const folder = emptyDir();
     const run = () => {
       try {

@@ -47,7 +47,7 @@ function loops(text: string, safe: string): readonly string[] {
 }
 
 describe.runIf(needTool('openssl'))('external CAs', () => {
-  test('create a cluster: init lists the steps, csr writes requests, OpenSSL signs them, import and init do the rest', () => {
+  test('a cluster is created: init lists the steps, csr writes requests, OpenSSL signs them, import and init finish', () => {
     const { dir, safe } = external(`profiles: [ha]\n${THREE}`);
     const stuck = run(dir, ['init'], 1);
     expect(stuck.stderr).toMatch(/pki\/admin\.crt: is missing; issuing it needs .*pki\/ca\.key\n/);
@@ -94,7 +94,7 @@ describe.runIf(needTool('openssl'))('external CAs', () => {
     run(dir, ['init']);
   });
 
-  test('renew the requested certificates, or the ones that expire soon, with old or new keys', () => {
+  test('the requested or expiring certificates are renewed, with old or new keys', () => {
     const { dir, safe } = external();
     run(dir, ['certs', 'csr']);
     signAll(dir, safe, '-days', '20');
@@ -126,7 +126,7 @@ describe.runIf(needTool('openssl'))('external CAs', () => {
     expect(run(dir, ['certs', 'renew', 'etcd/peer']).stdout).toMatch(/^renewed 1 certificate /);
   });
 
-  test('reject files that do not match, with the exact reason, and import none of the others', () => {
+  test('a file that does not match is rejected with the exact reason, and no other file is imported', () => {
     const { dir, safe } = external();
     run(dir, ['certs', 'csr']);
     signAll(dir, safe);
@@ -140,7 +140,7 @@ describe.runIf(needTool('openssl'))('external CAs', () => {
     expect(snapshot(dir)).toEqual(before);
   });
 
-  test('reports wrong usage', () => {
+  test('wrong usage is reported', () => {
     const { dir, safe } = external();
     expect(run(dir, ['certs', 'import', 'nowhere'], 64).stderr).toContain('nowhere: file not found');
     mkdirSync(join(dir, 'empty'));

@@ -39,14 +39,14 @@ function cluster(spec = '') {
   return { dir, write, edit, read, run, renews };
 }
 
-describe('certificates are checked and renewed, and the problem is reported', () => {
+describe('problems that do not affect certificates', () => {
   test.each([
     ['a template of another program', '../common/templates/invoice.hbs', 'Dear {{customer}}'],
     ['a common template that cannot be parsed', '../common/templates/manifests/etcd.yaml.hbs', '{{#if'],
     ['a common template that cannot be filled', '../common/templates/kubeconfig.yaml.hbs', 'a: {{yaml b}}\n'],
     ['a bundle that is not complete', 'images.tar', 'SHA256SUMS'],
     ['an addon that is not an object', 'addons/web.yaml', '- 1\n'],
-  ])('with %s', (_, path, text) => {
+  ])('certificates are renewed despite %s', (_, path, text) => {
     const { write, edit, read, run, renews } = cluster();
     const manifest = read(SCHEDULER);
     edit('bundle: {file: images.tar}');
@@ -59,7 +59,7 @@ describe('certificates are checked and renewed, and the problem is reported', ()
     expect(run(path.endsWith('.tar') ? 64 : 65, 'config', 'validate')).toContain(path);
   });
 
-  test('with a setting that an earlier version has accepted and rendered', () => {
+  test('certificates are renewed despite an invalid setting that an earlier version accepted and rendered', () => {
     const { write, edit, read, run, renews } = cluster('scheduler: {extraArgs: {kube-api-burst: 77}}');
     const earlier = read(SCHEDULER).replace('burst=77', 'burst=many').replace('periodSeconds: 2', 'periodSeconds: 9');
     write(SCHEDULER, earlier);
@@ -82,7 +82,7 @@ describe('certificates are checked and renewed, and the problem is reported', ()
     'staticPods: [{manifest: {apiVersion: v1, kind: Pod}}]',
     'networking: {podSubnet: 10.96.0.0/16}',
     'scheduler: {extraEnvs: 7}',
-  ])('with an error in %s', (spec) => {
+  ])('certificates are renewed despite an error in %s', (spec) => {
     const { edit, read, run, renews } = cluster();
     const manifest = read(SCHEDULER);
     edit(spec);

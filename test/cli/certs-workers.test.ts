@@ -109,7 +109,7 @@ describe('tokens for static pods by URL', () => {
     for (const token of [first, second]) expect(stdout + stderr).not.toContain(token.trim());
   });
 
-  test('a damaged one makes every command that renders fail with a solution, and is not changed', () => {
+  test('a damaged token is left unchanged, and every command that renders fails with a solution', () => {
     const dir = initialized('');
     writeFileSync(join(dir, TOKEN), 'hunter2\n');
     const before = snapshot(dir);
@@ -176,7 +176,7 @@ describe.runIf(needTool('openssl'))('certs csr and import', () => {
 });
 
 describe('rotations', () => {
-  test('of the cluster CA are rejected for static pods by URL, before any file is created', () => {
+  test('a rotation of the cluster CA is rejected before any file is created if static pods are served by URL', () => {
     const dir = initialized(MASTER, SERVE + BY_URL);
     const before = snapshot(dir);
     for (const which of ['kubernetes', 'all']) {
@@ -188,7 +188,7 @@ describe('rotations', () => {
     expect(snapshot(dir)).toEqual(before);
   });
 
-  test('of other CAs start as usual', () => {
+  test('a rotation of the etcd CA starts even if static pods are served by URL', () => {
     const dir = initialized(MASTER, SERVE + BY_URL);
     const { status, stderr } = bootstrap(dir, 'certs', 'rotate-ca', 'etcd');
     expect(status, stderr).toBe(0);

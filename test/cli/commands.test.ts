@@ -31,7 +31,7 @@ describe('config', () => {
     });
   });
 
-  test('validate lists what only the running processes can show; other commands do not', () => {
+  test('only validate lists the settings that cannot be checked without a running cluster', () => {
     const text = file(
       `${THREE}\napiServer: {extraArgs: {oidc-issuer-url: "https://idp.example.com", oidc-client-id: kubernetes}}`,
     );
@@ -53,12 +53,15 @@ describe('config', () => {
     'controllerManager: {extraArgs: {bind-address: 192.168.7.1}}',
     'etcd: {local: {extraArgs: {initial-cluster-state: existing}}}',
     'apiServer: {extraArgs: {oidc-ca-file: /etc/kubernetes/pki/idp.crt, oidc-issuer-url: "https://idp", oidc-client-id: k}}',
-  ])('validate rejects what only a running node can have, but init and render accept it: %s', (settings) => {
-    const dir = clusterDir(file(`${THREE}\n${settings}`));
-    expect(bootstrap(dir, 'config', 'validate').status).toBe(65);
-    expect(bootstrap(dir, 'init').stderr).toContain('warning: ');
-    expect(bootstrap(dir, 'render').status).toBe(0);
-  });
+  ])(
+    'validate rejects a setting that works only on an existing node, but init and render accept it: %s',
+    (settings) => {
+      const dir = clusterDir(file(`${THREE}\n${settings}`));
+      expect(bootstrap(dir, 'config', 'validate').status).toBe(65);
+      expect(bootstrap(dir, 'init').stderr).toContain('warning: ');
+      expect(bootstrap(dir, 'render').status).toBe(0);
+    },
+  );
 
   test('show prints an equivalent cluster file', () => {
     const dir = clusterDir(file(`profiles: [ha, small]\n${THREE}`));
@@ -106,7 +109,7 @@ describe('profiles', () => {
     expect(bootstrap(dir, 'profiles', 'show', 'lab').stdout).toContain('extends: [ha, small]');
   });
 
-  test('an unknown one is an error with the most similar name', () => {
+  test('an unknown profile is an error that suggests the most similar name', () => {
     const ran = bootstrap(emptyDir(), 'profiles', 'show', 'smal');
     expect([ran.status, ran.stderr]).toEqual([64, 'error: profile "smal" does not exist\n  did you mean "small"?\n']);
     for (const names of ['', 'ha,,small', ',ha'])
@@ -159,7 +162,7 @@ describe('explain', () => {
     });
   });
 
-  test('shows the same for a rendered flag', () => {
+  test('shows the value of a rendered flag, and the template, line or profile that sets it', () => {
     const dir = clusterDir(file(spec));
     const flag = bootstrap(dir, 'explain', 'cp1', 'kube-apiserver', '--etcd-servers');
     expect(flag.status).toBe(0);

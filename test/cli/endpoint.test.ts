@@ -17,7 +17,7 @@ const namesOf = (dir: string, path = 'nodes/cp2/etc/kubernetes/pki/apiserver.crt
   new X509Certificate(readFileSync(join(dir, path))).subjectAltName;
 
 describe('a new control-plane endpoint in the cluster file', () => {
-  test('keeps the old one in the certificates of all control-plane nodes, and all clients are switched to it', () => {
+  test('is used in admin.conf, while the API server certificates stay valid for the old endpoint', () => {
     const dir = initialised();
     expect(existsSync(join(dir, 'pki/endpoints.json'))).toBe(false);
     writeFileSync(join(dir, 'cluster.yaml'), moved('api.example.com:443'));

@@ -133,8 +133,10 @@ describe('init --nodes', () => {
     },
   );
 
-  test.runIf(needTool('ansible-inventory'))('reads what ansible-inventory prints, and lists the rest', () => {
-    const hosts = `all:
+  test.runIf(needTool('ansible-inventory'))(
+    'reads the output of ansible-inventory, and lists what it does not use',
+    () => {
+      const hosts = `all:
   vars:
     ansible_ssh_user: admin
     ansible_port: "2222"
@@ -148,22 +150,23 @@ describe('init --nodes', () => {
         w1: {ansible_ssh_host: 203.0.113.2, ip: 10.0.0.21, node_labels: {gpu: true}, node_taints: ["gpu=a100:NoSchedule"]}
     databases: {hosts: {db1: }}
 `;
-    const { spec, left } = read(printed({ 'hosts.yaml': hosts }, 'ansible-inventory -i hosts.yaml --list'));
-    expect(spec.ssh).toEqual({ user: 'admin', port: 2222, jumpHost: 'ann@203.0.113.9' });
-    expect(spec.nodes).toEqual([
-      { name: 'm1', addresses: ['10.0.0.11'], taints: [] },
-      {
-        ...{ name: 'w1', role: 'worker', addresses: ['10.0.0.21'], ssh: { host: '203.0.113.2' } },
-        ...{ labels: { gpu: 'true' }, taints: [{ key: 'gpu', value: 'a100', effect: 'NoSchedule' }] },
-      },
-    ]);
-    expect(left.map((line) => line.split(':')[0]).sort()).toEqual([
-      'access_ip, ansible_become_password',
-      'ansible_ssh_common_args',
-      'ansible_ssh_private_key_file',
-      'db1',
-    ]);
-  });
+      const { spec, left } = read(printed({ 'hosts.yaml': hosts }, 'ansible-inventory -i hosts.yaml --list'));
+      expect(spec.ssh).toEqual({ user: 'admin', port: 2222, jumpHost: 'ann@203.0.113.9' });
+      expect(spec.nodes).toEqual([
+        { name: 'm1', addresses: ['10.0.0.11'], taints: [] },
+        {
+          ...{ name: 'w1', role: 'worker', addresses: ['10.0.0.21'], ssh: { host: '203.0.113.2' } },
+          ...{ labels: { gpu: 'true' }, taints: [{ key: 'gpu', value: 'a100', effect: 'NoSchedule' }] },
+        },
+      ]);
+      expect(left.map((line) => line.split(':')[0]).sort()).toEqual([
+        'access_ip, ansible_become_password',
+        'ansible_ssh_common_args',
+        'ansible_ssh_private_key_file',
+        'db1',
+      ]);
+    },
+  );
 
   test.each([
     ['-J jump.example.com', 'jump.example.com'],

@@ -357,7 +357,7 @@ describe('protection of the directory', () => {
     expect(said).not.toMatch(/client-key-data|PRIVATE KEY/);
   });
 
-  test('a second command is rejected with the name of the first, until that one has finished', async () => {
+  test('a second command is rejected with the name of the running command, until that command has finished', async () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS);
     writeFileSync(
@@ -386,7 +386,7 @@ describe('protection of the directory', () => {
     expect(existsSync(join(dir, '.bootstrap.lock'))).toBe(false);
   });
 
-  test('of two parallel runs, one creates the cluster, and the other one waits or is rejected', async () => {
+  test('if two runs start in parallel, one creates the cluster, and the other waits or is rejected', async () => {
     const dir = emptyDir();
     const both = [startBootstrap(dir, 'init', ...HA_OPTIONS), startBootstrap(dir, 'init', ...HA_OPTIONS)];
     const ends = await Promise.all(both.map(async (child) => (await once(child, 'exit'))[0] as number));

@@ -29,7 +29,7 @@ describe('text files', () => {
     expect([status, stdout, stderr]).toEqual([0, 'cluster.yaml is valid: 1 node, Kubernetes v1.36.2\n', '']);
   });
 
-  test('in Windows-1252 are rejected with the place of the first character that differs', () => {
+  test('a Windows-1252 file is rejected with the position of the first invalid character', () => {
     const { status, stderr } = validate({ 'cluster.yaml': Buffer.from(`${CLUSTER}# für\n`, 'latin1') });
     expect(status).toBe(65);
     expect(stderr).toContain('cluster.yaml: is not valid UTF-8 text: line 8, column 4');
@@ -41,7 +41,7 @@ describe('text files', () => {
     ['    addresses', '    \u00a0addresses', '7:7: spec.nodes[0]: contains a no-break space (U+00A0)'],
     ['- name', '-\u2003name', '6:6: contains the character U+2003, which is not a space'],
     ['v1.36.2', 'v1.36.2\u00a0# newest', '4:29: spec.kubernetesVersion: contains a no-break space (U+00A0)'],
-  ])('report characters that look like a space: %j → %j', (before, after, message) => {
+  ])('characters that look like a space are reported: %j → %j', (before, after, message) => {
     const { stderr } = validate({ 'cluster.yaml': CLUSTER.replace(before, after) });
     expect(stderr).toContain(message);
     expect(stderr).toContain('replace it with a normal space');

@@ -48,7 +48,7 @@ test('a kubeconfig replaces an earlier one of the same user, but no other file',
   }
 });
 
-test('creates no read-only kubeconfig if etcd would accept its certificate with full access', () => {
+test('no read-only kubeconfig is created if etcd would give its certificate full access', () => {
   const own = join(emptyDir(), 'pki');
   const source = cluster();
   for (const path of ['ca.crt', 'ca.key', 'etcd/ca.crt', 'etcd/ca.key'])

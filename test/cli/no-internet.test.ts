@@ -61,7 +61,7 @@ function canDisconnect(): boolean {
   return false;
 }
 
-test.skipIf(!canDisconnect())('they work without any network', () => {
+test.skipIf(!canDisconnect())('local commands work without any network', () => {
   const dir = emptyDir();
   writeFileSync(join(dir, 'pod.yaml'), POD);
   writeFileSync(

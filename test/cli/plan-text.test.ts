@@ -59,7 +59,7 @@ describe('the text of a plan', () => {
     expect(textOf(plan)).toContain('\nunknown  no apiserver answers\n');
   });
 
-  test('of a first boot shows the number of files', () => {
+  test('the plan for a first boot shows the number of files', () => {
     const plan = planOf(
       fileSets,
       fileSets.map(() => bareNode()),
@@ -68,7 +68,7 @@ describe('the text of a plan', () => {
     expect(textOf(plan, { verbose: true })).toContain('+ /etc/kubernetes/pki/etcd/peer.crt');
   });
 
-  test('of a single control-plane node shows what makes the API unavailable', async () => {
+  test('the plan for a single control-plane node shows which changes make the API unavailable', async () => {
     const one = await bundlesOf({}, 1);
     const flag = await bundlesOf({ etcd: { local: { extraArgs: { 'quota-backend-bytes': 8589934592 } } } }, 1);
     const had = one.map((fileSet) => nodeWith(fileSet));
@@ -76,11 +76,11 @@ describe('the text of a plan', () => {
     onRecord('single-etcd-flag', textOf(planOf(flag, had)));
   });
 
-  test('of a changed flag shows it once for all nodes, with the reason', async () => {
+  test('shows a changed flag once for all nodes, with the reason', async () => {
     onRecord('flag', textOf(planOf(await bundlesOf({ apiServer: { extraArgs: { v: 4 } } }), nodes)));
   });
 
-  test('of different changes shows each of them once', async () => {
+  test('shows each distinct change once', async () => {
     const wanted = await bundlesOf({
       etcd: { local: { extraArgs: { 'quota-backend-bytes': 8589934592 } } },
       kubelet: { config: { maxPods: 200 } },
@@ -100,7 +100,7 @@ describe('the text of a plan', () => {
     expect(textOf(plan).match(/quota-backend-bytes=8589934592$/gm)).toHaveLength(1);
   });
 
-  test('of changed and unmanaged files and an unhealthy member reports all three', () => {
+  test('reports changed files, unmanaged files and an unhealthy etcd member together', () => {
     const odd = changed((node, i) => {
       if (i !== 1) return node;
       const apiserver = `${MANIFESTS}/kube-apiserver.yaml`;
@@ -114,7 +114,7 @@ describe('the text of a plan', () => {
     onRecord('drift', textOf(planOf(fileSets, odd, { etcd: membersSeen(['cp1', 'cp3']) })));
   });
 
-  test('of renewed certificates shows how long they are valid, and that nothing restarts', async () => {
+  test('shows how long renewed certificates are valid, and that nothing restarts', async () => {
     const cluster = clusterOf(specOf(3));
     const context = await contextFor(cluster);
     const [inventory, store] = [pkiInventory(cluster), inMemory(openPkiStore(temporaryDirectory()))];
@@ -132,7 +132,7 @@ describe('the text of a plan', () => {
     expect(textOf(plan, { verbose: true })).toContain('issued by CN=kubernetes');
   });
 
-  test('of a new name in a certificate shows it', async () => {
+  test('shows a name that is added to a certificate', async () => {
     const dir = inMemory(openPkiStore(temporaryDirectory()));
     const make = async (more: object) => {
       const cluster = clusterOf(specOf(1, more));
@@ -150,7 +150,7 @@ describe('the text of a plan', () => {
     expect(textOf(plan, { verbose: true })).toMatch(/\+ {3}for .*new\.example\.com/);
   });
 
-  test('of a new endpoint shows the clients of the old one, and the names that are removed', () => {
+  test('the plan for a new endpoint shows the clients of the old endpoint, and the names that are removed', () => {
     const place = { until: '2026-07-20T08:00:00.000Z', objects: ['ConfigMap kube-public/cluster-info'] };
     const plan: Plan = {
       ...planOf(fileSets, nodes),
@@ -190,7 +190,7 @@ describe('the text of a plan', () => {
     expect(textOf(worse, { columns: 120 })).toContain('with only 1 during a restart, etcd would lose its quorum');
   });
 
-  test('without changes is one line', () => {
+  test('is one line if nothing changes', () => {
     expect(textOf(planOf(fileSets, nodes))).toBe(
       'nothing to do: 3 nodes are at revision 3, which matches cluster.yaml',
     );
@@ -200,7 +200,7 @@ describe('the text of a plan', () => {
     );
   });
 
-  test('without changes still reports unmanaged files', () => {
+  test('reports unmanaged files even if nothing changes', () => {
     const odd = changed((node, i) => (i ? node : edited(node, `${MANIFESTS}/x.yaml~`, 'x')));
     const text = textOf(planOf(fileSets, odd));
     expect(text).toContain('! the kubelet runs /etc/kubernetes/manifests/x.yaml~');

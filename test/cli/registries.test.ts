@@ -144,7 +144,7 @@ describe('a node group', () => {
       ]);
   });
 
-  test('is required by `user-data --workers` once there are any, and its machines need their own names and addresses', () => {
+  test('is required by `user-data --workers` if groups exist, and its machines need their own names and addresses', () => {
     const { dir, setSpec } = makeCluster();
     setSpec('nodeGroups: {gpu: {kubelet: {extraArgs: {node-ip: 10.0.0.9}}}}');
     expect(bootstrap(dir, 'user-data', '--workers', 'gpus').stderr).toMatch(/is not in spec.nodeGroups\n.*"gpu"/);
@@ -152,7 +152,7 @@ describe('a node group', () => {
   });
 });
 
-test('invalid settings are reported with their places, and without a password', () => {
+test('invalid settings are reported with their positions, and no password is printed', () => {
   const { dir, render, write } = makeCluster();
   mkdirSync(join(dir, 'own'));
   write('own/syntax.toml', 'password = "s3cret"\nroot = \n');

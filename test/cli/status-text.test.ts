@@ -189,8 +189,8 @@ const CASES: Readonly<Record<string, readonly [ClusterObservation, Partial<TextO
   ],
 };
 
-describe('the output of status matches the recorded one (UPDATE_GOLDEN=1 updates it):', () => {
-  test.each(Object.entries(CASES))('%s', (name, [observed, options = {}, content]) => {
+describe('the output of status (UPDATE_GOLDEN=1 updates the golden files)', () => {
+  test.each(Object.entries(CASES))('matches the golden file %s', (name, [observed, options = {}, content]) => {
     const columns = options.columns ?? 80;
     const text = `${statusText(status(observed, content), { columns, color: plain, ...options })}\n`;
     expect(text).toBe(onRecord(`${name}.txt`, text));

@@ -131,7 +131,7 @@ describe('spec.packages in user-data', () => {
 });
 
 describe('spec.etcd.backup in user-data', () => {
-  test('installs the timer, and a script that knows the verb of its service', () => {
+  test('installs the timer, and a node script that supports the backup command', () => {
     const boot = machineFor(cluster('etcd: {backup: {schedule: daily}}'));
     expect(boot.run().status).toBe(0);
     expect(boot.read(DROP_IN)).toContain('Wants=bootstrap-backup.timer');

@@ -47,7 +47,7 @@ describe('user-data', () => {
     expect(inGit(dir).filter((path) => path.startsWith('build/'))).toEqual(['build/.gitignore', 'build/notes.md']);
   });
 
-  test('is the same every time, byte for byte, and under its other name', () => {
+  test('is byte-identical in every run, also with the alias `cloud-init`', () => {
     const dir = cluster(THREE, ALL_ECDSA);
     run(dir, []);
     const before = snapshot(dir);
@@ -56,7 +56,7 @@ describe('user-data', () => {
     expect(snapshot(dir)).toEqual(before);
   });
 
-  test('of one ECDSA control-plane node is at most 13 KiB for AWS', () => {
+  test('is at most 13 KiB for one ECDSA control-plane node on AWS', () => {
     const dir = cluster(THREE, ALL_ECDSA);
     run(dir, ['--provider', 'aws', '--node', 'cp1', '--out', 'aws']);
     const content = readFileSync(join(dir, 'aws/cp1.yaml.gz'));
@@ -76,14 +76,14 @@ describe('user-data', () => {
     expect(run(dir, ['--out', '-'], 64).stderr).toMatch(/only works with one node, not 3\n.*--node cp1/);
   });
 
-  test('for NoCloud includes meta-data', () => {
+  test('includes meta-data for NoCloud', () => {
     const dir = cluster(THREE, ALL_ECDSA);
     run(dir, ['--provider', 'nocloud', '--out', 'seed', '--node', 'cp3']);
     expect(filesOf(join(dir, 'seed'))).toEqual(['.gitignore', 'cp3/meta-data', 'cp3/user-data']);
     expect(parse(readFileSync(join(dir, 'seed/cp3/meta-data'), 'utf8'))).toMatchObject({ 'local-hostname': 'cp3' });
   });
 
-  test('with --secrets fetch shows which files to upload, and prints no key or query', () => {
+  test('--secrets fetch shows which files to upload, and prints no key or URL query', () => {
     const dir = cluster(THREE, ALL_ECDSA);
     const url = 'https://s3.example.com/b/{file}?X-Amz-Signature=5ec2e7';
     const ran = run(dir, ['--secrets', 'fetch', '--url', url, '--out', 'fetched']);
@@ -137,8 +137,8 @@ describe('user-data', () => {
   });
 });
 
-describe("the user's own part", () => {
-  test('becomes a separate part before ours', () => {
+describe('a file given with --merge', () => {
+  test('becomes a separate MIME part before the generated part', () => {
     const dir = cluster(ONE);
     const own = join(emptyDir(), 'own.yaml');
     writeFileSync(own, '#cloud-config\npackages: [containerd]\nruncmd:\n- [modprobe, br_netfilter]\n');
@@ -155,7 +155,7 @@ describe("the user's own part", () => {
 });
 
 describe('user-data that is too large', () => {
-  test('is an error with the excess and a solution, and no user-data is written', () => {
+  test('is not written, and the error shows the excess size and a solution', () => {
     const dir = cluster(ONE, ALL_RSA);
     const { stderr } = run(dir, ['--provider', 'aws'], 65);
     expect(stderr).toMatch(/cp1: \d+ bytes of user-data, \d+ more than the limit of AWS EC2: 16384/);

@@ -113,7 +113,7 @@ describe('the API', () => {
     await expect(client.get('/a')).rejects.toMatchObject({ problem: 'answer' });
   });
 
-  test('with status 404 is only trusted if it reports that the object is missing', async () => {
+  test('a 404 response is an error unless it reports that the object is missing', async () => {
     const client = await api((_, answer) => void answer.writeHead(404).end('404 page not found'));
     await expect(client.get('/a')).rejects.toMatchObject({ problem: 'http' });
   });
@@ -148,7 +148,7 @@ describe('readiness', () => {
     expect(health.seen).toContain(seen);
   });
 
-  test('only needs a response to a read, with any user and in a new cluster', async () => {
+  test('accepts the status 200, 401, 403 or 404 as the response to a read', async () => {
     for (const code of [200, 401, 403, 404]) {
       const client = await api((request, answer) => {
         answer.writeHead(request.url?.startsWith('/readyz') ? 200 : code).end('{}');
@@ -174,7 +174,7 @@ describe('readiness', () => {
     expect(healthOf(403, status(403, 'Forbidden', 'x'), 'not ready').seen).toBe('not ready (status 403)');
   });
 
-  test('of controller-manager, scheduler and kubelet is checked without verifying their certificate', async () => {
+  test('the controller-manager, scheduler and kubelet are checked without verifying their certificates', async () => {
     const own = await (await testAuthority('self')).issue({ dnsNames: ['localhost'] });
     const answers = [[200, 'ok'] as const, [500, '[-]leaderElection failed: reason withheld\n'] as const];
     const reach = await httpsServer({ leaf: own }, (_, answer) => {
@@ -238,7 +238,7 @@ describe('a mirror pod', () => {
     });
   });
 
-  test('that is not ready is read from the kubelet, if it has the same pod', async () => {
+  test('the status of a mirror pod that is not ready is read from the kubelet, if the kubelet has the same pod', async () => {
     const late = {
       ...pod,
       spec: { nodeName: 'cp1' },
@@ -258,7 +258,7 @@ describe('a mirror pod', () => {
     expect(await readyIn({})).toBe(false);
   });
 
-  test('that could not be replaced while the API server was unavailable is read from the kubelet', async () => {
+  test('the status is read from the kubelet if the mirror pod could not be replaced while the API server was unavailable', async () => {
     const digest = (of: string) => ({ 'bootstrap/manifest-digest': of });
     const made = (name: string, of: string) => ({
       ...pod,
@@ -283,7 +283,7 @@ describe('a mirror pod', () => {
     expect(await found('another')).toEqual(['old', undefined]);
   });
 
-  test('that crashes shows the reason for waiting', () => {
+  test('shows why a crashing container is waiting', () => {
     const [container] = pod.status.containerStatuses;
     const crashing = {
       ...pod,
@@ -349,7 +349,7 @@ describe('a watch', () => {
     await expect.poll(() => watches.size, soon).toBe(0);
   });
 
-  test('of many objects prints no warning of Node.js', async () => {
+  test('watching many objects causes no Node.js warning', async () => {
     const { client, watches } = await watchedApi();
     const warn = vi.spyOn(process, 'emitWarning');
     onTestFinished(() => warn.mockRestore());
@@ -369,7 +369,7 @@ describe('a watch', () => {
     expect(isWatching?.()).toBe(true);
   });
 
-  test('that the API server rejects does not prevent a wait from ending', async () => {
+  test('a wait still ends if the API server rejects the watch', async () => {
     const client = await api((_, answer) => answer.writeHead(403).end(status(403, 'Forbidden', 'no')));
     let checks = 0;
     const look = async () => checkResult(++checks < 4 ? ['not registered'] : []);

@@ -221,7 +221,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a real etcd of three me
     });
   });
 
-  test('blocks all other members while one is down, and reports it; the dead one may be stopped', async () => {
+  test('only the dead member may be stopped while one member is down, and the reason is reported', async () => {
     await stop('cp3', 'SIGTERM');
     const view = await until(
       'without cp3',

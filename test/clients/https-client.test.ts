@@ -108,7 +108,7 @@ describe('a response', () => {
     expect(await failure(http.request({ ...request, method: 'POST' }))).toMatchObject({ problem: 'broken' });
   });
 
-  test('that is too long is rejected', async () => {
+  test('is rejected if it is too long', async () => {
     const reach = await httpsServer({ leaf }, (_, answer) => {
       const timer = setInterval(() => answer.write('x'.repeat(1 << 20)), 1);
       answer.on('close', () => clearInterval(timer));
@@ -118,8 +118,8 @@ describe('a response', () => {
   });
 });
 
-describe('a request fails if the server', () => {
-  test('does not listen', async () => {
+describe('a request', () => {
+  test('fails if the server does not listen', async () => {
     expect(await failure(ask({ host: '127.0.0.1', port: 1 }))).toMatchObject({
       problem: 'refused',
       code: 'unreachable',
@@ -127,7 +127,7 @@ describe('a request fails if the server', () => {
     });
   });
 
-  test('closes the connection immediately, like a port that ssh forwards to a closed one', async () => {
+  test('fails if the server closes the connection immediately, as ssh does when it forwards to a closed port', async () => {
     const tcp = await tcpServer((socket) => socket.destroy());
     const unix = await tcpServer((socket) => socket.end(), socketPath());
     for (const reach of [tcp, unix]) {
@@ -140,12 +140,12 @@ describe('a request fails if the server', () => {
     });
   });
 
-  test('is unreachable because the forwarded socket was deleted', async () => {
+  test('fails if the forwarded socket was deleted', async () => {
     const error = await failure(ask({ path: socketPath() }));
     expect(error).toMatchObject({ problem: 'unreachable', seen: 'the connection to the node was lost' });
   });
 
-  test('hangs before the handshake, before the response, or during it', async () => {
+  test('fails if the server hangs before the handshake, before the response, or during the response', async () => {
     const mute = await tcpServer(() => undefined);
     const slow = await httpsServer({ leaf }, () => undefined);
     const stuck = await httpsServer({ leaf }, (_, answer) => void answer.write('{'));
@@ -158,7 +158,7 @@ describe('a request fails if the server', () => {
     expect(await failure(servedLeaf('x', { reach: mute, seconds: 0.2 }))).toMatchObject({ problem: 'timeout' });
   });
 
-  test('has not responded before an interruption, with the reason of the signal', async () => {
+  test('fails with the reason of the abort signal if it is interrupted', async () => {
     const slow = await httpsServer({ leaf }, () => undefined);
     const controller = new AbortController();
     setTimeout(() => controller.abort(new Error('enough')), 50);
@@ -167,7 +167,7 @@ describe('a request fails if the server', () => {
     await expect(servedLeaf('x', { reach: slow, signal: controller.signal })).rejects.toThrow('enough');
   });
 
-  test('closes the connection during the response', async () => {
+  test('fails if the server closes the connection during the response', async () => {
     const reset = await httpsServer({ leaf }, (request) => request.socket.destroy());
     const half = await httpsServer({ leaf }, (request, answer) => {
       answer.writeHead(200, { 'content-length': '100' });
@@ -177,7 +177,7 @@ describe('a request fails if the server', () => {
     expect(await failure(ask(half))).toMatchObject({ problem: 'broken' });
   });
 
-  test('uses a different protocol', async () => {
+  test('fails if the server uses a different protocol', async () => {
     const plain = await tcpServer((socket) => socket.end('HTTP/1.0 400 Bad Request\r\n\r\nClient sent HTTP'));
     expect(await failure(ask(plain))).toMatchObject({
       problem: 'tls',
@@ -191,7 +191,7 @@ describe('a request fails if the server', () => {
   });
 });
 
-describe('a server certificate is rejected', () => {
+describe('a server certificate', () => {
   let heard = 0;
   const served = async (options: Parameters<TestAuthority['issue']>[0], from = authority) =>
     httpsServer({ leaf: await from.issue(options) }, (_, answer) => {
@@ -214,22 +214,22 @@ describe('a server certificate is rejected', () => {
       { addresses: ['10.0.0.12'] },
       { problem: 'wrong-name', seen: 'its certificate is not for 10.0.0.11 but for kubernetes, 10.0.0.12' },
     ],
-  ])('if it is %s', async (_, options, expected) => {
+  ])('is rejected if it is %s', async (_, options, expected) => {
     expect(await failure(ask(await served(options)))).toMatchObject({ code: 'failed', ...expected });
   });
 
-  test('if it is from a different CA with the same name, although the connection goes to loopback', async () => {
+  test('is rejected if it is from a different CA with the same name, even on a loopback connection', async () => {
     const error = await failure(ask(await served({ addresses: ['10.0.0.11', '127.0.0.1'] }, foreign)));
     expect(error).toMatchObject({ problem: 'tls', seen: expect.stringMatching(/unknown CA|another CA/) });
   });
 
-  test('if it is only valid for loopback, because the requested name is checked', async () => {
+  test('is rejected if it is only valid for loopback, because the requested name is checked', async () => {
     const error = await failure(ask(await served({ addresses: ['127.0.0.1'], dnsNames: ['localhost'] })));
     expect(error).toMatchObject({ problem: 'wrong-name' });
   });
 });
 
-describe('our own certificate', () => {
+describe('the client certificate', () => {
   test.each(['TLSv1.2', undefined] as const)(
     'is rejected if it is from a different CA, and the error reports this (%s)',
     async (maxVersion) => {

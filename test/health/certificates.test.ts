@@ -158,7 +158,7 @@ describe('a CA', () => {
     expect(look(standalone).agreements.get(row)?.text).toBe('the node is unreachable');
   });
 
-  test('that only a worker trusts is listed with its file', async () => {
+  test('a CA that only a worker trusts is listed with its file', async () => {
     const { newer, look, nodeWith, onPlain } = await trusted();
     const { older } = await issuedTwice();
     const { foreign } = look(nodeWith('node01', onPlain, older));
@@ -178,7 +178,7 @@ describe('the effect of changing files', () => {
     { component: 'kube-scheduler', by: '/s.conf', path: '/a.crt', reloadSeconds: 300 },
   ] as const;
 
-  test('is determined by the bundle, for all files together', () => {
+  test('combines the restarts that each changed file requires', () => {
     const pods = file('/a.crt', { kind: 'pods', pods: ['kube-apiserver', 'etcd'], kubelet: true });
     const kubelet = file('/b.crt', { kind: 'kubelet' });
     expect(onChange([pods, kubelet], uses)).toMatchObject({

@@ -49,7 +49,7 @@ describe('a cluster directory', () => {
     });
   });
 
-  test('of a cluster without recorded generations is identified by its CAs', () => {
+  test('is identified by its CAs if the cluster has no recorded generations', () => {
     expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'etcd trusts e')])).toBeUndefined();
     expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'front-proxy trusts f')])).toBeUndefined();
     // somebody has replaced one of them with an earlier version, from another copy

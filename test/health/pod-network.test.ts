@@ -141,7 +141,7 @@ test('status reports "No problems found" only if pods can use the cluster', asyn
   );
 });
 
-describe('an error contains the layer, the message of its component, and the fix if', () => {
+describe('an error with the layer, the message of its component and the fix', () => {
   const only = async (given: Given) => {
     const { problems } = await observe(given);
     expect(problems.map(({ what }) => what)).toHaveLength(1);
@@ -149,7 +149,7 @@ describe('an error contains the layer, the message of its component, and the fix
     return `${node} ${what}\n${hint}`;
   };
 
-  test('containerd does not find the CNI plugin', async () => {
+  test('is reported if containerd does not find the CNI plugin', async () => {
     const creating = { waiting: { reason: 'ContainerCreating' } };
     const message =
       'Failed to create pod sandbox: rpc error: code = Unknown desc = failed to setup network for sandbox "1f": plugin type="flannel" failed (add): failed to find plugin "flannel" in path [/usr/lib/cni]';
@@ -170,7 +170,7 @@ describe('an error contains the layer, the message of its component, and the fix
     );
   });
 
-  test('CoreDNS forwards queries to itself', async () => {
+  test('is reported if CoreDNS forwards queries to itself', async () => {
     const crashing = { restarts: 5, waiting: { reason: 'CrashLoopBackOff' } };
     const text = await only({
       pods: [podObject('kube-dns', 'cp1', crashing)],
@@ -180,7 +180,7 @@ describe('an error contains the layer, the message of its component, and the fix
     expect(text).toMatch(/CoreDNS: .*\(5 restarts\): "plugin\/loop: Loop .* detected for zone "\."".*\n.*resolvConf/);
   });
 
-  test('kube-proxy crashes on one node', async () => {
+  test('is reported if kube-proxy crashes on one node', async () => {
     const log = `E1221 15:08:08.109045       1 run.go:72] "command failed" err="iptables is not available on this host"\n`;
     const text = await only({
       pods: [
@@ -204,7 +204,7 @@ describe('an error contains the layer, the message of its component, and the fix
     ],
     ['open /proc/sys/net/netfilter/nf_conntrack_max: no such file or directory', 'kernel modules are missing'],
     ['iptables: Permission denied (you must be root)', 'logs --selector'],
-  ])('kube-proxy exits with "%s", on a node that cannot check Services', async (error, fix) => {
+  ])('is reported if kube-proxy exits with "%s" on a node that cannot check Services', async (error, fix) => {
     const text = await only({
       pods: [podObject('kube-dns', 'cp1'), podObject('kube-proxy', 'cp3', { restarts: 2 })],
       log: `E1221 15:08:08.109045       1 run.go:72] "command failed" err="${error}"\n`,
@@ -214,7 +214,7 @@ describe('an error contains the layer, the message of its component, and the fix
     expect(text).toContain(fix);
   });
 
-  test('firewalld does not forward between the pods of one node', async () => {
+  test('is reported if firewalld does not forward between the pods of one node', async () => {
     const other = podObject('kube-dns', 'cp2');
     const text = await only({
       spec: { networking: { plugin: 'flannel', podSubnet: '10.245.0.0/16' } },
@@ -231,7 +231,7 @@ describe('an error contains the layer, the message of its component, and the fix
     expect(text).not.toContain('8472');
   });
 
-  test('the VXLAN port is closed, in a cluster with NetworkPolicies', async () => {
+  test('is reported if the VXLAN port is closed in a cluster with NetworkPolicies', async () => {
     const text = await only({
       spec: { networking: { plugin: 'flannel', vxlanPort: 8473 } },
       lists: { [POLICIES]: [policy('Ingress'), policy('Egress')] },
@@ -240,7 +240,7 @@ describe('an error contains the layer, the message of its component, and the fix
     expect(text).toMatch(/UDP port 8473.*--zone=trusted/);
   });
 
-  test('Services do not work for a pod, whatever applies to other pods', async () => {
+  test('is reported if a pod cannot connect to Services, despite unrelated NetworkPolicies', async () => {
     const text = await only({
       lists: { [POLICIES]: [policy('Egress', 'other'), policy('Ingress')] },
       probe: (node, target) => (node === 'cp1' && isToService(target) ? silent : undefined),
@@ -249,7 +249,7 @@ describe('an error contains the layer, the message of its component, and the fix
     expect(text).toMatch(/^cp1 kube-proxy: /);
   });
 
-  test('packets between nodes are lost', async () => {
+  test('is reported if packets between nodes are lost', async () => {
     const text = await only({
       spec: FLANNEL,
       probe: (node, { address }) => (node === 'cp2' && address.startsWith('10.244.') ? silent : undefined),
@@ -259,7 +259,7 @@ describe('an error contains the layer, the message of its component, and the fix
     );
   });
 
-  test('flannel does not start, so that there is no pod network', async () => {
+  test('is reported if there is no pod network because flannel does not start', async () => {
     const notReady = 'container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady';
     const { problems } = await observe({
       spec: FLANNEL,
@@ -278,7 +278,7 @@ describe('an error contains the layer, the message of its component, and the fix
   });
 });
 
-describe('a failure that healthy clusters also have is not checked:', () => {
+describe('a failed connection that healthy clusters can also have', () => {
   const app = podObject('app', 'cp3');
   const fromApp = (pod: JsonMap): Given => ({
     pods: [podObject('kube-dns', 'cp1'), pod],
@@ -313,13 +313,13 @@ describe('a failure that healthy clusters also have is not checked:', () => {
     ['the pod is starting', fromApp({ ...app, status: { phase: 'Pending' } }), 'starting'],
   ];
 
-  test.each(cases)('%s', async (_, given, why) => {
+  test.each(cases)('is reported as not checked if %s', async (_, given, why) => {
     const { problems, unchecked } = await observe(given);
     expect(problems).toEqual([]);
     expect(unchecked.join()).toContain(why);
   });
 
-  test('but it is an error for an ordinary pod, or if CoreDNS crashes', async () => {
+  test('is an error for an ordinary pod, or if CoreDNS crashes', async () => {
     expect((await observe(fromApp(app))).problems).not.toEqual([]);
     const pods = [podObject('kube-dns', 'cp1', { restarts: 3 })];
     const { problems } = await observe({ pods, lists: { [POLICIES]: [policy('Ingress')] }, probe: toDns });
@@ -327,13 +327,13 @@ describe('a failure that healthy clusters also have is not checked:', () => {
   });
 });
 
-describe('it is not an error', () => {
-  test('that CoreDNS cannot connect to itself through its Service', async () => {
+describe('the pod network check', () => {
+  test('reports no error if CoreDNS cannot connect to itself through its Service', async () => {
     const probe: Given['probe'] = (node, { protocol }) => (node === 'cp1' && protocol === 'udp' ? silent : undefined);
     expect(await observe({ probe, fromNode: working })).toMatchObject({ problems: [], unchecked: [] });
   });
 
-  test('that a node is down, or cordoned', async () => {
+  test('reports no error if a node is down or cordoned', async () => {
     const { problems, asked } = await observe({
       spec: FLANNEL,
       nodes: [nodeObject('cp1'), { ...nodeObject('cp2'), spec: { unschedulable: true } }, nodeObject('cp3', 'Unknown')],
@@ -343,7 +343,7 @@ describe('it is not an error', () => {
     expect(asked.filter((line) => line.startsWith('cp1 10.244.3.'))).toEqual([]);
   });
 
-  test('that another network plugin rejects connections to cluster DNS', async () => {
+  test('reports no error if another network plugin rejects connections to cluster DNS', async () => {
     const probe: Given['probe'] = (_, { address }) => (address.startsWith('10.244.') ? silent : undefined);
     expect((await observe({ probe })).problems).toHaveLength(1);
     const policies = '/apis/networking.k8s.io/v1/namespaces/kube-system/networkpolicies';
@@ -352,7 +352,7 @@ describe('it is not an error', () => {
     expect(unchecked.join()).toContain('NetworkPolicy');
   });
 
-  test('that cluster DNS is external, or not installed yet', async () => {
+  test('reports no error if cluster DNS is external or not installed yet', async () => {
     const spec = { dns: { disabled: true } };
     const kubelet = 'clusterDNS:\n- 192.0.2.53\n';
     const unknown: Given['probe'] = (_, { protocol, request }) =>
@@ -369,7 +369,7 @@ describe('it is not an error', () => {
     );
   });
 
-  test('that a cluster has only IPv6 addresses', async () => {
+  test('reports no error in an IPv6-only cluster', async () => {
     const address = Buffer.from('fd000010000000000000000000000001', 'hex');
     const { problems } = await observe({
       spec: {

@@ -62,7 +62,7 @@ describe('the apiserver', () => {
       { address: '10.0.0.9', port: 6443, identity: '192.0.2.1' },
     ],
     [['--bind-address', '10.0.0.9'], { address: '10.0.0.9', port: 6443, identity: '10.0.0.9' }],
-  ])('with %j', (flags, expected) => {
+  ])('the API server address is derived from the flags %j', (flags, expected) => {
     expect(apiServer(...flags)).toMatchObject(expected);
   });
 });
@@ -84,7 +84,7 @@ describe('etcd', () => {
       { address: '127.0.0.1', port: 2382 },
     ],
     [[], { address: 'localhost', port: 2379, scheme: 'http', member: 'default' }],
-  ])('with %j', (flags, expected) => {
+  ])('the etcd address is derived from the flags %j', (flags, expected) => {
     expect(etcd(...flags)).toMatchObject(expected);
   });
 
@@ -119,11 +119,14 @@ test.each([
   ['etcd', manifest('etcd', '--enable-grpc-gateway=false').text, /gateway is switched off/],
   ['etcd', manifest('etcd', '--config-file=/x').text, /--config-file/],
   ['etcd', manifest('etcd', '--listen-client-urls=nonsense').text, /no URL/],
-] as const)('a manifest of %s that does not say it is undefined with a reason: %j', (component, text, reason) => {
-  const found = nodeEndpoints([{ path: `/m/${component}.yaml`, text }]);
-  expect(found).toMatchObject({ apiServer: undefined, etcd: undefined, scheduler: undefined });
-  expect(found.reasons.get(component)).toMatch(reason);
-});
+] as const)(
+  'the reason is reported if no address can be derived from the manifest of %s: %j',
+  (component, text, reason) => {
+    const found = nodeEndpoints([{ path: `/m/${component}.yaml`, text }]);
+    expect(found).toMatchObject({ apiServer: undefined, etcd: undefined, scheduler: undefined });
+    expect(found.reasons.get(component)).toMatch(reason);
+  },
+);
 
 test('only the first document in a file is used, as by the kubelet', () => {
   const text = `${manifest('kube-scheduler', '--secure-port=1').text}\n---\n${manifest('kube-scheduler').text}\n`;
@@ -142,7 +145,7 @@ describe('the kernel’s table of sockets', () => {
     '   0: 00000000000000000000000000000000:192B 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00 0 0',
   ].join('\n');
 
-  test('shows which processes listen, unlike a connection', () => {
+  test('shows which ports have a listener', () => {
     expect([2379, 2380, 6443, 1].map((port) => listensIn(table, port))).toEqual([true, false, true, false]);
     expect(listensIn('', 2379)).toBeUndefined();
   });

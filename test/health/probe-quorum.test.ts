@@ -163,7 +163,7 @@ describe('with three members', () => {
     ]);
   });
 
-  test('an unreachable member may be part of the quorum without another one that is down', () => {
+  test('an unreachable member may not be stopped while another member is down, because the quorum may depend on it', () => {
     expect(reasons(['hidden', 'healthy', 'dead'])).toEqual([
       expect.stringMatching(
         /^etcd member cp1 is not healthy: no answer within 5 s; it may still be part of the quorum/,
@@ -178,7 +178,7 @@ describe('with three members', () => {
     ['leaders', { leaderId: '3' }, /disagree on the leader: cp1 reports cp3, cp2 reports cp1/],
     ['clusters', { clusterId: '8' }, /disagree on the cluster ID/],
     ['strangers', { memberId: '99' }, /the etcd on cp1 is not a member of the cluster/],
-  ])('different %s prevent it', (_, change, expected) => {
+  ])('a member may not be stopped if the etcd responses are inconsistent (%s)', (_, change, expected) => {
     const all = reasons(['healthy', 'healthy', 'healthy'], change, 'cp2');
     expect(all).toContainEqual(expect.stringMatching(expected));
   });
@@ -231,7 +231,7 @@ describe('with three members', () => {
 
 describe('with one or two members', () => {
   test.each([[['healthy']], [['healthy', 'healthy']]] as const)(
-    '%j cannot lose one, unless that is meant',
+    'a member of %j may be stopped only if an outage is accepted',
     (states) => {
       const view = etcdView(reports(states));
       expect(reasonsNotToStop(view, 'cp1')).toEqual([expect.stringMatching(/^without etcd member cp1 there are/)]);
@@ -239,7 +239,7 @@ describe('with one or two members', () => {
     },
   );
 
-  test('an accepted outage does not permit another one', () => {
+  test('accepting an outage does not override the checks for dead or lagging members', () => {
     const accept = { acceptOutage: true };
     expect(reasonsNotToStop(etcdView(reports(['healthy', 'healthy', 'dead'])), 'cp1', accept)).toHaveLength(2);
     expect(reasonsNotToStop(etcdView(reports(['healthy'], { raftAppliedIndex: 1 })), 'cp1', accept)).toHaveLength(1);

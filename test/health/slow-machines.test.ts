@@ -31,7 +31,7 @@ async function slowServer() {
   return client;
 }
 
-test('the factor lengthens the timeout of requests', async () => {
+test('the timeout factor lengthens the timeout of requests', async () => {
   const client = await slowServer();
   const request = { method: 'GET', path: '/', milliseconds: 100 };
   await expect(client.request(request)).rejects.toThrow('no answer within 0.1 s');
@@ -39,7 +39,7 @@ test('the factor lengthens the timeout of requests', async () => {
   expect((await client.request(request)).text).toBe('ok');
 });
 
-test('the factor lengthens the timeout of scripts on nodes, and they can read it', async () => {
+test('the timeout factor lengthens the timeout of node scripts, and the scripts can read it', async () => {
   vi.stubEnv('BOOTSTRAP_NODE_ROOT', '/nowhere');
   const [node] = clusterOf(
     specOf(1, { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], transport: 'local' }] }),
@@ -56,7 +56,7 @@ test('the factor lengthens the timeout of scripts on nodes, and they can read it
   expect(withSlowHint(message, hint)).toMatch(/to resume; .*slow.*BOOTSTRAP_TIMEOUT_FACTOR=100/);
 });
 
-test.each(['0', '-2', '1.5', '5s', '101', '1e1', '$(id)'])('the factor %s is a usage error', (value) => {
+test.each(['0', '-2', '1.5', '5s', '101', '1e1', '$(id)'])('the timeout factor %s is a usage error', (value) => {
   setFactor(value);
   expect(checkTimeoutFactor).toThrow('must be a whole number from 1 to 100');
 });

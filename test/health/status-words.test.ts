@@ -29,7 +29,7 @@ test.each([
   ['a line that is cut off', '{"level":"fatal","msg":"fai', '{"level":"fatal","msg":"fai'],
   ['nothing but words', 'one\ntwo\n\n', 'two'],
   ['nothing', '\n', ''],
-])('the line of a log with the cause: %s', (_, log, expected) => expect(lastMessage(log)).toBe(expected));
+])('the cause of a failure is extracted from a log: %s', (_, log, expected) => expect(lastMessage(log)).toBe(expected));
 
 test('texts from nodes cannot control the terminal', () => {
   expect(oneLine('a\x1b[31m\x1b]0;title\x07b\r\n\tc\u202e')).toBe('a ]0;title b c');

@@ -402,8 +402,8 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
   ],
 ];
 
-describe('each error results in exactly its own problem:', () => {
-  test.each(FAULTS)('%s', (_, observed, expected) => {
+describe('errors in status', () => {
+  test.each(FAULTS)('exactly the expected problem is reported: %s', (_, observed, expected) => {
     // a node's revision is what is wanted of this very node, whichever the table's facts were made for
     const bundles = BUNDLES.map(({ node }) => ({ ...bundleOf('cp1'), node }));
     const problems = problemsOf(observed, bundles);
@@ -412,27 +412,27 @@ describe('each error results in exactly its own problem:', () => {
   });
 });
 
-describe('status reports no problem for', () => {
+describe('harmless states in status', () => {
   const none = (observed: ClusterObservation) => expect(problemsOf(observed).map(told)).toEqual([]);
 
-  test('a held lock, with a revision in progress', () => {
+  test('a held lock with a revision in progress is not a problem', () => {
     const lock = { token: 't', who: 'bootstrap apply by bob@desk', since: '2026-11-23T11:59:00Z', secondsLeft: 60 };
     none(
       withNode('cp1', { contact: reached({ lock, transaction: { state: 'placing', to: 5, digest: 'd', from: 4 } }) }),
     );
   });
-  test('an API server that is ready before the kubelet has reported it', () => {
+  test('an API server that is ready before the kubelet has reported it is not a problem', () => {
     none(
       withNode('cp2', { pods: podsWith('kube-apiserver', pod({ ready: false, startedAt: '2026-11-23T11:59:30Z' })) }),
     );
   });
-  test('an expired lock', () => {
+  test('an expired lock is not a problem', () => {
     none(withNode('cp1', { contact: reached({ lock: { token: 't', who: 'x', since: 'y', secondsLeft: -5 } }) }));
   });
-  test('a rolled-back revision if the cluster file matches the current one again', () => {
+  test('a rolled-back revision is not a problem if the cluster file matches the current revision again', () => {
     none(withNode('cp1', { contact: reached({ reverted: { revision: 5, at: 'a', why: 'w' } }) }));
   });
-  test('a clock that may be wrong if the connection is too slow to be certain, but mentions it', () => {
+  test('possible clock skew is only mentioned if the connection is too slow to measure it', () => {
     const contact = {
       kind: 'reached',
       facts: nodeFactsAt(NOW + 1500),
@@ -446,7 +446,7 @@ describe('status reports no problem for', () => {
       perhapsOff: true,
     });
   });
-  test('a clock that was read in the middle of the round trip', () => {
+  test('clock skew is measured from the middle of the round trip', () => {
     const contact = {
       kind: 'reached',
       facts: nodeFactsAt(NOW + 5000),
@@ -454,10 +454,10 @@ describe('status reports no problem for', () => {
     } as const;
     expect(statusOf(withNode('cp1', { contact }), BUNDLES, NOW).nodes[0]?.clock?.milliseconds).toBe(0);
   });
-  test('the old state of a pod in the API, if the component itself responds', () => {
+  test('a missing pod status is not a problem if the component itself responds', () => {
     none(withNode('cp1', { pods: undefined }));
   });
-  test('a new certificate that is valid for an hour', () => {
+  test('a new certificate that is valid for an hour is not a problem', () => {
     const short = { notBefore: NOW - 5 * 60_000, notAfter: NOW + 55 * 60_000 };
     none(withNode('cp1', { certificates: [{ ...certificate('cp1', 'apiserver'), ...short }] }));
   });
@@ -510,7 +510,7 @@ test('members on unreachable machines are not reported as lost', () => {
   expect(status.etcd).toMatchObject({ healthyVoters: 1, unknownVoters: 2, needed: 2 });
 });
 
-test('before any apply there is one problem, with the command', () => {
+test('before the first apply, status reports one problem with the command to run', () => {
   const withoutNodeName = { current: undefined, revisions: [], manifests: [], etcdData: [] };
   const observed = wellCluster({
     nodes: NAMES.map((name) =>

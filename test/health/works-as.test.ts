@@ -42,6 +42,6 @@ test.each<[string, EtcdView, typeof OLDER | undefined]>([
   ['a downgrade was enabled', seen(['3.7.3 3.6.0', '3.7.3 3.6.0', '3.7.3 3.6.0'], true), OLDER],
   ['a downgrade has not reached all data yet', seen(['3.7.3 3.6.0', '3.7.3 3.7.0', '3.7.3 3.6.0'], true), undefined],
   ['members before 3.6 do not say it', seen(['3.5.33 ', '3.5.33 ', '']), undefined],
-])('etcd is compatible with an older minor version, or not, if %s', (_, view, expected) => {
+])("the etcd cluster version is derived from the members' responses if %s", (_, view, expected) => {
   expect(etcdClusterVersion(view)).toEqual(expected);
 });

@@ -98,7 +98,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver') && needTool('helm'
       expect([await imageOf(SHOP), (await get(SHOP)).metadata.uid]).toEqual(['example.com/shop:3', uid]);
     });
 
-    test('a file that never became ready is awaited by the next run, and its kinds come before all files', async () => {
+    test('the next run waits for a file that never became ready, and CustomResourceDefinitions are applied first', async () => {
       write(
         'addons/10-door.yaml',
         'apiVersion: example.com/v1\nkind: Door\nmetadata: {name: front, namespace: default}\n',

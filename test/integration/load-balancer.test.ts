@@ -112,7 +112,7 @@ describe.runIf(canPlay)('three control-plane nodes with HAProxy and keepalived',
     rmSync(dir, { recursive: true, force: true });
   });
 
-  test('one of them has the address and forwards connections to all API servers', async () => {
+  test('one node has the virtual IP address and forwards connections to all API servers', async () => {
     await answers();
     await expect.poll(() => say('holders'), { timeout: 10_000 }).toMatch(/^cp\d$/);
     const seen = new Set<string>();

@@ -49,7 +49,7 @@ describe('published charts with the real API server and Helm', { timeout: 300_00
     expect(await run(0, 'images', 'list')).toContain('quay.io/cilium/cilium:v1.19.5@sha256:');
   });
 
-  test('Cilium is installed anew, follows the endpoint, and replaces kube-proxy', async () => {
+  test('Cilium is installed from scratch, follows the endpoint, and replaces kube-proxy', async () => {
     execFileSync('helm', ['uninstall', 'cilium', '--namespace=kube-system', '--kubeconfig=super-admin.conf'], {
       cwd: dir,
     });

@@ -40,7 +40,7 @@ describe.runIf(needTool('sshd'))('a machine that was just created', { timeout: 6
     expect(CONNECTED).toContain(bootstrap(dir, ...PREFLIGHT).status);
   });
 
-  test.each(['ed25519', 'ecdsa'])('is rejected at once if it had a different %s key', async (type) => {
+  test.each(['ed25519', 'ecdsa'])('is rejected immediately if it had a different %s key', async (type) => {
     const sshd = await started();
     const old = join(emptyDir(), 'old');
     execFileSync('ssh-keygen', ['-q', '-t', type, '-N', '', '-f', old]);
@@ -51,7 +51,7 @@ describe.runIf(needTool('sshd'))('a machine that was just created', { timeout: 6
     expect(stderr).toContain('its host key has CHANGED');
   });
 
-  test('a cluster file from others cannot choose the file to which ssh writes', async () => {
+  test('an untrusted cluster file cannot choose the file that ssh writes to', async () => {
     const sshd = await started();
     writeFileSync(sshd.knownHosts, '');
     const { status, stderr } = bootstrap(clusterAt(sshd), 'preflight', ACCEPT);
@@ -59,7 +59,7 @@ describe.runIf(needTool('sshd'))('a machine that was just created', { timeout: 6
     expect(stderr).toContain('UserKnownHostsFile');
   });
 
-  test('is awaited until it accepts the key, or reported when the time is over', async () => {
+  test('is polled until it accepts the key, or reported after the timeout', async () => {
     const sshd = await started();
     const dir = clusterAt(sshd);
     const keys = join(dirname(sshd.knownHosts), 'authorized');

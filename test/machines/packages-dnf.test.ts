@@ -28,7 +28,7 @@ describe('with dnf', () => {
     return { box, packages: packagesOf(box), calls: () => readFileSync(log, 'utf8') };
   };
 
-  test('version 5, as in Fedora 41, downloads the kubelet', async () => {
+  test('dnf 5, as in Fedora 41, downloads the kubelet', async () => {
     const { packages, calls } = recording(
       `*--disableexcludes*) echo 'Unknown argument "--disableexcludes=kubernetes"'; exit 2 ;;`,
     );
@@ -105,7 +105,7 @@ test('on openSUSE the error names what works instead of dnf', async () => {
   );
 });
 
-test('a kubelet that cannot run because /var is mounted noexec is reported as that', async () => {
+test('the error names the cause if the kubelet cannot run because /var is mounted noexec', async () => {
   const box = makeBox();
   const packages = packagesOf(box);
   program(join(box.dir, 'bin/findmnt'), 'case "$*" in *OPTIONS*) echo rw,noexec ;; *) echo /var ;; esac');

@@ -38,7 +38,7 @@ describe.skipIf(!needTool('apt-get'))('a kubelet', () => {
     expect(box.systemctl()).toContain('restart kubelet.service');
   });
 
-  test('with an unavailable version is rejected, with the available ones', async () => {
+  test('an unavailable version is rejected with a list of the available versions', async () => {
     box.publish(kubelet('1.35.6'));
     await expect(packages.prepare('kubelet', '1.36.6', REPOSITORY)).rejects.toMatchObject({
       code: 'refused',
@@ -46,7 +46,7 @@ describe.skipIf(!needTool('apt-get'))('a kubelet', () => {
     });
   });
 
-  test('that no source has in any version is rejected, with the repository that has it', async () => {
+  test('if no package source has a kubelet, the error names the repository that has it', async () => {
     await expect(packages.prepare('kubelet', '1.36.6', REPOSITORY)).rejects.toMatchObject({
       code: 'refused',
       message: expect.stringContaining(

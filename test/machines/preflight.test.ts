@@ -88,7 +88,7 @@ const findings = (looks: Readonly<Record<string, MachineReport['lines']>>, of = 
     Object.entries(looks).map(([node, lines]) => ({ node, lines, skew: 0, uncertainty: 0 })),
   ).map(({ node, severity, what }) => `${severity} ${node}: ${what}`);
 
-test('reports everything that would prevent a cluster from starting', () => {
+test('preflight reports everything that would prevent a cluster from starting', () => {
   const found = findings({ cp1: lookAt(ROUGH) });
   expect(found).toEqual(
     expect.arrayContaining([
@@ -103,12 +103,12 @@ test('reports everything that would prevent a cluster from starting', () => {
   expect(found.join()).not.toContain('cgroup');
 });
 
-test('reports nothing for a ready machine, except the disk speed of this one', () => {
+test('preflight reports nothing for a ready machine, except the disk speed of the test machine', () => {
   const found = findings({ cp1: lookAt(READY) });
   expect(found.filter((each) => !/for a write that etcd|MiB are free|one processor/.test(each))).toEqual([]);
 });
 
-test('detects a containerd with unsuitable settings from any source, with the file to change', () => {
+test('preflight detects a containerd with unsuitable settings from any source, with the file to change', () => {
   const flannel = clusterOf(specOf(3, { networking: { plugin: 'flannel' } }));
   const { 'etc/containerd/config.toml': _, ...unconfigured } = READY;
   const found = (more: Readonly<Record<string, string>>) =>
@@ -139,7 +139,7 @@ test('detects a containerd with unsuitable settings from any source, with the fi
   expect(found(flatcar).join()).not.toContain('config.toml');
 });
 
-test('reads the cgroup driver of the runtime that pods use, also if the configuration leaves it out', () => {
+test('preflight reads the cgroup driver of the runtime that pods use, also if the configuration leaves it out', () => {
   const found = (situation: string) =>
     findings({ cp1: lookAt({ ...READY, 'usr/bin/containerd': fakeContainerd('1.7.24', situation) }) }).join('\n');
   expect(found('options of runc without SystemdCgroup')).toContain('different cgroup drivers');
@@ -149,7 +149,7 @@ test('reads the cgroup driver of the runtime that pods use, also if the configur
   );
 });
 
-test('warns about a containerd that the Kubernetes version does not support, or that spec.packages would install', () => {
+test('preflight warns about a containerd that the Kubernetes version does not support, or that spec.packages would install', () => {
   const debian = { cp1: lookAt({ ...READY, 'usr/bin/containerd': fakeContainerd('1.6.20') }) };
   const withVersion = (version: string) => clusterOf(specOf(3, { packages: { containerd: { version } } }));
   expect(findings(debian)).toContain('warning cp1: containerd 1.6.20~ds1 is not supported with Kubernetes 1.35');
@@ -157,7 +157,7 @@ test('warns about a containerd that the Kubernetes version does not support, or 
   expect(findings(debian, withVersion('2.1')).join()).toContain('containerd 2.1 is not supported');
 });
 
-test('warns if containerd ignores the mirrors, or takes the pause image from the internet', () => {
+test('preflight warns if containerd ignores the mirrors, or takes the pause image from the internet', () => {
   const settings = {
     imageRepository: 'harbor.example.com/k8s',
     registryMirrors: { 'quay.io': 'harbor.example.com/quay' },
@@ -168,7 +168,7 @@ test('warns if containerd ignores the mirrors, or takes the pause image from the
   expect(findings({ cp1: lookAt(READY) }).join()).not.toMatch(/certs\.d|pause/);
 });
 
-test('asks the container runtime whether it is ready', () => {
+test('preflight asks the container runtime whether it is ready', () => {
   const withOther = (more: Readonly<Record<string, string>>, of = cluster) =>
     findings({ cp1: lookAt({ ...READY, ...more }) }, of).join('\n');
   const older = { 'usr/bin/containerd': fakeContainerd('1.7.24'), 'etc/containerd/config.toml': 'version = 2\n' };
@@ -186,7 +186,7 @@ test('asks the container runtime whether it is ready', () => {
   expect(findings({ cp1: lookAt(none) })).toContain('error cp1: kubelet not found');
 });
 
-test('ignores containerd if a different runtime is used', () => {
+test('preflight ignores containerd if a different runtime is used', () => {
   const socket = '/run/cri-dockerd.sock';
   const docker = {
     ...READY,
@@ -197,12 +197,12 @@ test('ignores containerd if a different runtime is used', () => {
   expect(findings({ cp1: lookAt(docker, '', '', { socket }) }, other).join('\n')).not.toContain('error');
 });
 
-test('accepts a host name that differs from the node name, because clouds choose it', () => {
+test('preflight accepts a host name that differs from the node name, because clouds choose it', () => {
   const cloud = { ...READY, 'proc/sys/kernel/hostname': 'ip-10-0-0-11\n' };
   expect(findings({ cp1: lookAt(cloud) }, clusterOf(specOf(1)))).not.toContain('host name');
 });
 
-test('does not suggest deleting existing etcd data', () => {
+test('preflight does not suggest deleting existing etcd data', () => {
   const [found] = preflightFindings(cluster, [
     { node: 'cp1', lines: new Map([['etcd-data', [[]]]]), skew: 0, uncertainty: 0 },
   ]);
@@ -210,7 +210,7 @@ test('does not suggest deleting existing etcd data', () => {
   expect(found?.hint).not.toMatch(/delete|rm /);
 });
 
-test('accepts missing programs if spec.packages installs them, but not a runtime that does not respond', () => {
+test('preflight accepts missing programs if spec.packages installs them, but not a runtime that does not respond', () => {
   const brought = clusterOf(specOf(3, { packages: {} }));
   const { 'usr/bin/kubelet': _, 'usr/bin/containerd': __, 'usr/bin/crictl': ___, ...bare } = READY;
   const none = {
@@ -225,7 +225,7 @@ test('accepts missing programs if spec.packages installs them, but not a runtime
   );
 });
 
-test('accepts that a standalone kubelet uses the kubelet port', () => {
+test('preflight accepts that a standalone kubelet uses the kubelet port', () => {
   const tcp = '   0: 00000000:280A 00000000:0000 0A 00000000:00000000\n';
   const at = (state: 'stopped' | 'running') =>
     lookAt({ ...READY, 'proc/net/tcp': tcp, 'usr/bin/systemctl': systemctl(state) }, '', '10250');
@@ -233,7 +233,7 @@ test('accepts that a standalone kubelet uses the kubelet port', () => {
   expect(findings({ cp1: at('running') }).join('\n')).not.toContain('10250');
 });
 
-test('reports an old pod network, SELinux and firewalls', () => {
+test('preflight reports an old pod network, SELinux and firewalls', () => {
   const flannel = clusterOf(specOf(3, { networking: { plugin: 'flannel' } }));
   const lines = lookAt({
     ...READY,
@@ -259,7 +259,7 @@ const firewallHints = (files: Readonly<Record<string, string>>) => {
     .map(({ hint }) => hint);
 };
 
-test('advises firewalld to trust the pods, until it does', () => {
+test('preflight advises trusting the pods in firewalld until they are trusted', () => {
   const active = { 'usr/bin/systemctl': systemctl('running') };
   expect(firewallHints({ ...active, 'usr/bin/firewall-cmd': says('10.32.0.0/24') })).toEqual([
     expect.stringContaining(
@@ -271,7 +271,7 @@ test('advises firewalld to trust the pods, until it does', () => {
   ]);
 });
 
-test('announces what spec.packages changes on a Red Hat machine, and accepts the ports that it will open', () => {
+test('preflight announces what spec.packages changes on a Red Hat machine, and accepts the ports that it will open', () => {
   const redHat = (peer: string) =>
     new Map([
       ['selinux', [[]]],
@@ -293,7 +293,7 @@ test('announces what spec.packages changes on a Red Hat machine, and accepts the
   expect(withPackages({}).join()).not.toContain('will ');
 });
 
-test('rejects a read-only /usr while kube-controller-manager needs a directory there', () => {
+test('preflight rejects a read-only /usr while kube-controller-manager needs a directory there', () => {
   const errors = (spec: Spec) =>
     findings({ cp1: new Map([...lookAt(READY), ['read-only-usr', [[]]]]) }, clusterOf(specOf(3, spec))).filter((each) =>
       each.includes('/usr'),
@@ -306,7 +306,7 @@ test('rejects a read-only /usr while kube-controller-manager needs a directory t
   expect(errors({ kubernetesVersion: 'v1.36.6' })).toEqual([]);
 });
 
-test('advises `ufw disable`, and accepts a ufw that was turned off in other ways', () => {
+test('preflight advises `ufw disable`, and accepts a ufw that was turned off in other ways', () => {
   const enabled = { 'etc/ufw/ufw.conf': 'ENABLED=yes\n' };
   expect(firewallHints({ ...enabled, 'usr/bin/ufw': says('Status: active') })).toEqual([
     expect.stringMatching(/^run `ufw disable`; or .*ufw route allow from 10\.32\.0\.0\/16/),
@@ -319,7 +319,7 @@ test('advises `ufw disable`, and accepts a ufw that was turned off in other ways
   expect(firewallHints({ ...enabled, 'usr/bin/systemctl': systemctl('masked') })).toEqual([]);
 });
 
-test('reports nothing that the cluster file fixes or allows', () => {
+test('preflight reports nothing that the cluster file fixes or allows', () => {
   const lenient = clusterOf(
     specOf(3, { networking: { plugin: 'flannel' }, kubelet: { config: { failSwapOn: false, failCgroupV1: false } } }),
   );
@@ -333,13 +333,13 @@ test('reports nothing that the cluster file fixes or allows', () => {
   expect(byFlag('true').join('\n')).toContain('swap is enabled');
 });
 
-test('does not wait long for a name server that does not respond', () => {
+test('preflight does not wait long for a name server that does not respond', () => {
   const timeout = `#!/bin/sh\n[ "$1" -le 10 ] && [ "$2" = getent ] && exit 124\n`;
   const files = { ...READY, 'first/timeout': timeout, 'first/getent': '#!/bin/sh\n' };
   expect(lookAt(files, '', '', { name: 'lb.example.com' }).get('unknown-name')).toEqual([['lb.example.com']]);
 });
 
-test('fails for a machine that cannot be inspected, and still reports the others', async () => {
+test('preflight fails for a machine that cannot be inspected, and still reports the others', async () => {
   const machines = cluster.controlPlaneNodes.map((node) => ({
     node,
     look: async (): Promise<MachineReport> => {
@@ -356,12 +356,12 @@ test('fails for a machine that cannot be inspected, and still reports the others
   await expect(runPreflight(cluster, machines, AbortSignal.abort())).rejects.toThrow('nothing was heard');
 });
 
-test('ignores ports and data of an existing node', () => {
+test('preflight ignores ports and data of an existing node', () => {
   const found = findings({ cp1: lookAt({ ...ROUGH, 'etc/kubernetes/manifests/etcd.yaml': '' }) }).join('\n');
   expect(found).not.toMatch(/already in use|contains data/);
 });
 
-test('detects a kernel that cannot run pods', () => {
+test('preflight detects a kernel that cannot run pods', () => {
   const { 'proc/sys/net/bridge/bridge-nf-call-iptables': _, ...kernel } = READY;
   const lacksModule = { ...kernel, 'usr/bin/modprobe': says('', 1), 'usr/bin/dnf': says('') };
   const [found] = preflightFindings(cluster, [{ node: 'cp1', lines: lookAt(lacksModule), skew: 0, uncertainty: 0 }]);
@@ -372,7 +372,7 @@ test('detects a kernel that cannot run pods', () => {
   expect(findings({ cp1: lookAt(raspberry) })).toContainEqual(expect.stringContaining('error cp1: its memory cgroup'));
 });
 
-test('detects name servers that pods cannot use, unless the machine has others for them', () => {
+test('preflight detects name servers that pods cannot use, unless the machine has others for them', () => {
   const stub = { ...READY, 'etc/resolv.conf': 'nameserver 127.0.0.53\noptions edns0\n' };
   expect(findings({ cp1: lookAt(stub) })).toContainEqual(expect.stringContaining('name servers have loopback'));
   for (const file of ['run/systemd/resolve/resolv.conf', 'run/NetworkManager/no-stub-resolv.conf'])
@@ -383,7 +383,7 @@ test('detects name servers that pods cannot use, unless the machine has others f
   expect(findings({ cp1: lookAt(other) }).join()).not.toContain('name servers');
 });
 
-test('rejects an incomplete report', async () => {
+test('preflight rejects an incomplete report', async () => {
   const box = makeBox();
   const transport = {
     ...box.transport(),
@@ -397,7 +397,7 @@ test('rejects an incomplete report', async () => {
   );
 });
 
-test('reads the clock of a machine with Rust coreutils correctly', async () => {
+test('preflight reads the clock of a machine with Rust coreutils correctly', async () => {
   const box = makeBox();
   try {
     // coreutils 0.8 prints 3 ms as 3000000, without leading zeros
@@ -412,7 +412,7 @@ test('reads the clock of a machine with Rust coreutils correctly', async () => {
   }
 });
 
-test('detects cloned machines by their common IDs', () => {
+test('preflight detects cloned machines by their common IDs', () => {
   const found = findings({
     cp1: lookAt(ROUGH),
     cp2: lookAt(ROUGH),
@@ -423,7 +423,7 @@ test('detects cloned machines by their common IDs', () => {
 });
 
 // there is no route to a broadcast address, and no packet is sent
-test('treats a peer with a closed port as reachable, but not one that packets do not reach', async () => {
+test('preflight treats a peer with a closed port as reachable, but not one that packets do not reach', async () => {
   const server = createServer().listen(0, '127.0.0.1');
   await new Promise((resolve) => server.on('listening', resolve));
   const { port } = server.address() as { port: number };
@@ -432,7 +432,7 @@ test('treats a peer with a closed port as reachable, but not one that packets do
   expect(lines.get('silent')).toEqual([['255.255.255.255', '2380']]);
 });
 
-test('connects each machine to the peers that it will need', () => {
+test('preflight connects each machine to the peers that it will need', () => {
   const [cp1] = cluster.controlPlaneNodes;
   if (!cp1) throw new Error('there are three');
   const { ports, peers, name } = questionsFor(cluster, cp1);

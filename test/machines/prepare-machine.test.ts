@@ -67,7 +67,7 @@ test('containerd from Docker enables its CRI plugin, and a missing configuration
   }
 });
 
-test('a configuration with unknown syntax is unchanged, with instructions', async () => {
+test('a configuration with unknown syntax is left unchanged, and instructions are shown', async () => {
   box.write('/usr/bin/containerd', fakeContainerd('1.7.24'), 0o755);
   const old = 'disabled_plugins = ["cri"]\n[plugins.linux]\nshim_debug = true\n';
   box.write(CONFIG, old);

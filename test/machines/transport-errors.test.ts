@@ -17,8 +17,8 @@ function runSayingYes(command: string): void {
   });
 }
 
-describe.runIf(needTool('sshd'))('connection errors have a cause and a solution', () => {
-  test('an unknown host key', async () => {
+describe.runIf(needTool('sshd'))('connection errors with their cause and solution', () => {
+  test('an unknown host key is reported', async () => {
     const sshd = await sshdFor();
     writeFileSync(sshd.knownHosts, '');
     const transport = transportTo(sshd);
@@ -33,7 +33,7 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     expect(await ran(transport, ['echo', 'in'])).toEqual([0, 'in\n', '']);
   });
 
-  test('a changed host key', async () => {
+  test('a changed host key is reported', async () => {
     const [sshd, other] = [await sshdFor(), await sshdFor()];
     const key = readFileSync(other.knownHosts, 'utf8').replace(/^\S+/, `[127.0.0.1]:${sshd.port}`);
     writeFileSync(sshd.knownHosts, key);
@@ -47,7 +47,7 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     expect((await told(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
   });
 
-  test('a rejected or missing key', async () => {
+  test('a rejected or missing key is reported', async () => {
     const sshd = await sshdFor();
     const key = join(emptyDir(), 'key');
     execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key]);
@@ -61,7 +61,7 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     expect(missing.message).toContain('the key file /no/such/key does not exist');
   });
 
-  test('an error in a checked configuration, with the line of the original file', async () => {
+  test('an error in a checked SSH configuration is reported with its line in the original file', async () => {
     const sshd = await sshdFor();
     const config = `${readFileSync(sshd.configFile, 'utf8')}Ciphers no-such-cipher\n`;
     const line = config.trimEnd().split('\n').length;
@@ -69,7 +69,7 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     expect(message).toMatch(new RegExp(`: /etc/prod/ssh_config line ${line}: Bad SSH2 cipher spec`));
   });
 
-  test('a closed port, an unknown host name, a missing configuration', async () => {
+  test('a closed port, an unknown host name and a missing configuration are reported', async () => {
     const sshd = await sshdFor();
     const say = async (ssh: Parameters<typeof transportTo>[1]) => told(ran(transportTo(sshd, ssh), ['true']));
     expect((await say({ port: 1 })).message).toContain('connect to host 127.0.0.1 port 1: Connection refused');
@@ -81,7 +81,7 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     );
   });
 
-  test('a port with a different program, or without any response', async () => {
+  test('a port that does not respond or belongs to a different program is reported', async () => {
     const sshd = await sshdFor();
     const server = createServer((socket) => void socket.destroy()).listen(0, '127.0.0.1');
     const silent = createServer(() => {}).listen(0, '127.0.0.1');
@@ -99,13 +99,13 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
     expect(late.message).toContain('timed out');
   });
 
-  test('an account without a shell', async () => {
+  test('an account without a shell is reported', async () => {
     const sshd = await sshdFor({ config: ['ForceCommand echo "This account is currently not available."; exit 1'] });
     const { message } = await told(ran(transportTo(sshd), ['true']));
     expect(message).toMatch(/allows logging in, but not running commands: This account is currently not available\.$/);
   });
 
-  test('an account with a forced command that reads its input', { tags: ['slow'] }, async () => {
+  test('an account with a forced command that reads its input is reported', { tags: ['slow'] }, async () => {
     const sshd = await sshdFor({ config: ['ForceCommand cat; echo "Only file transfers are allowed."; exit 1'] });
     const { message } = await told(ran(transportTo(sshd), ['true']));
     expect(message).toMatch(/allows logging in, but not running commands: Only file transfers are allowed\.$/);
@@ -133,7 +133,7 @@ describe.runIf(needTool('sshd'))('connection errors have a cause and a solution'
       /sudo fails: sudo: \/etc\/sudoers is world writable$/,
     ],
     ['is not there', undefined, /is not root, and sudo fails: .*not found$/],
-  ])('sudo that %s', async (_, sudo, message) => {
+  ])('the cause is reported if sudo %s', async (_, sudo, message) => {
     const id = '[ "$*" = -u ] && echo 1000 || echo ubuntu';
     const path = programs({ id, ...(sudo !== undefined && { sudo }) }, ['sh', 'timeout']);
     const sshd = await sshdFor({ path, env: { BOOTSTRAP_NODE_ROOT: '' } });

@@ -49,7 +49,7 @@ async function greeting(reach: Reach): Promise<string> {
 const pathOf = (reach: Reach): string => ('path' in reach ? reach.path : '');
 
 describe.runIf(needTool('sshd') && needTool('openssl'))('a port of a node', () => {
-  test.each(['127.0.0.1', '::1'])('on %s is forwarded to a private socket', async (host) => {
+  test.each(['127.0.0.1', '::1'])('a port on %s is forwarded to a private socket', async (host) => {
     const transport = transportTo(await sshdFor());
     const port = await greeter(host);
     const [reach, again] = await Promise.all([transport.forward(host, port), transport.forward(host, port)]);
@@ -61,7 +61,7 @@ describe.runIf(needTool('sshd') && needTool('openssl'))('a port of a node', () =
     );
   });
 
-  test('without a listener causes no error until a client connects', async () => {
+  test('a port without a listener causes no error until a client connects', async () => {
     const transport = transportTo(await sshdFor());
     const reach = await transport.forward('127.0.0.1', 1);
     const socket = connectPlain({ path: pathOf(reach) });
@@ -69,7 +69,7 @@ describe.runIf(needTool('sshd') && needTool('openssl'))('a port of a node', () =
     expect(socket.bytesRead).toBe(0);
   });
 
-  test('that sshd does not forward is reported', async () => {
+  test('is reported if sshd does not forward it', async () => {
     const transport = transportTo(await sshdFor({ config: ['AllowTcpForwarding no'] }));
     const { code, message, hint } = await told(transport.forward('127.0.0.1', await greeter('127.0.0.1')));
     expect(code).toBe('unreachable');

@@ -35,7 +35,7 @@ describe('the local machine as a node', () => {
     await askGateProgram({ gate, signal: new AbortController().signal }, 'cp1');
   });
 
-  test('terminates them after their timeout and when it is interrupted', async () => {
+  test('terminates commands after their timeout or an interruption', async () => {
     const transport = thisMachine();
     expect((await ran(transport, ['sleep', '4713.1'], { seconds: 1 }))[0]).toBe(124);
     const controller = new AbortController();

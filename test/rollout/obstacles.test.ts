@@ -29,7 +29,7 @@ describe('the blockers on a node', () => {
     expect(findBlockers(facts(), { fileSet: withoutNodeName }, NOW)).toEqual([]);
   });
 
-  test('include a missing kubelet, unless it will be installed or its unit is in the bundle', () => {
+  test('include a missing kubelet, unless it will be installed or its unit is in the file set', () => {
     const none = facts({ kubelet: { active: 'absent', enabled: 'absent' } });
     expect(findBlockers(none, { fileSet: withoutNodeName }, NOW)).toEqual([
       'kubelet.service does not exist: install the kubelet there, or set spec.packages, or spec.kubelet.installUnit',
@@ -56,7 +56,7 @@ describe('the blockers on a node', () => {
     );
   });
 
-  test('include a clock at which the certificates are not valid yet', () => {
+  test('include a clock that is so far behind that the certificates are not valid yet', () => {
     expect(findBlockers(facts({ clock: NOW - 7_200_000 }), { fileSet: withoutNodeName }, NOW)[0]).toBe(
       "its clock is 7200 s behind this machine's, and must be synchronized",
     );

@@ -55,7 +55,7 @@ describe('a bootstrap token', () => {
     ]);
   });
 
-  it('for a purpose is extended as long as it exists', async () => {
+  it('an existing token with the same purpose is extended instead of replaced', async () => {
     const { api, stored } = await objectsServer();
     const first = await extendToken(api, 'workers pool1', options);
     expect((await extendToken(api, 'workers pool2', options)).id).not.toBe(first.id);

@@ -17,7 +17,7 @@ const release = (text: string) => {
 const at = (text: string, from?: string) =>
   ({ version: release(text), upgradedFrom: from === undefined ? undefined : release(from) }) as Cluster;
 
-test('the way up has the newest patch of every minor between', () => {
+test('an upgrade path includes the newest patch release of every intermediate minor version', () => {
   expect(wayTo(at('v1.33.4'), 'v1.36.2')).toEqual(['v1.34.10', 'v1.35.10', 'v1.36.2']);
   expect(wayTo(at('v1.36.2'), '1.37')).toEqual(['v1.37.4']);
   expect(wayTo(at('v1.36.2'), 'v1.36.6')).toEqual(['v1.36.6']);
@@ -27,12 +27,12 @@ test('the way up has the newest patch of every minor between', () => {
   expect(wayTo(at('v1.36.2', 'v1.35.10'), 'v1.36.6')).toEqual(['v1.36.6']);
 });
 
-test('what is ahead is a newer patch and the newest of the next minor', () => {
+test('the available upgrades are the newest patch releases of the current and the next minor version', () => {
   expect(versionsAhead(at('v1.36.2'))).toEqual({ patch: 'v1.36.6', nextMinor: 'v1.37.4' });
   expect(versionsAhead(at('v1.37.4'))).toEqual({ patch: undefined, nextMinor: undefined });
 });
 
-test('what else stands in the block of an upgrade stays, with its comments', () => {
+test('editing spec.upgrade keeps its other fields and their comments', () => {
   const text = 'spec:\n  kubernetesVersion: v1.36.2\n  upgrade:\n    soak: 24h   # a day\n';
   const open = withSpec(
     { shown: 'cluster.yaml', text },
@@ -43,7 +43,7 @@ test('what else stands in the block of an upgrade stays, with its comments', () 
   expect(withSpec({ shown: 'cluster.yaml', text: open }, { upgrade: none })).toBe(text);
 });
 
-test('the cluster file gets another release, and keeps all else to the byte', () => {
+test('changing the Kubernetes version keeps the rest of the cluster file byte for byte', () => {
   const text = 'spec:\n  kubernetesVersion: v1.36.2   # of May\n  # ours\n  nodes: []\n';
   const file = { shown: 'cluster.yaml', text };
   const up = withSpec(file, { kubernetesVersion: 'v1.37.4', upgrade: { from: 'v1.36.2', since: undefined } });

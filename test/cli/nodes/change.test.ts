@@ -88,7 +88,7 @@ test.runIf(needTool('sshd'))(
   },
 );
 
-test('a machine that a cluster needs, or that has data of an unreachable etcd, is only reset with --force; others can be reset', () => {
+test('a reset requires --force only if the cluster needs the machine, or if it has data of an unreachable etcd', () => {
   const member = (name: string) => ({ name, id: name, peerUrls: [`https://${name.replace('cp', '10.0.0.1')}:2380`] });
   const asked = (names: readonly string[], leader: string | undefined, ready: readonly string[], hasData = false) => {
     const name = 'cp2';

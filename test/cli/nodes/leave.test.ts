@@ -93,7 +93,7 @@ w1  worker  10.250.0.101  -  v1.36.2  Ready
       expect([isThere('cp1', '/etc/kubernetes'), isThere('cp1', '/var/lib/etcd/member')]).toEqual([false, true]);
     });
 
-    test('is removed from all machines only with its name, and can be created again', async () => {
+    test('is removed from all machines only if its name is given, and can be created again', async () => {
       const world = given();
       ok('reset', '--node', 'cp1', '--yes', '--force');
       expect(bootstrap(world.dir, 'apply', '--yes').stderr).toContain('No node runs ordinary pods');

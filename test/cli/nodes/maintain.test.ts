@@ -97,7 +97,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(ok('images', 'collect').stdout).toContain('no image is missing');
     });
 
-    test('as long as the others need a control-plane node, it is neither drained nor restarted', async () => {
+    test('a control-plane node is not drained or restarted while the other nodes depend on it', async () => {
       const world = given();
       const reboots = () =>
         world

@@ -57,7 +57,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       run(given().dir, ['apply', '--yes'], { status: 0 });
     });
 
-    test('must be confirmed, and without that nothing changes', async ({ skip }) => {
+    test('are not changed without confirmation', async ({ skip }) => {
       skip(!HAS_SCRIPT);
       const files = snapshot(given().dir);
       const command = `stty cols 80; ${process.execPath} ${BOOTSTRAP} pods add ${manifest('nginx:1.29')}`;
@@ -101,7 +101,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(controlPlane()).toEqual(others);
     });
 
-    test('that do not become ready are removed from the node with the reason; the cluster file stays changed, with the command to undo it', async () => {
+    test('a pod that does not become ready is removed from the node; the error shows why, and how to undo the cluster file change', async () => {
       const before = alive(given(), 'cp1').pods;
       const path = join(given().dir, '../broken.yaml');
       writeFileSync(path, web('missing.invalid/private/web:1').replace('static-web', 'broken'));

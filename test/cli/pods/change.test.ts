@@ -244,7 +244,7 @@ staticPods:
     return dir;
   }
 
-  test('show where it is stopped: everywhere, on some nodes, nowhere', () => {
+  test('record in the cluster file whether a pod is stopped on all nodes, some nodes or none', () => {
     const dir = given();
     const before = clusterFile(dir);
     expect(run(dir, only('stop', 'web')).stdout).toBe(
@@ -294,7 +294,7 @@ staticPods:
 });
 
 describe('pods remove', () => {
-  test('removes it from one node, or from all', () => {
+  test('removes a pod from one node or from all nodes', () => {
     const { dir, manifest } = site();
     run(dir, only('add', manifest('web.yaml', pod('web'))));
     run(dir, only('stop', 'web', '--node', 'cp1', '--node', 'cp2'));
@@ -314,7 +314,7 @@ describe('pods remove', () => {
     expect(clusterFile(dir)).toBe(file(NODES));
   });
 
-  test('of one of several pods is rejected, with a solution', () => {
+  test('rejects the removal of a pod that shares its file with other pods, and shows a solution', () => {
     const { dir, manifest } = site();
     run(dir, only('add', manifest('two.yaml', `${pod('a')}---\n${pod('b')}`)));
     expect(refused(dir, only('remove', 'b'), 64)).toBe(
@@ -353,7 +353,7 @@ describe('a change of static pods', () => {
     }
   });
 
-  test('with --dry-run is shown, and nothing is written', () => {
+  test('is shown but not written with --dry-run', () => {
     const { dir, manifest } = site();
     const before = snapshot(dir);
     const { stdout } = run(dir, only('add', manifest('web.yaml', pod('web')), '--dry-run'));
@@ -388,7 +388,7 @@ describe('a change of static pods', () => {
     );
   });
 
-  test('is rejected with the place if the file cannot be changed automatically', () => {
+  test('is rejected with the position in the file if the file cannot be edited automatically', () => {
     const { dir } = site(`${NODES}\nstaticPods: &pods\n  - &web {source: web.yaml}\n  - <<: *web\n    name: web2`);
     writeFileSync(join(dir, 'web.yaml'), pod('web'));
     expect(refused(dir, only('stop', 'web'), 65)).toContain(

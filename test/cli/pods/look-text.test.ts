@@ -47,7 +47,7 @@ describe('the list of static pods', () => {
     );
   });
 
-  test('of a thousand nodes shows those with problems', () => {
+  test('shows the pods with problems in a cluster of a thousand nodes', () => {
     const names = Array.from({ length: 1000 }, (_, i) => `n${i}`);
     const pods = names.map((name) => declared({ node: name }));
     const nodes = names.map((name) =>

@@ -90,7 +90,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(pods(['show', 'static-wep'], 64).stderr).toContain('did you mean "default/static-web"?');
     });
 
-    test('contains the output of its container, also for control-plane pods', () => {
+    test('contains the container output of a pod, also for control-plane pods', () => {
       expect(pods(['logs', 'static-web'], 0).stdout).toMatch(/^web (still )?runs$/m);
       expect(pods(['logs', 'etcd', '--tail', '3'], 0).stdout.trimEnd().split('\n')).toHaveLength(3);
       expect(pods(['logs', 'static-web', '--previous'], 1).stderr).toContain(
@@ -138,7 +138,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await settled('it runs again', isReady, /No problems found/);
     });
 
-    test('shows that its container crashes, with its last output', async () => {
+    test('shows that a container crashes, with its last output', async () => {
       const node = given().node('cp1');
       const text = node.read(FILE) ?? '';
       const failing = web('nginx', { env: [{ name: 'FAIL_ON_PURPOSE', value: 'no such upstream' }] });

@@ -49,8 +49,8 @@ async function isTidy(world: World): Promise<void> {
   }
 }
 
-describe.runIf(HAS_TOOLS)('apply, killed', () => {
-  test('of a new cluster continues with the current cluster file after any interruption, and starts every other pod once', {
+describe.runIf(HAS_TOOLS)('a killed apply', () => {
+  test('a first apply resumes with the current cluster file after any interruption, and starts unchanged pods only once', {
     timeout: TIMEOUT_MS,
   }, async () => {
     const world = shared();
@@ -77,7 +77,7 @@ describe.runIf(HAS_TOOLS)('apply, killed', () => {
     await isTidy(world);
   });
 
-  test('during a rollout resumes with the same command, replaces each pod once, and no client loses a write', {
+  test('a rollout resumes with the same command and replaces each pod once, and no client loses a write', {
     timeout: TIMEOUT_MS,
   }, async () => {
     const world = shared();
@@ -206,7 +206,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
     expect(lockHolders(world)).toEqual([]);
   });
 
-  test('completes the rollback if it is interrupted during it', { timeout: TIMEOUT_MS }, async () => {
+  test('completes a rollback that was interrupted', { timeout: TIMEOUT_MS }, async () => {
     const world = shared();
     const files = manifests(world);
     const run = apply(world, { 'scheduler.extraEnvs': '[{name: FAIL_ON_PURPOSE, value: no such thing}]' });
@@ -222,7 +222,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
     let atFirst: Readonly<Record<string, number>> = {};
     let order: readonly string[] = [];
 
-    test('stops gracefully at SIGTERM: it releases its locks, and reports what to do next', {
+    test('apply stops gracefully on SIGTERM, releases its locks and reports what to do next', {
       timeout: TIMEOUT_MS,
     }, async () => {
       const world = shared();
@@ -243,7 +243,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
       await eventually('its new apiserver starts', () => `${first} kube-apiserver` in startsSince(world, atFirst));
     });
 
-    test('resumes with the same command, and exits immediately at the second signal', {
+    test('apply resumes with the same command, and exits immediately on the second signal', {
       timeout: TIMEOUT_MS,
     }, async () => {
       const run = apply(shared(), flags);
@@ -255,7 +255,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
       expect(orderIn(run.said())[0]).toBe(order[0]);
     });
 
-    test('completes if its output can no longer be written, and replaces each API server once', {
+    test('apply completes if its output can no longer be written, and replaces each API server once', {
       timeout: TIMEOUT_MS,
     }, async () => {
       const world = shared();
@@ -298,7 +298,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
     expect(ofFirst).toEqual([[`${first} kube-apiserver`, 1]]);
   });
 
-  test('leaves a node that rolls back automatically without confirmation, which status reports', {
+  test('a node automatically rolls back an unconfirmed revision, and status reports the rollback', {
     timeout: TIMEOUT_MS,
   }, async () => {
     const world = shared();
@@ -321,7 +321,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
     );
   });
 
-  test('continues there with one administrator at a time, and does not overwrite other changes', {
+  test('locks out a second administrator, and does not overwrite concurrent changes on a node', {
     timeout: TIMEOUT_MS,
   }, async () => {
     const world = shared();

@@ -87,7 +87,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(await Promise.all(paths.map(statusOf))).toEqual([200, 404]);
     });
 
-    test('from another copy of the directory are kept when an older copy is applied', async () => {
+    test('addons that were applied from another copy of the directory are kept when an older copy is applied', async () => {
       const map = (name: string) => `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: ${name}}\n`;
       const pathOf = (name: string) => `/api/v1/namespaces/default/configmaps/${name}`;
       const old = `${given().dir}-old`;
@@ -128,7 +128,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(plan(0, '--prune')).toContain('nothing to do');
     });
 
-    test('that are invalid are rejected with their line', () => {
+    test('an invalid manifest is rejected with its line number', () => {
       writeFileSync(file('x.yaml'), 'kind: ConfigMap\napiVersion: v1\nmetadata: {name: a}\n---\nhello: world\n');
       const { stderr } = run(given().dir, ['plan'], { status: 65 });
       expect(stderr).toContain('addons/x.yaml:5:1: an object needs apiVersion, kind and metadata.name');

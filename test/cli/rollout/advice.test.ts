@@ -19,7 +19,7 @@ const inWords = (problem: Json): string =>
  * takes several nodes is in three-nodes.test.ts.
  */
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
-  'suggested commands solve the problem in a running cluster',
+  'suggested commands in a running cluster',
   { timeout: TIMEOUT_MS },
   () => {
     const given = sharedWorld(1);
@@ -38,13 +38,13 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       run(given().dir, [...words(command), '--yes'], { status: 0 });
     };
 
-    test('if nothing has been applied yet', () => {
+    test('solve the problem if nothing has been applied yet', () => {
       const { stdout } = run(given().dir, ['status'], { status: 2 });
       expect(stdout).toContain('`bootstrap apply`');
       run(given().dir, ['apply', '--yes'], { status: 0 });
     });
 
-    test('if a manifest is damaged', async () => {
+    test('repair a damaged manifest', async () => {
       const text = given().node('cp1').read(SCHEDULER) ?? '';
       writeFileSync(file(`${MANIFESTS}/.new`), text.replace('--leader-elect=true', '--leader-elekt=true'));
       renameSync(file(`${MANIFESTS}/.new`), file(SCHEDULER));
@@ -53,7 +53,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(given().node('cp1').read(SCHEDULER)).toBe(text);
     });
 
-    test('if the manifests are deleted, and the API is down', async () => {
+    test('restore deleted manifests while the API is down', async () => {
       const gone = ['etcd', 'kube-apiserver'];
       for (const name of gone) renameSync(file(`${MANIFESTS}/${name}.yaml`), file(`${name}.yaml`));
       await eventually('they have ended', () => !gone.some(runs));
@@ -61,25 +61,25 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });
 
-    test('if a node name is given instead of a plan', () => {
+    test('solve the problem if a node name is given instead of a plan', () => {
       const { stderr } = run(given().dir, ['apply', 'cp1', '--yes'], { status: 64 });
       expect(stderr).toContain('cp1 is a node, not a plan file\n  use `bootstrap apply --node cp1`');
       expect(run(given().dir, ['apply', '--node', 'cp1', '--yes'], { status: 0 }).stdout).toContain('nothing to do');
     });
 
-    test('if a plan was not saved', () => {
+    test('save a missing plan, which can then be applied', () => {
       const { stderr } = run(given().dir, ['apply', 'plan.json'], { status: 64 });
       const [, command = ''] = /`([^`]+)`/.exec(stderr) ?? [];
       run(given().dir, words(command), { status: 0 });
       run(given().dir, ['apply', 'plan.json'], { status: 0 });
     });
 
-    test('if the last change should be undone', () => {
+    test('`reset` without arguments suggests `rollback`', () => {
       // what it does is tried in three-nodes.test.ts
       expect(run(given().dir, ['reset'], { status: 64 }).stderr).toContain('`bootstrap rollback`');
     });
 
-    test('if no API server responds', async () => {
+    test('point to `status` if no API server responds, and `status` reports the unreachable node', async () => {
       await given().node('cp1').kill();
       const { stderr } = run(given().dir, ['token', 'create'], { status: 69 });
       expect(stderr).toMatch(/error: no apiserver is ready \(cp1: .+\)\n {2}`bootstrap status` shows more/);

@@ -36,7 +36,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       );
     };
 
-    test('may change: a worker with the old one can still connect when its kubelet restarts', async () => {
+    test('a worker that uses the old endpoint can still connect after its kubelet restarts', async () => {
       apply();
       await given().join('w1');
       expect(await comesBack('w1')).toBe(true);
@@ -52,7 +52,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(await comesBack('w1')).toBe(true);
     });
 
-    test('stays valid for that worker, regardless of which copy of the cluster directory is applied', async () => {
+    test('the old endpoint stays valid for a worker that uses it, whichever copy of the cluster directory is applied', async () => {
       const { dir } = given();
       for (const name of readdirSync(dir)) {
         if (name === 'cluster.yaml' || name.startsWith('ssh_config')) cpSync(join(dir, name), join(copy, name));
@@ -68,14 +68,14 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       apply();
     });
 
-    test('prevents a rollback of control-plane nodes to a revision without it', () => {
+    test('control-plane nodes cannot roll back to a revision that lacks an endpoint in use', () => {
       const { stderr } = run(given().dir, ['rollback', '--yes', '--to', '1'], { status: 76 });
       expect(stderr).toContain(
         `cp1: clients connect to the API at ${next()}, and its certificate would no longer be valid`,
       );
     });
 
-    test('is not removed while a worker uses it, and status shows its clients', () => {
+    test('the old endpoint is not removed while a worker uses it, and status shows its clients', () => {
       const { stdout } = run(given().dir, ['status'], { status: 0 });
       expect(flat(stdout)).toContain(`${former()} stays in the certificates (current: ${next()}): w1 uses it`);
       expect(stdout).toContain('No problems found.');
@@ -83,7 +83,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(apply(64, '--drop-endpoint', 'else.example.com').stderr).toContain(`old endpoints: ${former()}`);
     });
 
-    test('is used by new workers, and the commands in the plan switch the others to it', async () => {
+    test('new workers use the new endpoint, and the commands in the plan switch existing workers to it', async () => {
       const w2 = await given().join('w2');
       expect(w2.read('/etc/kubernetes/kubelet.conf')).toContain(`server: https://${next()}\n`);
       const { stdout } = run(given().dir, ['plan'], { status: 0 });
@@ -95,7 +95,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(flat(run(given().dir, ['plan'], { status: 0 }).stdout)).toContain('no known client uses it');
     });
 
-    test('is not used by clients before it is connected to the control-plane nodes', async () => {
+    test('clients are not switched to an endpoint that no control-plane node can connect to', async () => {
       const host = await given().host('node01');
       given().clusterFile({ controlPlaneEndpoint: next() });
       apply();
@@ -113,7 +113,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       apply(0, '--drop-endpoint', '127.0.0.2:1');
     });
 
-    test('is removed from the certificates when it is dropped', async () => {
+    test('a dropped endpoint is removed from the certificates', async () => {
       apply(0, '--drop-endpoint', former());
       expect(await servedNames(given())).not.toContain('localhost');
       expect([await comesBack('w1'), await comesBack('w2')]).toEqual([true, true]);
@@ -121,13 +121,13 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(given().dir, ['status'], { status: 0 }).stdout).not.toContain('localhost');
     });
 
-    describe('used by a worker', () => {
+    describe('an endpoint that a worker uses', () => {
       const send = (place: string) => {
         const { root, ssh } = given().node('w1');
         return ssh(`sed -i 's|server: .*|server: https://${place}|' ${join(root, 'etc/kubernetes/kubelet.conf')}`);
       };
 
-      test('stays in the certificates even if it was only a name in certSANs, and is removed there', async () => {
+      test('stays in the certificates even if it was listed only in certSANs and is removed from that list', async () => {
         const places = [former(), `127.0.0.3:${given().endpointPort}`];
         const certSANs = ['127.0.0.1', 'localhost', '127.0.0.3'];
         given().clusterFile({ controlPlaneEndpoint: next(), apiServer: { certSANs } });

@@ -50,7 +50,7 @@ function kubeletOwn(world: World, name: string): () => boolean {
 }
 
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
-  'control-plane nodes with expired certificates',
+  'expired certificates of control-plane nodes',
   { timeout: TIMEOUT_MS },
   () => {
     const given = sharedWorld(3);
@@ -106,7 +106,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await write(world, 'second');
     });
 
-    test('are renewed in the same way while the cluster is running, and if one node has valid ones; a kubelet replaces its own', async () => {
+    test('are also renewed while the cluster is running or one node has valid certificates; a kubelet replaces its own', async () => {
       const world = given();
       const own = kubeletOwn(world, 'cp2');
       await world.age(-5 * DAY, (path) => !path.startsWith('nodes/cp1/'));
@@ -129,7 +129,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(await written(world, 'second')).toBe('before');
     });
 
-    test('are renewed one at a time if a quorum has valid ones', async () => {
+    test('are renewed one node at a time if a quorum of nodes has valid certificates', async () => {
       const world = given();
       await world.age(-5 * DAY, (path) => path.startsWith('nodes/cp3/'));
       await restartEtcd(world, ['cp3']);

@@ -63,7 +63,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         expect(readFileSync(join(dir(), 'pki', file))).toEqual(readFileSync(join(world.dir, 'pki', file)));
     });
 
-    test('is then changed one node at a time, and keeps its objects and data', async () => {
+    test('is adopted one node at a time, and keeps its objects and data', async () => {
       const world = given();
       expect(run(dir(), ['apply', '--yes'], { status: 0 }).stderr).toMatch(/^One at a time: /m);
       const { body } = await world.api().request(`${CONFIG_MAPS}/before`);

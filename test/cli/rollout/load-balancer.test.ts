@@ -43,7 +43,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(given().node('w1').read('/etc/kubernetes/kubelet.conf') ?? '').not.toContain('7445');
     });
 
-    test('does not switch clients to one that is down, also without SSH', async () => {
+    test('does not switch clients to a load balancer that is down, even without SSH', async () => {
       given().clusterFile({ loadBalancer: { type: 'local' } });
       apply();
       given().endLoadBalancer();

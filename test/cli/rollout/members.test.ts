@@ -35,7 +35,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     };
     const starts = (node: string) => given().node(node).pods()['etcd']?.starts;
 
-    test('one becomes three, even if this is interrupted, and the existing member keeps running', async () => {
+    test('a cluster grows from one node to three despite an interruption, and the existing etcd member keeps running', async () => {
       fileWith('cp1');
       run(given().dir, ['apply', '--yes'], { status: 0 });
       const before = starts('cp1');
@@ -89,7 +89,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(given().dir, ['plan'], { status: 0 }).stdout).toContain('nothing to do');
     });
 
-    test('a machine replaces a healthy one, which does not return automatically', async () => {
+    test('a new machine replaces a healthy node, and the removed node cannot rejoin with its old data', async () => {
       fileWith('cp1', 'cp2', 'cp4');
       const ran = run(given().dir, ['apply', '--yes'], { status: 0 });
       expect(ran.stderr).toContain('cp4 joins (it is not a member yet): 4 members, 3 needed, 4 up');
@@ -111,7 +111,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       );
     const written = () => given().api().request('/api/v1/namespaces/default/configmaps/before');
 
-    test('a member whose disk was mounted late is started again, although the data of another one is lost', async () => {
+    test('a member whose disk was mounted late is started again, although another member has lost its data', async () => {
       const all = ['cp1', 'cp2', 'cp4'];
       const data = (name: string) => join(given().node(name).root, 'var/lib/etcd');
       await Promise.all(all.map((name) => given().node(name).kill()));
@@ -123,7 +123,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });
 
-    test('the data of one of three restores all of them', async () => {
+    test('all three members are restored from the data of one member', async () => {
       const body = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'before' } };
       await given().api().request('/api/v1/namespaces/default/configmaps', { method: 'POST', body });
       await loseDisks('cp1', 'cp4');
@@ -133,7 +133,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });
 
-    test('a snapshot restores a cluster without any disks', async () => {
+    test('a snapshot restores a cluster that has lost all its disks', async () => {
       run(given().dir, ['etcd', 'snapshot'], { status: 0 });
       await loseDisks('cp1', 'cp2', 'cp4');
       expect(run(given().dir, ['apply', '--yes'], { status: 76 }).stderr).toContain('bootstrap recover');

@@ -24,7 +24,7 @@ test('a plan of API objects has the format of `plan`, with the nodes that are no
   );
 });
 
-test('shows the same result of several addresses once', () => {
+test('API addresses with the same error are listed together', () => {
   const seen = [
     { name: 'api.example.com:6443', seen: 'connection refused' },
     { name: '10.0.0.11:6443 (cp1)', seen: 'not ready: etcd' },

@@ -63,7 +63,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(stderr).toContain('stopping\n');
     });
 
-    test('waits for the API and applies all objects; applied ones are kept after an interruption', async () => {
+    test('waits for the API and applies all objects; applied objects are kept after an interruption', async () => {
       const world = given();
       world.copyToNodes();
       const waiting = begin(world.dir, ['apply', '--objects', '--yes']);

@@ -50,7 +50,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(apply().stdout).toBe('nothing to do: 1 control-plane node matches the cluster file\n');
     });
 
-    test('gets a file that no process reads without any restart', () => {
+    test('restarts nothing when it gets a file that no process reads', () => {
       const world = given();
       const before = alive(world, 'cp1');
       say({ files: [{ path: POLICY, content: 'one\n', mode: '0640' }] });

@@ -28,7 +28,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   () => {
     const given = sharedWorld(1);
 
-    test('the first apply waits for that, and the next one continues to wait', async () => {
+    test('the first apply waits for the pod network, and the next apply resumes waiting', async () => {
       const { dir, node, api } = given();
       node('cp1').breakNetwork('dns');
       const first = begin(dir, ['apply', '--yes']);

@@ -107,7 +107,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
     expect(left()).toEqual(untouched);
   });
 
-  test('because sudo requires a password are reported with a sudoers rule', async () => {
+  test('a machine on which sudo requires a password is reported with a sudoers rule', async () => {
     const bin = join(base, 'bin');
     mkdirSync(bin);
     for (const [name, text] of [
@@ -129,7 +129,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
     }
   });
 
-  test('because they are unreachable are all reported, and no other one is changed', () => {
+  test('all unreachable machines are reported, and no other machine is changed', () => {
     sayNodes({ cp2: { port: 1 }, cp3: { port: 1, identityFile: '/nowhere/id' } });
     const { stderr } = run(dir, ['apply', '--yes'], { status: 69 });
     expect(stderr).toMatch(
@@ -140,7 +140,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
     expect(left()).toEqual(untouched);
   });
 
-  test('because their disk is full or read-only are not changed', () => {
+  test('a machine with a full or read-only disk is not changed', () => {
     if (!isMounted) return;
     sayNodes();
     const remount = (how: string) => expect(asRoot('mount', '-o', `remount,${how}`, root('cp2'))).toBe(true);
@@ -165,7 +165,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
   });
 
   test.runIf(needTool('script'))(
-    'need a confirmation in a terminal, in colour unless disabled, and nothing changes if the answer is No',
+    'the confirmation prompt is in colour unless colours are disabled, and nothing changes if the answer is No',
     async () => {
       sayNodes();
       const { NO_COLOR: _, ...env } = process.env;

@@ -26,7 +26,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     const given = sharedWorld(3);
     const kept = <T>(look: (world: World, node: string) => T) => NODES.map((node) => look(given(), node));
 
-    test('are shown the complete plan of a new cluster, and nothing changes', () => {
+    test('the complete plan of a new cluster is shown, and nothing changes', () => {
       const world = given();
       const before = kept(marks);
       const text = run(world.dir, ['apply', '--dry-run'], { status: 2 }).stdout;
@@ -50,7 +50,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       }
     });
 
-    test('start with one command, which prints no secrets and locks out another one', async () => {
+    test('start with one command, which prints no secrets and locks out a second command', async () => {
       const world = given();
       const lines = keyLines(world.dir);
       expect(lines.length).toBeGreaterThan(15);
@@ -153,7 +153,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       }
     });
 
-    test('are not changed again without changes', () => {
+    test('a second apply changes nothing', () => {
       const world = given();
       const before = kept((_, node) => [marks(world, node), alive(world, node).pods]);
       // nobody needs to be asked about nothing
@@ -195,7 +195,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(JSON.parse(readFileSync(join(snapshots, left), 'utf8'))).toMatchObject({ sha256: sha256(stdout) });
     });
 
-    test('release free space of etcd, the leader last', () => {
+    test('are defragmented with the etcd leader last', () => {
       const world = given();
       const members = () =>
         listAt({ all: parsed(run(world.dir, ['etcd', 'members', '-o', 'json'], { status: 0 })) }, 'all');

@@ -68,7 +68,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(file()).not.toContain('upgrade');
     });
 
-    test('can also be rolled back if it was set in the cluster file, and a program can delay it', () => {
+    test('can also be rolled back if it was set in the cluster file, and a --gate program can block it', () => {
       const write = (from: string, to: string) =>
         writeFileSync(join(given().dir, 'cluster.yaml'), file().replace(from, to));
       write('v1.36.2', 'v1.37.4');
@@ -100,7 +100,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(run(given().dir, ['plan'], { status: 0 }).stdout).toContain('nothing to do');
     });
 
-    test('can even then be undone by restoring a snapshot', async () => {
+    test('can be undone by restoring a snapshot, even after the upgrade is finished', async () => {
       const folder = join(given().dir, 'snapshots/automatic');
       const last = readdirSync(folder).findLast((name) => name.endsWith('.db')) ?? '';
       run(given().dir, ['reset', '--node', 'cp1', '--force', '--yes'], { status: 0 });

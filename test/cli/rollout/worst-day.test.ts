@@ -58,7 +58,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await expectKept(world);
     });
 
-    test('is not treated as a new cluster if nothing is running and the manifest was removed', async () => {
+    test('a stopped node without its etcd manifest is not treated as a new cluster', async () => {
       const world = given();
       const node = world.node('cp1');
       await node.kill();
@@ -72,7 +72,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await expectKept(world);
     });
 
-    test('an unmounted etcd disk is not treated as a new cluster either', async () => {
+    test('a node with an unmounted etcd disk is not treated as a new cluster', async () => {
       const world = given();
       const node = world.node('cp1');
       const data = join(node.root, 'var/lib/etcd');

@@ -127,7 +127,7 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     run(copy, ['token', 'list'], { status: 0 });
   });
 
-  test('CAs are replaced on workers too; an unreachable one stops the rotation before it would lose access, and at the end no client uses an old certificate', async () => {
+  test('CAs are replaced on workers too; the rotation stops before an unreachable worker would lose access, and no client keeps an old certificate', async () => {
     const world = shared();
     for (const name of WORKERS) await world.host(name);
     world.clusterFile(CHECKED);

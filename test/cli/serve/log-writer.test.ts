@@ -12,7 +12,7 @@ function opened(path: string, flags: number | string): number {
   return descriptor;
 }
 
-test('writes all lines in order', async () => {
+test('the log writer writes all lines in order', async () => {
   const path = join(emptyDir(), 'log');
   const writer = logWriter(opened(path, 'a'), () => expect.unreachable());
   const lines = Array.from({ length: 200 }, (_, i) => `line ${i}\n`);
@@ -21,7 +21,7 @@ test('writes all lines in order', async () => {
   expect(readFileSync(path, 'utf8')).toBe(lines.join(''));
 });
 
-test.runIf(existsSync('/dev/full'))('reports a full disk once, and continues', async () => {
+test.runIf(existsSync('/dev/full'))('the log writer reports a full disk once, and continues', async () => {
   const told: string[] = [];
   const writer = logWriter(opened('/dev/full', 'a'), (why) => told.push(why));
   for (let i = 0; i < 100; i++) writer.write('line\n');
@@ -32,23 +32,26 @@ test.runIf(existsSync('/dev/full'))('reports a full disk once, and continues', a
 test.each([
   ['a pipe that waits', 0],
   ['a pipe that does not wait', constants.O_NONBLOCK],
-])('drops lines instead of waiting if no process reads %s, and resumes when one does', async (_, flag) => {
-  const path = join(emptyDir(), 'pipe');
-  expect(spawnSync('sh', ['-c', 'mkfifo "$1"', 'sh', path]).status).toBe(0);
-  // opened for both: it needs no reader to be there first
-  const descriptor = opened(path, constants.O_RDWR | flag);
-  const told: string[] = [];
-  const writer = logWriter(descriptor, (why) => told.push(why));
-  const began = performance.now();
-  for (let i = 0; i < 300; i++) writer.write(`${'x'.repeat(32 * 1024)}\n`);
-  expect(performance.now() - began).toBeLessThan(1000);
-  expect(told).toEqual(['the reader is too slow']);
-  const reader = spawn('head', ['-c', String(3 * 1024 * 1024), path], { stdio: ['ignore', 'pipe', 'inherit'] });
-  let bytes = 0;
-  for await (const part of reader.stdout) bytes += (part as Buffer).length;
-  expect(bytes).toBe(3 * 1024 * 1024);
-  // what is still waiting would keep a thread of this process for ever
-  const rest = spawn('cat', [path], { stdio: 'ignore' });
-  await writer.end();
-  rest.kill();
-});
+])(
+  'the log writer drops lines instead of waiting while no process reads %s, and resumes afterwards',
+  async (_, flag) => {
+    const path = join(emptyDir(), 'pipe');
+    expect(spawnSync('sh', ['-c', 'mkfifo "$1"', 'sh', path]).status).toBe(0);
+    // opened for both: it needs no reader to be there first
+    const descriptor = opened(path, constants.O_RDWR | flag);
+    const told: string[] = [];
+    const writer = logWriter(descriptor, (why) => told.push(why));
+    const began = performance.now();
+    for (let i = 0; i < 300; i++) writer.write(`${'x'.repeat(32 * 1024)}\n`);
+    expect(performance.now() - began).toBeLessThan(1000);
+    expect(told).toEqual(['the reader is too slow']);
+    const reader = spawn('head', ['-c', String(3 * 1024 * 1024), path], { stdio: ['ignore', 'pipe', 'inherit'] });
+    let bytes = 0;
+    for await (const part of reader.stdout) bytes += (part as Buffer).length;
+    expect(bytes).toBe(3 * 1024 * 1024);
+    // what is still waiting would keep a thread of this process for ever
+    const rest = spawn('cat', [path], { stdio: 'ignore' });
+    await writer.end();
+    rest.kill();
+  },
+);

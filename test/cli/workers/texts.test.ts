@@ -27,7 +27,7 @@ const withHosts = (image: string, ...names: readonly string[]): Plan => ({
 });
 
 describe('a plan with workers', () => {
-  test('shows their order, and does not mention etcd without control-plane nodes', () => {
+  test('shows the order of the workers, and does not mention etcd without control-plane nodes', () => {
     const text = textOf(withHosts('web:2', 'node01', 'node02', 'node03'));
     expect(text).toContain('node01, node02, node03  revision 3 → new');
     expect(text).toContain('order    node01, then a few at a time: node02, node03\n');
@@ -36,7 +36,7 @@ describe('a plan with workers', () => {
     expect(textOf(withHosts('web:2', 'node01'))).not.toContain('order');
   });
 
-  test('lists them after the control-plane nodes, and does not count them for the quorum', () => {
+  test('lists workers after the control-plane nodes, and does not count them for the quorum', () => {
     const controlPlaneNode = bundleOf('cp1', webFile('a', 'other'));
     const plan: Plan = {
       ...planOf([controlPlaneNode], [edited(nodeWith(controlPlaneNode), `${MANIFESTS}/default_other.yaml`, undefined)]),
@@ -57,7 +57,7 @@ describe('a plan with workers', () => {
     expect(textOf(plan)).toBe('nothing to do: 2 nodes are at revision 3, which matches cluster.yaml');
   });
 
-  test('is no longer valid if one of them has changed', async () => {
+  test('is no longer valid if a worker has changed', async () => {
     const origin = { clusterDigest: 'c', at: '', by: '' };
     const kept = await readPlanDocument(planDocument(withHosts('web:2', 'node01', 'node02'), origin));
     expect(changesSincePlan(kept, withHosts('web:2', 'node01', 'node02'), 'c')).toEqual([]);
@@ -130,14 +130,14 @@ describe('--node', () => {
     expect(() => chosenNodes(cluster, ['node03'])).toThrow('node "node03" does not exist');
   });
 
-  test('makes the connection to a worker mandatory; without it, one may be unreachable', () => {
+  test('requires a connection to a selected worker; without the option, workers may be unreachable', () => {
     const of = (...names: readonly string[]) => [...selectNodes(cluster, names).needed];
     expect(of()).toEqual(controlPlane);
     expect(of('node01')).toEqual(['node01']);
     expect([...selectNodes(cluster, undefined).needed]).toEqual(controlPlane);
   });
 
-  test('with only workers skips the control-plane nodes', () => {
+  test('skips the control-plane nodes if it selects only workers', () => {
     expect([...selectNodes(cluster, ['node01']).machines]).toEqual(['node01']);
     expect([...selectNodes(cluster, ['cp2', 'node01']).machines]).toEqual([...controlPlane, 'node01']);
   });

@@ -124,7 +124,7 @@ describe('machines like those of users, from `init` to a Deployment', { timeout:
     delete process.env['RIG_NO_CNI'];
   });
 
-  test.each(MACHINES)('$title', async ({ title, guises, needs, afterwards }) => {
+  test.each(MACHINES)('the machines become a cluster: $title', async ({ title, guises, needs, afterwards }) => {
     await newDisks(guises);
     await newCluster();
     if (needs) {

@@ -89,5 +89,5 @@ describe("the README's commands, on machines without containerd and a kubelet", 
       writeFileSync(join(ROOT, 'docs/first-cluster.svg'), await recordingSvg(written, 'The quick start in a terminal'));
   });
 
-  test('work again afterwards', quickStart);
+  test('work again after the cluster was removed', quickStart);
 });

@@ -112,7 +112,7 @@ describe('Debian 13 with its own kernel, and the profile hardened', { timeout: 6
     expect(await inVm('ps -o user= -C etcd')).toBe('etcd\n');
   });
 
-  test('does so again after a reboot', async () => {
+  test('serves the Deployment again after a reboot', async () => {
     const bootId = () => inVm('cat /proc/sys/kernel/random/boot_id');
     const before = await bootId();
     figure(SCENARIO, '`nodes reboot`', must(await bootstrap('nodes', 'reboot', 'vm', '--yes')).seconds, 's');

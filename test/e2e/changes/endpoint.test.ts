@@ -46,7 +46,7 @@ describe('a different control-plane endpoint in a running cluster', { timeout: 2
     await restartKubelet();
   });
 
-  test('is reported with the clients that still use the old one, which cannot be removed before', async () => {
+  test('the clients of the old endpoint are reported, and it cannot be removed while they use it', async () => {
     const plan = await bootstrap('plan');
     expect(plan.stdout.replace(/\s+/g, ' ')).toContain(
       `${OLD} stays in the certificates (current: ${NEW}): ${WORKER} uses it`,

@@ -37,7 +37,7 @@ async function expectNoFailedWrite(what: string, ...commands: readonly string[])
 const etcdServersOf = (node: string) =>
   inHost(node, 'tr "\\0" "\\n" </proc/$(pgrep -xo kube-apiserver)/cmdline | grep etcd-servers=');
 
-describe('writes succeed without retries behind a load balancer that checks /readyz', { timeout: 30 * 60_000 }, () => {
+describe('writes without retries, behind a load balancer that checks /readyz', { timeout: 30 * 60_000 }, () => {
   let balancer: Awaited<ReturnType<typeof cloudBalancer>>;
 
   beforeAll(async () => {
@@ -49,26 +49,26 @@ describe('writes succeed without retries behind a load balancer that checks /rea
   });
   afterAll(() => balancer?.stop());
 
-  test(`when a cluster of release ${RELEASE} gets API servers that use only their own etcd member`, async () => {
+  test(`no write fails when a cluster of release ${RELEASE} gets API servers that use only their own etcd member`, async () => {
     expect(await etcdServersOf('cp1')).toContain(',');
     await expectNoFailedWrite(`first \`apply\` after release ${RELEASE}`, 'apply');
     for (const node of NAMES) expect(await etcdServersOf(node)).toBe('--etcd-servers=https://127.0.0.1:2379\n');
   });
 
-  test('when a flag of etcd changes', async () => {
+  test('no write fails when an etcd flag changes', async () => {
     edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
     await expectNoFailedWrite('a flag of etcd', 'apply');
   });
 
-  test('when Kubernetes and etcd are upgraded', async () => {
+  test('no write fails when Kubernetes and etcd are upgraded', async () => {
     await expectNoFailedWrite(`upgrade from ${OLDER} to ${VERSION}`, `upgrade --to ${VERSION}`, 'upgrade --finish');
   });
 
-  test('when all CAs are rotated', async () => {
+  test('no write fails when all CAs are rotated', async () => {
     await expectNoFailedWrite('`rotate-ca all`', 'certs rotate-ca all --apply --restart-workloads --settle 20s');
   });
 
-  test('when a member is replaced', async () => {
+  test('no write fails when an etcd member is replaced', async () => {
     await rig('new', 'cp4');
     await rig('start', 'cp4');
     edit({ 'spec.nodes.2': { name: 'cp4', addresses: ['10.99.0.14'] } });

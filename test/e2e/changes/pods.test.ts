@@ -119,7 +119,7 @@ function byUrl(): void {
     expect(await served()).toContain('nginx');
   });
 
-  test('continues without its server, and stops when it is removed', async () => {
+  test('keeps running while `serve` is down, and stops when it is removed', async () => {
     server?.kill();
     await server?.ended;
     await inHost(HOST, 'sleep 11');
@@ -160,7 +160,7 @@ describe('static-web on node01, a node of a cluster', { timeout: 25 * 60_000 }, 
 
   tutorial();
 
-  test('has a mirror pod with its labels, and continues when that is deleted', async () => {
+  test('has a mirror pod with its labels, and keeps running when the mirror pod is deleted', async () => {
     const { metadata } = await until('its mirror pod exists', () => kubeJson('get', 'pod', MIRROR));
     expect(metadata.labels).toMatchObject({ role: 'myrole' });
     expect(metadata.annotations).toMatchObject({ 'kubernetes.io/config.source': 'file' });

@@ -66,7 +66,7 @@ const RESTART = `
 describe('a change is rolled out while a client writes every 50 ms', { timeout: 20 * 60_000 }, () => {
   beforeAll(() => ensureClusterWith(NO_SHUTDOWN_DELAY));
 
-  test('a flag of the API server', { tags: ['speed'] }, async () => {
+  test('a changed API server flag takes effect on every node', { tags: ['speed'] }, async () => {
     const flag = toggleLogLevel('apiServer');
     speedFigure('one kube-apiserver flag on all nodes', (await applyUnderLoad('API server flag')).seconds);
     for (const node of NAMES) {
@@ -74,7 +74,9 @@ describe('a change is rolled out while a client writes every 50 ms', { timeout: 
     }
   });
 
-  test('for comparison: the API servers restart without bootstrap', { tags: ['speed'] }, async () => {
+  test('a manual restart of the API servers, timed for comparison, loses no acknowledged write', {
+    tags: ['speed'],
+  }, async () => {
     const { did, written } = await withTestClients(async () => {
       const began = performance.now();
       for (const node of NAMES) await inHost(node, RESTART);
@@ -85,7 +87,7 @@ describe('a change is rolled out while a client writes every 50 ms', { timeout: 
     await waitUntilHealthy();
   });
 
-  test('a flag of the API server, behind a load balancer like in a cloud: no request fails, no watch breaks', async () => {
+  test('no request fails and no watch breaks when an API server flag changes behind a cloud-style load balancer', async () => {
     await ensureClusterWith({ 'spec.loadBalancer.shutdownDelay': undefined });
     const flag = toggleLogLevel('apiServer');
     const balancer = await cloudBalancer();
@@ -107,7 +109,7 @@ describe('a change is rolled out while a client writes every 50 ms', { timeout: 
     }
   });
 
-  test('a flag of etcd: the leader transfers its leadership before it restarts', async () => {
+  test('the etcd leader transfers its leadership before it restarts for a changed flag', async () => {
     edit({ 'spec.etcd.local.extraArgs': { 'snapshot-count': 20_000 } });
     const { stderr, seen } = await applyUnderLoad('etcd flag');
     expect(stderr).toMatch(/etcd leadership transferred to/);
@@ -118,7 +120,7 @@ describe('a change is rolled out while a client writes every 50 ms', { timeout: 
     }
   });
 
-  test('a field of the kubelet', async () => {
+  test('a changed kubelet setting takes effect on every node', async () => {
     edit({ 'spec.kubelet.config.maxPods': 100 });
     await applyUnderLoad('kubelet field');
     for (const node of NAMES) {

@@ -101,7 +101,7 @@ describe('machines without containerd and a kubelet that get only user-data', { 
     expect(await inHost(node, 'systemctl is-active bootstrap-backup.timer')).toBe('active\n');
   });
 
-  test('need no change by `apply`, and accept one', async () => {
+  test('need no changes after the first boot, and can be changed with `apply`', async () => {
     await until('`status` reports no problems', async () => (await bootstrap('status')).status === 0 || undefined);
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
     edit({ 'spec.etcd.backup': undefined });

@@ -29,7 +29,7 @@ case $last in -l) cat ${CRONTAB} ;; -) cat >${CRONTAB}.new && mv ${CRONTAB}.new 
 
   const nodesOf = (cluster: string) => asUser(DIR, `kubectl --kubeconfig ${cluster}/admin.conf get nodes -o name`);
 
-  test('OpenTofu creates a cluster on a machine that boots later, and later one at another address', async () => {
+  test('OpenTofu creates a cluster on a machine that boots late, and then a cluster at another address', async () => {
     const tofu = (address: string, command: string) => {
       const cluster = {
         ...{
@@ -83,7 +83,7 @@ case $last in -l) cat ${CRONTAB} ;; -) cat >${CRONTAB}.new && mv ${CRONTAB}.new 
     expect(await expiry()).not.toBe(before);
   });
 
-  test('one command shows what a change of their common profile does to both', async () => {
+  test('one command shows how a change of a shared profile affects two clusters', async () => {
     const profile = join(DIR, 'common/profiles/rig.yaml');
     writeFileSync(profile, `${readFileSync(profile, 'utf8')}  scheduler: {extraArgs: {v: 4}}\n`);
     expect(await asUser(DIR, "bootstrap plan --dir '*' || test $? = 2")).toMatch(

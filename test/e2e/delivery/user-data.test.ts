@@ -71,7 +71,7 @@ describe('new machines become control-plane nodes automatically', { timeout: 15 
 });
 
 describe('the example of docs/user-data.md', { timeout: 15 * 60_000 }, () => {
-  test('and spec.packages turn Debian images with containerd and no kubelet into a control plane', async () => {
+  test('turns Debian images with containerd and no kubelet into a control plane, using spec.packages', async () => {
     await newHosts();
     edit({ 'spec.packages': { repository: 'https://pkgs.k8s.io/core:/stable:' } });
     const [example] = /^#cloud-config\n.*?(?=^```)/ms.exec(readFileSync(join(ROOT, 'docs/user-data.md'), 'utf8')) ?? [];
@@ -95,7 +95,7 @@ describe('the example of docs/user-data.md', { timeout: 15 * 60_000 }, () => {
 });
 
 describe('secrets that are not in the user-data', { timeout: 15 * 60_000 }, () => {
-  test('with --secrets none the kubelets wait until `apply` installs them', async () => {
+  test('with --secrets none the kubelets wait until `apply` installs the secrets', async () => {
     await newHosts();
     must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, '--secrets', 'none'));
     await bootWith(NAMES);
@@ -110,7 +110,7 @@ describe('secrets that are not in the user-data', { timeout: 15 * 60_000 }, () =
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
   });
 
-  test('with --secrets fetch the machines wait until they can download the bundle, and then become a cluster', async () => {
+  test('with --secrets fetch the machines wait until they can download their files, and then become a cluster', async () => {
     await newHosts();
     const fetched = ['--secrets', 'fetch', '--url', `http://${SERVER}/`];
     must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, ...fetched));

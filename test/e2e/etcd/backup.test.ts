@@ -14,7 +14,7 @@ const SCENARIO = 'scheduled snapshots';
 describe('control-plane nodes take snapshots automatically', { timeout: 30 * 60_000 }, () => {
   beforeAll(ensureCluster);
 
-  test('that are verified, reported by `status` and Prometheus, and passed to a program', async () => {
+  test('snapshots are verified, reported by `status` and Prometheus, and passed to a program', async () => {
     for (const node of NAMES) await inHost(node, 'mkdir -p /var/lib/prometheus/node-exporter');
     edit({ 'spec.etcd.backup': { schedule: 'hourly', keep: 2, command: ['/bin/cp', '-t', '/srv'] } });
     must(await bootstrap('apply', '--yes'));
@@ -44,7 +44,7 @@ describe('control-plane nodes take snapshots automatically', { timeout: 30 * 60_
     await waitUntilHealthy();
   });
 
-  test('one of them restores the cluster', async () => {
+  test('a scheduled snapshot restores the cluster', async () => {
     await kubectl('create', 'configmap', 'after-it');
     const snapshot = join(HOME, 'cp1.db');
     const text = await inHost('cp1', 'base64 -w0 /var/backups/etcd/cp1-*.db');
@@ -55,7 +55,7 @@ describe('control-plane nodes take snapshots automatically', { timeout: 30 * 60_
     await waitUntilHealthy();
   });
 
-  test('until the setting is removed from the cluster file', async () => {
+  test('removing spec.etcd.backup stops the timer and keeps the snapshots', async () => {
     edit({ 'spec.etcd.backup': undefined });
     must(await bootstrap('apply', '--yes'));
     expect(await inHost('cp1', 'systemctl is-active bootstrap-backup.timer || true')).toBe('inactive\n');

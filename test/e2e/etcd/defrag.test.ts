@@ -28,12 +28,12 @@ describe('etcd is defragmented while a client writes', { timeout: 20 * 60_000 },
   beforeAll(() => ensureClusterWith({ 'spec.loadBalancer.shutdownDelay': '6s' }));
   afterAll(() => inHost('cp1', `${ETCDCTL} del --prefix /ballast/`));
 
-  test('a small database with running API servers', async () => {
+  test('a small database is defragmented while the API servers stay in service', async () => {
     expect(await defragmentDirectly(50)).toBeLessThan(3);
     expect(must(await bootstrap('etcd', 'defrag')).stderr).not.toContain('leaves service');
   });
 
-  test('a large one while the API server of that node is out of service', async () => {
+  test('a large database is defragmented while the API server of its node is out of service', async () => {
     const direct = await defragmentDirectly(500);
     const balancer = await cloudBalancer(2);
     try {

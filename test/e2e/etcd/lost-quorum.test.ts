@@ -32,10 +32,10 @@ async function waitUntilReady(): Promise<void> {
   await waitUntilHealthy();
 }
 
-describe('a cluster is recovered', { timeout: 40 * 60_000 }, () => {
+describe('a cluster that has lost its quorum', { timeout: 40 * 60_000 }, () => {
   beforeAll(ensureCluster);
 
-  test('from the third node, after two of three have lost their disks', async () => {
+  test('is recovered from the third node after two of three nodes have lost their disks', async () => {
     await write('before-two');
     await reinstallHosts('cp2', 'cp3');
     const { seconds, stderr } = must(await bootstrap('recover', '--yes'));
@@ -46,7 +46,7 @@ describe('a cluster is recovered', { timeout: 40 * 60_000 }, () => {
     await expectControllersWork('after-two');
   });
 
-  test('from a snapshot, after all nodes have lost their disks', async () => {
+  test('is recovered from a snapshot after all nodes have lost their disks', async () => {
     must(await bootstrap('etcd', 'snapshot'));
     await write('lost');
     await reinstallHosts(...NAMES);

@@ -136,7 +136,7 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
     );
   });
 
-  test('keeps the snapshots while the bucket is down or uploads are cut, and uploads them later', async () => {
+  test('keeps the snapshots while the bucket is down or uploads are interrupted, and uploads them later', async () => {
     await connect(undefined);
     expect(await backUp()).toMatch(/Failed to connect/);
     expect((await bootstrap('status')).stdout).toMatch(/cp1.*its last upload failed/s);
@@ -151,7 +151,7 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
     await waitUntilHealthy();
   });
 
-  test('gives a deleted namespace back from a snapshot with an earlier key, without disturbing clients', async () => {
+  test('restores a deleted namespace from a snapshot with an earlier key, without disturbing clients', async () => {
     await kubectl('create', 'namespace', 'shop');
     await kubectl('create', 'secret', 'generic', 'db', '-n', 'shop', '--from-literal=password=kept');
     await backUp();
@@ -189,7 +189,7 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
     expect((await kubeJson('get', 'secret', 'db', '-n', 'shop')).data.password).toBe(btoa('kept'));
   });
 
-  test('closes a snapshot of a node by itself if the command is killed', async () => {
+  test('a snapshot that was opened on a node is closed automatically if the command is killed', async () => {
     const file = (await inHost('cp1', 'ls /var/backups/etcd/*.db | tail -n 1')).trim();
     const { running, inSnapshot } = await open(`cp1:${file}`);
     expect(await inSnapshot('get', 'namespaces')).toContain('shop');

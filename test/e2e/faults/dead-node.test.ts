@@ -37,7 +37,7 @@ describe('a control-plane node loses power during a rollout', { timeout: 20 * 60
   beforeAll(ensureCluster);
 
   for (const which of ["another's step", 'its own step'] as const)
-    test(`during ${which}: \`apply\` reports it, and continues when the node is back`, async () => {
+    test(`\`apply\` reports a power failure during ${which}, and continues when the node is back`, async () => {
       const flag = toggleLogLevel('scheduler');
       const { status, stderr, victim, seen } = await killDuring(which);
       expect(EXIT_STATUSES, stderr).toContain(status);

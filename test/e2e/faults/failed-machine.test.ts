@@ -59,13 +59,13 @@ async function failMachine(tool: string, role: 'follower' | 'leader') {
 describe.each(['bootstrap', 'kubeadm'] as const)('a machine fails in a cluster of %s', (tool) => {
   beforeAll(TOOLS[tool]);
 
-  test('that of a follower: no write to the other API servers fails or is slow', async () => {
+  test('if an etcd follower fails, no write to the other API servers fails or is slow', async () => {
     const { failed, slowest, unready } = await failMachine(tool, 'follower');
     expect({ failed, unready }).toEqual({ failed: [], unready: [] });
     expect(slowest).toBeLessThanOrEqual(1);
   });
 
-  test('that of the leader: only writes before the end of the election fail', async () => {
+  test('if the etcd leader fails, writes fail only until the election ends', async () => {
     const { failed, elected, unready } = await failMachine(tool, 'leader');
     expect({ failed: failed.filter(({ at }) => at > elected), unready }).toEqual({ failed: [], unready: [] });
   });

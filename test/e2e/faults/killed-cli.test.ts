@@ -30,7 +30,7 @@ describe('the command is killed between activation and confirmation', { timeout:
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
   });
 
-  test('without it the node rolls back automatically, and `status` reports this', async () => {
+  test('the node rolls back automatically if the command is not run again, and `status` reports the rollback', async () => {
     toggleLogLevel('scheduler');
     const confirm = 80;
     const running = startBootstrap('apply', '--yes', '--timeout', '20s', '--confirm-timeout', `${confirm}s`);

@@ -18,7 +18,7 @@ describe('a control-plane node loses power between activation and confirmation',
   beforeAll(ensureCluster);
 
   test.for(MOMENTS)(
-    '%s: after its start it has either the old or the new revision completely',
+    '%s: after the reboot, the node has either the complete old or the complete new revision',
     async ([when, line, wait]) => {
       // one revision with several files: two manifests and the kubelet configuration
       toggleLogLevel('scheduler');

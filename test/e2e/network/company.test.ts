@@ -126,7 +126,7 @@ describe('machines with containerd 1.7 and 2 in a company network', { timeout: 2
     stopServers();
   });
 
-  test('reach a Deployment with a registry that has a password and a private CA, after a wrong password', async () => {
+  test('run a Deployment from a registry with a password and a private CA, after a wrong password is corrected', async () => {
     await newMachines();
     expect((await onAll('containerd --version')).map((text) => /\s(\d)\./.exec(text)?.[1])).toEqual(['1', '2', '2']);
     storeLogin('wrong');
@@ -208,7 +208,7 @@ describe('machines with containerd 1.7 and 2 in a company network', { timeout: 2
     expect((await kubeJson('get', 'nodes', '-l', 'accelerator=second')).items).toHaveLength(3);
   });
 
-  test('join from the user-data of that group, and keep their settings after a reboot', async () => {
+  test('join from the user-data of their node group, and keep their settings after a reboot', async () => {
     must(await bootstrap('user-data', '--workers', 'second', '--out', OUT));
     mkdirSync(join(OUT, 'w1'), { recursive: true });
     copyFileSync(join(OUT, 'second.yaml'), join(OUT, 'w1/user-data'));
@@ -232,7 +232,7 @@ describe('machines with containerd 1.7 and 2 in a company network', { timeout: 2
     expect(await onAll(left)).toEqual(['0', '0', '0']);
   });
 
-  test('get their packages and images through tinyproxy, and reach a Deployment', async () => {
+  test('get their packages and images through tinyproxy, and run a Deployment', async () => {
     stopServers();
     await newMachines();
     const shelf = join(DIR, 'packages');

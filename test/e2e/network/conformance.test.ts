@@ -79,7 +79,7 @@ describe('a cluster with flannel, kube-proxy and CoreDNS', () => {
     expect(others.filter(({ outcome }) => outcome !== 'excluded').map(({ name }) => name)).toEqual([]);
   });
 
-  test('is healthy and unchanged afterwards', async () => {
+  test('is healthy and unchanged after the conformance tests', async () => {
     await waitUntilHealthy();
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });

@@ -25,7 +25,7 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });
 
-  test('move the address to another machine within seconds when the one with it fails, and it stays there', async () => {
+  test('move the virtual IP address within seconds when its machine fails, and do not move it back', async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const away = await outageAfter(PORT, () => rig('kill', holder));
     figure(SCENARIO, 'API address moves when its machine fails', away.address, 's');

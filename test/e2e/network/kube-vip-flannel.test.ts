@@ -48,7 +48,7 @@ describe('three machines without a pod network and without a load balancer', { t
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });
 
-  test('move their address to another machine when the one with it fails', async () => {
+  test('move the virtual IP address to another machine when its machine fails', async () => {
     const [holder = 'cp1'] = await nodesWithAddress();
     const away = await outageAfter(PORT, () => rig('kill', holder));
     figure(SCENARIO, 'API address moves when its machine fails', away.address, 's');

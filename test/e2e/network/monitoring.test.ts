@@ -238,7 +238,7 @@ describe('Prometheus in the cluster', { timeout: 20 * 60_000 }, () => {
     figure(SCENARIO, 'etcd members whose disk was reported as slow', slow.length);
   });
 
-  test('without the field, the objects are deleted and the ports are closed', async () => {
+  test('removing `spec.monitoring` deletes the objects and closes the ports', async () => {
     edit({ 'spec.monitoring': undefined, 'spec.etcd.backup': undefined });
     const { seconds } = must(await bootstrap('apply', '--yes'));
     figure(SCENARIO, '`apply` that removes it', seconds, 's');

@@ -53,7 +53,7 @@ describe('control-plane nodes are added, removed and replaced while a client wri
     await applyNodes('first boot of one node', 'cp1');
   });
 
-  test('1, 3, 5 and 3 nodes, and one with a new disk', async () => {
+  test('no write fails while the cluster goes from 1 to 3, 5 and 3 nodes, and one node gets an empty disk', async () => {
     const { written } = await withTestClients(async () => {
       await applyNodes('1 to 3 nodes', 'cp1', 'cp2', 'cp3');
       await applyNodes('3 to 5 nodes', 'cp1', 'cp2', 'cp3', 'cp4', 'cp5');

@@ -17,7 +17,7 @@ describe('`kubeadm join` adds a worker', { timeout: 10 * 60_000 }, () => {
   });
   afterAll(removeWorker);
 
-  test('with the command that `token create` prints', async () => {
+  test('a worker joins with the command that `token create` prints', async () => {
     const began = performance.now();
     const joined = await joinWorker();
     expect(joined.command).toMatch(
@@ -29,14 +29,14 @@ describe('`kubeadm join` adds a worker', { timeout: 10 * 60_000 }, () => {
     figure('worker', 'from `token create` to a Ready node', (performance.now() - began) / 1000, 's');
   });
 
-  test('its kubelet gets a client certificate without manual approval', async () => {
+  test("the worker's kubelet gets a client certificate without manual approval", async () => {
     const { items } = await kubeJson('get', 'csr');
     const csr = items.find((it: { spec: { username: string } }) => it.spec.username.startsWith('system:bootstrap:'));
     expect(csr.status.conditions).toContainEqual(expect.objectContaining({ type: 'Approved', status: 'True' }));
     expect(csr.status.certificate).toBeTruthy();
   });
 
-  test('a pod runs there, and `kubectl logs` and `kubectl exec` work', async () => {
+  test('a pod runs on the worker, and `kubectl logs` and `kubectl exec` work', async () => {
     await until('the default service account', async () => kubectl('get', 'serviceaccount', 'default'));
     await kubectl('run', 'web', '--image=nginx', '--image-pull-policy=IfNotPresent', '--restart=Never');
     await kubectl('wait', '--for=condition=Ready', 'pod/web', '--timeout=120s');
@@ -53,7 +53,7 @@ describe('`kubeadm join` adds a worker', { timeout: 10 * 60_000 }, () => {
     await kubectl('delete', 'pod', 'web', '--now');
   });
 
-  test('also for pods on control-plane nodes', async () => {
+  test('kubectl can also access pods on control-plane nodes', async () => {
     expect(await kubectl('-n', 'kube-system', 'exec', 'etcd-cp1', '--', 'etcdctl', 'version')).toMatch(
       /etcdctl version: 3\./,
     );

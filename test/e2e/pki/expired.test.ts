@@ -40,7 +40,7 @@ describe('a cluster was off until all its certificates expired', { timeout: 40 *
     await expect(kubectl('--request-timeout=10s', 'get', 'nodes')).rejects.toThrow();
   });
 
-  test('`status` reports it', async () => {
+  test('`status` reports the expired certificates', async () => {
     const { status, stdout, stderr, seconds } = await bootstrap('status');
     figure(SCENARIO, '`status`', seconds, 's');
     expect(status, stderr).toBe(2);
@@ -55,7 +55,7 @@ describe('a cluster was off until all its certificates expired', { timeout: 40 *
     expect(stdout).toContain('bootstrap certs renew');
   });
 
-  test('`certs renew --apply` repairs it without loss of data', async () => {
+  test('`certs renew --apply` repairs the cluster without data loss', async () => {
     const began = performance.now();
     const { seconds } = must(await bootstrap('certs', 'renew', '--apply', '--yes'));
     figure(SCENARIO, '`certs renew --apply`', seconds, 's');

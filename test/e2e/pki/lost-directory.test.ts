@@ -66,7 +66,7 @@ describe('a cluster whose cluster directory is lost', { timeout: 40 * 60_000 }, 
     expect(await bootstrap('plan')).toMatchObject({ status: 0 });
   });
 
-  test('can then replace a control-plane node', async () => {
+  test('can replace a control-plane node with the restored directory', async () => {
     await reinstallHosts('cp3');
     must(await bootstrap('apply', '--yes'));
     await waitUntilHealthy();

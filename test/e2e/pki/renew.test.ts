@@ -44,7 +44,7 @@ describe('all certificates of a running cluster are renewed', { timeout: 20 * 60
     }
   });
 
-  test.for(SERVED_FILES)('port %i serves the new one', async ([port, path]) => {
+  test.for(SERVED_FILES)('port %i serves the new certificate', async ([port, path]) => {
     for (const node of NAMES) {
       const delivered = (await leafCertificatesOn(node)).get(path);
       expect((await servedCertificate(node, port)).fingerprint256).toBe(delivered?.fingerprint256);

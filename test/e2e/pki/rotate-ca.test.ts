@@ -86,7 +86,7 @@ describe('all CAs are rotated up to the last phase, and then rolled back', { tim
     old = withKeys();
   });
 
-  test('without a failed write or an ended watch', async () => {
+  test('no write fails and no watch ends during the rotation and its rollback', async () => {
     const seen = await withTestClients(async () => {
       const there = must(await bootstrap(...ALL, '--settle', '20s', '--pause-before', 'distrust'));
       figure(SCENARIO, 'up to `distrust`, with --settle 20s', there.seconds, 's');
@@ -159,7 +159,7 @@ describe('all CAs are rotated to the end, and the CLI is killed in each phase', 
     await removeWorker();
   });
 
-  test('without a failed write or an ended watch, with a worker', async () => {
+  test('the rotation completes in a cluster with a worker; no write fails and no watch ends', async () => {
     const began = performance.now();
     const seen = await withTestClients(async () => {
       await killInPhase('trust', 'placing', 40_000, ALL);
@@ -237,7 +237,7 @@ describe('all CAs are rotated to the end, and the CLI is killed in each phase', 
     expect((await requestAsClientPod()).stdout).toBe('200');
   });
 
-  test('the same solution as before also removes the old CA from the worker', async () => {
+  test('the suggested command that gave the worker both CAs also removes the old CA from it', async () => {
     await asAdmin(giveBoth);
     await waitForWorker();
     await expectNoCas(old, withKeys(), [WORKER]);

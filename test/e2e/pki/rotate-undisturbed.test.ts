@@ -20,7 +20,7 @@ describe('all CAs are rotated with one command', { timeout: 60 * 60_000 }, () =>
     await rig('kill', 'w2');
   });
 
-  test('with a worker, while a client writes', async () => {
+  test('the rotation completes in a cluster with a worker while a client writes', async () => {
     const seen = await withTestClients(async () => {
       const ran = must(await bootstrap('certs', 'rotate-ca', 'all', '--apply', '--yes', '--restart-workloads'));
       figure(SCENARIO, '`rotate-ca all` with a worker', ran.seconds, 's');

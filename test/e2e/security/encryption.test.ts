@@ -22,14 +22,14 @@ const snapshot = join(HOME, 'before.db');
 const password = async () =>
   Buffer.from(await kubectl('get', 'secret', 'e2e-7', '-o', 'jsonpath={.data.password}'), 'base64').toString();
 
-describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 }, () => {
+describe('Secrets in a running cluster', { timeout: 60 * 60_000 }, () => {
   beforeAll(async () => {
     await ensureCluster();
     for (let i = 0; i < SECRETS; i += 1)
       await kubectl('create', 'secret', 'generic', `e2e-${i}`, `--from-literal=password=${WORD}`);
   });
 
-  test('but not by `apply` alone', async () => {
+  test('are not encrypted by `apply` alone', async () => {
     expect(await storedInEtcd('/registry/secrets/default/e2e-7')).toContain(WORD);
     // the test client writes a ConfigMap
     edit({ 'spec.encryption': { provider: 'secretbox', resources: ['secrets', 'configmaps'] } });
@@ -38,7 +38,7 @@ describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 },
     expect(stderr).toContain('bootstrap encryption rotate --apply');
   });
 
-  test('in phases, without a failed write; then etcd contains none of them in plain text', async () => {
+  test('are encrypted in phases without a failed write, and etcd then contains none in plain text', async () => {
     const seen = await withTestClients(async () => must(await bootstrap(...COMMAND)));
     figure(SCENARIO, `first encryption of ${SECRETS} Secrets`, seen.did.seconds, 's');
     expectNoClientErrors(SCENARIO, seen);
@@ -50,7 +50,7 @@ describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 },
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
   });
 
-  test('with a new key, although the command is killed: nothing restarts, no write fails', async () => {
+  test('get a new key although the command is killed; nothing restarts and no write fails', async () => {
     must(await bootstrap('etcd', 'snapshot', '--out', snapshot));
     const [old, before] = [prefixes(await storedInEtcd('/registry/secrets/')), await runningInstances()];
     const seen = await withTestClients(async () => {
@@ -72,7 +72,7 @@ describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 },
     expect(await password()).toBe(WORD);
   });
 
-  test('after a restore from an older snapshot, which reports that it needs the old key', async () => {
+  test('are restored from an older snapshot only after the API servers have its key again', async () => {
     const restore = ['etcd', 'restore', snapshot, '--yes'];
     const refused = await bootstrap(...restore);
     expect(refused.status, refused.stderr).toBe(76);
@@ -93,7 +93,7 @@ describe('Secrets are encrypted in a running cluster', { timeout: 60 * 60_000 },
     await waitUntilHealthy();
   });
 
-  test('and decrypted again when the setting is removed from the cluster file', async () => {
+  test('are decrypted when the setting is removed from the cluster file', async () => {
     edit({ 'spec.encryption': undefined });
     expect(await bootstrap('apply', '--yes')).toMatchObject({ status: 76 });
     must(await bootstrap(...COMMAND));

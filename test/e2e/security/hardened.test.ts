@@ -115,7 +115,7 @@ describe('three control-plane nodes with the profile hardened', { timeout: 30 * 
     await expectEtcdUser('etcd');
   });
 
-  test('keep it also after a power failure during that change', async () => {
+  test('keep the etcd data after a power failure during the change to the defaults', async () => {
     const running = startBootstrap('apply', '--yes', '--timeout', '60s', '--confirm-timeout', '5m');
     const node = (await running.line(/One at a time: /)).replace(/.*: /, '').split(', ')[0] as NodeName;
     await until('root owns the data of etcd', () =>

@@ -65,7 +65,7 @@ describe('Secrets are encrypted by a KMS plugin that runs as a static pod', { ti
     });
   });
 
-  test('from the first boot, and no API server starts without it', async () => {
+  test('Secrets are encrypted from the first boot, and no API server starts without the plugin', async () => {
     figure(SCENARIO, 'first boot with a KMS plugin', must(await bootstrap('apply', '--yes')).seconds, 's');
     await kubectl('create', 'secret', 'generic', 'e2e', `--from-literal=password=${WORD}`);
     const now = await storedInEtcd('/registry/secrets/default/e2e');
@@ -75,7 +75,7 @@ describe('Secrets are encrypted by a KMS plugin that runs as a static pod', { ti
     await waitUntilHealthy();
   });
 
-  test('with a new key of the plugin, after which the old one is not needed', async () => {
+  test('Secrets are re-encrypted with a new plugin key, and the old key can be removed', async () => {
     for (const lines of [
       [old, fresh],
       [fresh, old],
@@ -91,7 +91,7 @@ describe('Secrets are encrypted by a KMS plugin that runs as a static pod', { ti
     must(await bootstrap('apply', '--yes'));
   });
 
-  test('also after a power failure of all machines', async () => {
+  test('Secrets are readable after a power failure of all machines', async () => {
     await rig('kill', ...NAMES);
     await rig('start', ...NAMES);
     await waitUntilHealthy();
@@ -99,7 +99,7 @@ describe('Secrets are encrypted by a KMS plugin that runs as a static pod', { ti
     must(await bootstrap('etcd', 'snapshot', '--out', ofPlugin));
   });
 
-  test('until a key of the cluster directory replaces it, and it can be removed', async () => {
+  test('the plugin can be removed after a key from the cluster directory replaces it', async () => {
     edit({ 'spec.encryption': { provider: 'secretbox' } });
     must(await bootstrap('encryption', 'rotate', '--apply', '--yes', '--pause-before', 'encrypt'));
     // an unrelated change in the cluster file that no plan has shown
@@ -118,7 +118,7 @@ describe('Secrets are encrypted by a KMS plugin that runs as a static pod', { ti
     expect(await password()).toBe(WORD);
   });
 
-  test('and new machines get the key that their snapshot needs, even if the cluster file has changed', async () => {
+  test('new machines get the key that their snapshot needs, even if the cluster file has changed', async () => {
     must(await bootstrap('etcd', 'snapshot', '--out', last));
     edit({ 'spec.encryption': { provider: 'aescbc' } });
     await reinstallHosts(...NAMES);

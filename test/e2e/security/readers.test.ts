@@ -98,7 +98,7 @@ describe('a user with a read-only kubeconfig and a clone without keys', { timeou
     must(await bootstrap('apply', '--yes'));
   });
 
-  test('can do nothing else (no write, no Secret, no command in a pod), and tries nothing else', async () => {
+  test('cannot write, read Secrets or run commands in pods, and bootstrap attempts none of these', async () => {
     const refused = [
       ['get', 'secrets', '--all-namespaces'],
       ['get', 'secrets', '-n', 'kube-system'],

@@ -62,7 +62,7 @@ describe('a new minor version of Kubernetes', { timeout: 40 * 60_000 }, () => {
     expect((await bootstrap('plan')).stdout).toContain('nothing to do');
   });
 
-  test('is installed on the kubelets afterwards', async () => {
+  test('is installed on the kubelets after the control plane', async () => {
     for (const node of [...NAMES, WORKER]) {
       await rig('push', node, join(KUBE_BIN, 'kubelet'), '/usr/bin/kubelet.new');
       await inHost(node, 'mv /usr/bin/kubelet.new /usr/bin/kubelet && systemctl restart kubelet');

@@ -34,7 +34,7 @@ describe('a running control-plane node', () => {
     ]);
   });
 
-  test('may lose all other names, and a removed endpoint', () => {
+  test('may lose certificate names that no client uses, including a removed endpoint', () => {
     expect(refused(now, controlPlaneNode(['old', 'new']))).toEqual([]);
     expect(refused(now, controlPlaneNode(['new'], withoutFormer(moved, [at('old')], DAY)))).toEqual([]);
     expect(refused(controlPlaneNode(['old']), controlPlaneNode(['new']))).toEqual([]);

@@ -57,11 +57,11 @@ describe('a directory without recorded endpoints', () => {
     new Map(names.map((one, i) => [`cp${i + 1}`, one] as const));
   const wanted = each([NEW.host], [NEW.host]);
 
-  test('gets them from the control-plane nodes', () => {
+  test('gets the old endpoints from the control-plane nodes', () => {
     expect(hosts(endpointsFound(fresh, seen([], [NEW.host], {}, moved), wanted, TUESDAY))).toEqual([OLD.host]);
   });
 
-  test('gets them from kubelets, and from the ConfigMap for joining machines', () => {
+  test('gets the old endpoints from kubelets, and from the ConfigMap for joining machines', () => {
     const used = seen([worker('w1', at('127.0.0.1')), worker('w2', NEW)], [], {
       objects: [{ object: 'ConfigMap kube-public/cluster-info', server: OLD }],
     });

@@ -20,8 +20,8 @@ import {
 
 const CALLED = 'default/static-web-cp1';
 
-describe('a pod by file', () => {
-  test('that is installed, runs and has a mirror pod has no problems', () => {
+describe('a static pod from a file', () => {
+  test('has no problems if it is installed, runs and has a mirror pod', () => {
     expect(told({})).toEqual({ rows: ['default/static-web in place/running/none'], problems: [] });
     expect(told({ mirrors: shown([CALLED, mirror()]) })).toEqual({
       rows: ['default/static-web in place/running/seen'],
@@ -29,7 +29,7 @@ describe('a pod by file', () => {
     });
   });
 
-  test('that was never applied is only declared', () => {
+  test('is shown only as declared if it was never applied', () => {
     const withoutNodeName = node({ index: new Map(), files: new Map(), manifests: [], pods: [] });
     const { rows, problems } = truth({ nodes: [withoutNodeName] });
     expect(rows).toMatchObject([{ source: 'not applied', run: { state: 'absent' } }]);
@@ -44,7 +44,7 @@ describe('a pod by file', () => {
     ]);
   });
 
-  test('that has changed in the cluster file runs the old manifest, which is reported once', () => {
+  test('is reported once as running the old manifest if it has changed in the cluster file', () => {
     const files = new Map([[FILE, 'old']]);
     const older = node({
       index: files,
@@ -58,7 +58,7 @@ describe('a pod by file', () => {
     });
   });
 
-  test('that was changed or removed manually is distinguished from one that was not applied', () => {
+  test('a manual change or removal is distinguished from a change that was not applied', () => {
     const edited = node({ files: new Map([[FILE, 'mine']]), manifests: [manifest({ digest: NEW })] });
     expect(told({ nodes: [edited] }).problems).toEqual([`edited: its file on the node was changed manually`]);
     const moved = node({ files: new Map(), manifests: [], pods: [] });
@@ -68,7 +68,7 @@ describe('a pod by file', () => {
     });
   });
 
-  test('that runs an older manifest than its file is a problem of the kubelet', () => {
+  test('is reported as a kubelet problem if it runs an older manifest than its file', () => {
     const pods = [runtimePod({ digest: OLD })];
     expect(told({ nodes: [node({ pods })] }).problems).toEqual([
       'older: runs revision bbbbbbbb, but should run aaaaaaaa',
@@ -83,7 +83,7 @@ describe('a pod by file', () => {
     expect(told({ nodes: [node({ pods: both })] }).problems).toEqual([]);
   });
 
-  test('that does not run is reported with the reason, if it is known', () => {
+  test('a pod that does not run is reported with the reason, if the reason is known', () => {
     const absent = (more: Parameters<typeof node>[0]) => told({ nodes: [node({ pods: [], ...more })] }).problems;
     expect(absent({ kubelet: 'failed' })).toEqual(['not-running: does not run: the kubelet is failed']);
     expect(absent({ kubeletSays: new Map([['default/static-web', 'no port left']]) })).toEqual([
@@ -185,7 +185,7 @@ describe('the mirror pod of a static pod', () => {
     ]);
   });
 
-  test('that is not Ready is reported once, unless the reason is reported already', () => {
+  test('a mirror pod that is not Ready is reported once, unless the cause is already reported', () => {
     const unready = shown([CALLED, mirror({ ready: false })]);
     expect(problems({ mirrors: unready })).toEqual([
       'not-ready: is not Ready: its containers run, but a readiness probe fails',
@@ -214,7 +214,7 @@ describe('a stopped pod', () => {
     expect(told({ pods, nodes: [at] })).toEqual({ rows: ['default/static-web stopped/absent/none'], problems: [] });
   });
 
-  test('still runs if that was not applied, if it is terminating, or if its file was restored manually', () => {
+  test('still runs if the stop was not applied, if it is terminating, or if its file was restored manually', () => {
     expect(told({ pods })).toEqual({
       rows: ['default/static-web left/running/none'],
       problems: ['not-applied: is stopped in the cluster file, but that is not applied yet'],
@@ -246,7 +246,7 @@ describe('a stopped pod', () => {
     ]);
   });
 
-  test('that should run again is started by apply', () => {
+  test('is started by apply if it should run again', () => {
     const at = node({ index: kept, files: kept, manifests: [], pods: [] });
     expect(told({ nodes: [at] })).toEqual({
       rows: ['default/static-web stopped/absent/none'],
@@ -263,14 +263,14 @@ describe('a stopped pod', () => {
   });
 });
 
-describe('a pod by URL', () => {
+describe('a static pod from a URL', () => {
   const pods = [declared({ via: 'http' })];
   const byUrl = runtimePod({ configSource: 'http' });
   const polling = (more: Parameters<typeof node>[0] = {}) =>
     node({ index: new Map([[POLLS, 'x']]), files: new Map([[POLLS, 'x']]), manifests: [], pods: [byUrl], ...more });
   const published = { 'default/static-web': NEW };
 
-  test('that is published, polled and runs has no problems', () => {
+  test('has no problems if it is published, polled and running', () => {
     expect(told({ pods, nodes: [polling()], published })).toEqual({
       rows: ['default/static-web by URL/running/none'],
       problems: [],
@@ -304,7 +304,7 @@ describe('a pod by URL', () => {
     expect(told({ pods, nodes: [polling({ pods: [] })], published }).problems).toEqual(['not-running: does not run']);
   });
 
-  test('that is stopped is not served', () => {
+  test('is not served while it is stopped', () => {
     const stopped = [declared({ via: 'http', isStopped: true })];
     expect(told({ pods: stopped, nodes: [polling({ pods: [] })], published: {} })).toEqual({
       rows: ['default/static-web stopped/absent/none'],
@@ -386,7 +386,7 @@ describe('an undeclared pod', () => {
 });
 
 describe('a node', () => {
-  test('that is unreachable shows only what the API reports', () => {
+  test('an unreachable node shows only what the API reports', () => {
     const { rows, problems } = truth({
       nodes: [node({ unreachable: 'no route to host' })],
       mirrors: shown([CALLED, mirror()]),
@@ -395,13 +395,13 @@ describe('a node', () => {
     expect(problems).toMatchObject([{ code: 'unreachable', pod: undefined, what: 'cannot connect: no route to host' }]);
   });
 
-  test('that is being changed is reported', () => {
+  test('a change in progress on a node is reported', () => {
     expect(truth({ nodes: [node({ isChanging: true })] }).notes).toEqual([
       'cp1: a revision is being installed, or is not confirmed yet',
     ]);
   });
 
-  test('with a different name has its own pods', () => {
+  test('pods with the same name are checked separately on each node', () => {
     const pods = [declared(), declared({ node: 'Node01' })];
     const other = node({ node: 'Node01', pods: [runtimePod({ name: 'static-web-node01', digest: digest('c') })] });
     expect(truth({ pods, nodes: [node(), other] }).problems).toMatchObject([{ node: 'Node01', code: 'older' }]);

@@ -36,7 +36,7 @@ describe('the response of a node', () => {
     [124, '', 'failed', 'cp1: commit took longer than 60 s on the node'],
     [64, 'wrong', 'internal', 'cp1: wrong'],
     [127, '', 'failed', 'cp1: `commit` failed with status 127 on the node, without a message'],
-  ] as const)('with status %i becomes an error', async (status, stderr, code, message) => {
+  ] as const)('exit status %i becomes an error', async (status, stderr, code, message) => {
     expect(await thrown(answering({ status, stderr }).agent.commit(1))).toMatchObject({ code, message });
   });
 
@@ -79,7 +79,7 @@ describe('the response of a node', () => {
     expect(parseFacts(answer('no')).files.get('/etc/a')?.owner).toBe('root:root');
   });
 
-  test('as a log contains no headers of staticPodURL', async () => {
+  test('kubelet log lines with the headers of staticPodURL are removed', async () => {
     const stdout = 'a\nI1 "Adding pod URL with HTTP header" header={"Authorization":["secret"]}\nb\n\n';
     expect(await answering({ stdout }).agent.logs('kubelet', 3)).toBe('a\nb');
   });

@@ -89,7 +89,7 @@ test('learners, members without a quorum and corrupted data produce no snapshot,
   expect(kept().filter((name) => !name.startsWith('.'))).toEqual([]);
 });
 
-test('the timer exists as long as its files; snapshots are kept', async () => {
+test('the backup timer is removed with its files, and the snapshots are kept', async () => {
   const { box, backup, kept } = nodeWithEtcd();
   const told = () => box.systemctl().filter((line) => /backup|^daemon-reload/.test(line));
   const other = file('/etc/kubernetes/x', 'x');

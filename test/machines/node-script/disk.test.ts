@@ -74,7 +74,7 @@ describe.runIf(isMounted)('on a small disk', () => {
     return rest;
   };
 
-  test('a bundle that does not fit leaves no files, and the error contains the free space', async () => {
+  test('a file set that does not fit leaves no files, and the error shows the free space', async () => {
     const agent = await withOne();
     fill(60);
     const error = await thrown(put(agent, sample('two', 100)));
@@ -88,7 +88,7 @@ describe.runIf(isMounted)('on a small disk', () => {
     await put(agent, sample('two', 100));
   });
 
-  test('a bundle that can be stored but not activated changes nothing', async () => {
+  test('a file set that can be stored but not activated changes nothing', async () => {
     const agent = await withOne();
     // enough for the revision with its node.sh, but not for a second copy of the large file
     fill(Math.ceil(NODE_SCRIPT.complete.length / 1024) + 170);

@@ -81,7 +81,7 @@ test.each(['example.com:5000/etcd:3.6.4-0', `example.com:5000/etcd:3.6.4-0@sha25
   },
 );
 
-test('without that image, a restore says what to install, and works afterwards', async () => {
+test('if no image provides etcdutl, a restore reports what to install, and works afterwards', async () => {
   const node = nodeWith('3.6.13');
   await expect(node.restore()).rejects.toThrow(
     `its etcd image has no etcdutl, and ${DEFAULT_IMAGE} is not available (ctr: failed to resolve reference): install etcdutl`,

@@ -161,7 +161,11 @@ describe.runIf(canMount())('the etcd data', () => {
     expect(box.has(KEY)).toBe(false);
   };
   test('belongs to the user of etcd, and to root again after a rollback', () => follow('sh'));
-  test.each(['bash', 'busybox sh'])('in %s, too', { tags: ['slow'] }, follow);
+  test.each(['bash', 'busybox sh'])(
+    'belongs to the etcd user, and to root again after a rollback, if the shell is %s',
+    { tags: ['slow'] },
+    follow,
+  );
 
   test('changes its owner only while no etcd is running', { timeout: 60_000, tags: ['slow'] }, async () => {
     const box = machine('sh');

@@ -166,7 +166,7 @@ async function expectGoesOn(box: Box): Promise<void> {
 describe.each(Object.keys(STEPS))('%s, interrupted', (name) => {
   const step = STEPS[name] as Step;
 
-  test('by a kill at any call, can be repeated, and a reboot finds the old or the new revision', async () => {
+  test('the step can be repeated after a kill at any call, and a reboot finds the old or the new revision', async () => {
     const { calls, states } = await atEveryCall(step, 'kill', async (box) => {
       const again = makeBox();
       try {
@@ -188,7 +188,7 @@ describe.each(Object.keys(STEPS))('%s, interrupted', (name) => {
     expect(states).toBeGreaterThan(2);
   }, 600_000);
 
-  test('by a full disk at any call, reports this, leaves the old or the new revision, and can be repeated', async () => {
+  test('a full disk at any call is reported and leaves the old or the new revision, and the step can be repeated', async () => {
     await atEveryCall(step, 'fail', async (box, error) => {
       const { transaction } = await facts(box.agent());
       if (name === 'activate' && error && transaction?.state !== 'placed') {

@@ -70,7 +70,7 @@ describe('the lock of a node', () => {
     expect((await verb('keep', 'a')).status).toBe(75);
   });
 
-  test('from before a reboot is invalid', async () => {
+  test('is invalid after a reboot', async () => {
     box.write('/var/lib/bootstrap/lock', `a\t2026-01-01T00:00:00Z\tother-boot\t99999999999\t180\t${ANN}\n`, 0o600);
     expect((await facts(box.agent())).lock?.secondsLeft).toBe(0);
     await box.agent({}, elsewhere('b')).lock(BOB);

@@ -69,7 +69,7 @@ const onNodeWith = (shell: string) => () => {
     return { box, agent: box.agent() };
   };
 
-  test('finds etcd data in the directories of current and old manifests', async () => {
+  test('etcd data is found in the directories of current and old manifests', async () => {
     const { box, agent } = await withOne();
     const asked = { paths: [], etcdDataDir: '/srv/new', manifestsDir: MANIFESTS };
     expect((await agent.facts(asked)).etcdData).toEqual([]);
@@ -87,23 +87,26 @@ const onNodeWith = (shell: string) => () => {
     ]);
   });
 
-  testOnce('records the generations of its cluster, and rejects a history without the last recorded one', async () => {
-    const { agent } = await withOne();
-    const generation = (id: string) => ({ id: id.repeat(32), since: '2030-01-01', by: 'ann@desk', what: 'a change' });
-    const [one, two, other] = [generation('1'), generation('2'), generation('3')];
-    const noted = async () =>
-      (await agent.read(['/var/lib/bootstrap/generations'])).get('/var/lib/bootstrap/generations');
-    await agent.lock(WHO);
-    await agent.claim([one]);
-    await agent.claim([one, two]);
-    expect((await noted())?.toString()).toBe(generationsText([one, two]));
-    for (const stale of [[one], [one, other], [other]]) {
-      expect((await thrown(agent.claim(stale))).code).toBe('refused');
-    }
-    expect((await noted())?.toString()).toBe(generationsText([one, two]));
-  });
+  testOnce(
+    'a node records the generations of its cluster, and rejects a history without the last recorded one',
+    async () => {
+      const { agent } = await withOne();
+      const generation = (id: string) => ({ id: id.repeat(32), since: '2030-01-01', by: 'ann@desk', what: 'a change' });
+      const [one, two, other] = [generation('1'), generation('2'), generation('3')];
+      const noted = async () =>
+        (await agent.read(['/var/lib/bootstrap/generations'])).get('/var/lib/bootstrap/generations');
+      await agent.lock(WHO);
+      await agent.claim([one]);
+      await agent.claim([one, two]);
+      expect((await noted())?.toString()).toBe(generationsText([one, two]));
+      for (const stale of [[one], [one, other], [other]]) {
+        expect((await thrown(agent.claim(stale))).code).toBe('refused');
+      }
+      expect((await noted())?.toString()).toBe(generationsText([one, two]));
+    },
+  );
 
-  testOnce('deletes revisions permanently, but never the current one', async () => {
+  testOnce('a node deletes revisions permanently, but never the current one', async () => {
     const { box, agent } = await withOne();
     await apply(agent, sample('two'));
     expect(existsSync(box.at('/var/lib/bootstrap/revisions/1'))).toBe(true);
@@ -236,7 +239,7 @@ const onNodeWith = (shell: string) => () => {
       return { box, agent, end: () => rmSync(box.at(cgroup(uids[0] ?? '')), { recursive: true }) };
     };
 
-    test('is installed after the kubelet has terminated the old pod, so it does not need to check for this', async () => {
+    test('is installed only after the kubelet has terminated the old pod', async () => {
       const { box, agent, end } = await running();
       const placed = put(agent, of('two'));
       while (box.has(ETCD)) await delay(10);

@@ -17,7 +17,7 @@ const verbs = definedIn(complete)
   .filter((name) => name.startsWith('do_'))
   .map((name) => name.slice(3).replaceAll('_', '-'));
 
-test('each verb is sent with all functions that it calls', () => {
+test('each node script command is sent with all functions that it calls', () => {
   expect(verbs).toContain('await-restore');
   const missing = verbs.flatMap((verb) => {
     const sent = NODE_SCRIPT.forVerb(verb).toString();

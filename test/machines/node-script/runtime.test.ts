@@ -64,7 +64,7 @@ test('other changes do not restart containerd, but the removal of its settings d
   expect([restarts(), box.has(SETTINGS)]).toEqual([1, false]);
 });
 
-test('kernel parameters take effect at once; if one does not exist, the others get their previous values', async () => {
+test('kernel parameters take effect immediately; if one does not exist, the others get their previous values', async () => {
   const { box, agent } = await nodeWith();
   const parameter = '/proc/sys/net/ipv4/conf/eth0.7/rp_filter';
   box.write(parameter, '1\n');

@@ -46,7 +46,7 @@ test('every change that is documented as rejected is tested', () => {
   expect(Object.keys(all).filter((field) => all[field]?.refused && !isTried(field))).toEqual([]);
 });
 
-describe('the documented effect is the actual effect', () => {
+describe('the effects of changing a field', () => {
   const states = new Map<Site, States>();
   const known = (site: Site): States => {
     const found = states.get(site);
@@ -60,7 +60,7 @@ describe('the documented effect is the actual effect', () => {
     for (const each of states.values()) each.end();
   });
 
-  test.each(samples)('if $path changes', async ({ site, path, value }) => {
+  test.each(samples)('changing $path has the documented effect', async ({ site, path, value }) => {
     const { document, first, next } = known(site);
     const segments = parsePath(path);
     const after = await next(changed(document, segments, value));
@@ -76,7 +76,7 @@ describe('the documented effect is the actual effect', () => {
     else expect(seen).toEqual(said);
   });
 
-  test.each(DANGERS)('and it is rejected on a %s cluster if %s becomes %j', async (site, path, value, field) => {
+  test.each(DANGERS)('a change is rejected on a %s cluster if %s becomes %j', async (site, path, value, field) => {
     const { document, first, next } = known(site);
     const after = await next(changed(document, parsePath(path), value));
     expect((await rejectionsOf(changeBetween(first, after))).map((refusal) => refusal.field)).toContain(field);

@@ -11,7 +11,7 @@ import { apiOf, changeBetween } from './change.ts';
 const ISSUER = 'spec.apiServer.extraArgs.service-account-issuer';
 const ISSUERS = ['https://kubernetes.default.svc.cluster.local', 'https://tokens.example.com'];
 
-describe('a change is allowed', () => {
+describe('a change', () => {
   let states: States;
   beforeAll(async () => {
     states = await startStates(SITES.plain);
@@ -29,7 +29,7 @@ describe('a change is allowed', () => {
     return { ...was, controlPlane, running: new Map(controlPlane.map(({ node, now }) => [node, now])) };
   };
 
-  test('if some control-plane nodes already have it, to continue or to revert it', async () => {
+  test('may be continued or reverted if some control-plane nodes already have it', async () => {
     const { first } = states;
     const other = await state(
       [ISSUER, 'https://tokens.example.com'],
@@ -40,14 +40,14 @@ describe('a change is allowed', () => {
     expect(await fields(halfWay(first, other, first))).toEqual([]);
   });
 
-  test('if it reverts something that was never confirmed', async () => {
+  test('is allowed if it reverts something that was never confirmed', async () => {
     const change = changeBetween(await state(['spec.etcd.local.dataDir', '/var/lib/other']), states.first);
     const controlPlane = change.controlPlane.map((controlPlaneNode) => ({ ...controlPlaneNode, isRollback: true }));
     expect(await fields(change)).toEqual(['spec.etcd.local.dataDir']);
     expect(await fields({ ...change, controlPlane })).toEqual([]);
   });
 
-  test('if the issuer of tokens is replaced step by step', async () => {
+  test('is allowed if the issuer of tokens is replaced step by step', async () => {
     const both = await state([ISSUER, ISSUERS]);
     const turned = await state([ISSUER, ISSUERS.toReversed()]);
     const last = await state([ISSUER, ISSUERS.slice(1)]);
@@ -57,7 +57,7 @@ describe('a change is allowed', () => {
     expect(await fields(changeBetween(both, last))).toEqual([ISSUER]);
   });
 
-  test('if the etcd manifest was removed and is restored', async () => {
+  test('is allowed if the etcd manifest was removed and is restored', async () => {
     const change = changeBetween(states.first, states.first);
     const controlPlane = change.controlPlane.map((controlPlaneNode) => {
       const processes = new Map([...controlPlaneNode.now.processes].filter(([name]) => name !== 'etcd'));
@@ -67,18 +67,18 @@ describe('a change is allowed', () => {
     expect(await fields({ ...change, controlPlane, running })).toEqual([]);
   });
 
-  test('if an API server connects to its local etcd with a different name', async () => {
+  test('is allowed if an API server connects to its local etcd with a different name', async () => {
     const named = await state(['spec.apiServer.extraArgs.etcd-servers', 'https://localhost:2379']);
     expect(await fields(changeBetween(states.first, named))).toEqual([]);
     expect(await fields(changeBetween(named, states.first))).toEqual([]);
   });
 
-  test('if a control-plane node gets a different address', async () => {
+  test('is allowed if a control-plane node gets a different address', async () => {
     const moved = await state(['spec.nodes[1].addresses', ['10.0.0.19']]);
     expect(await fields(changeBetween(states.first, moved))).toEqual([]);
   });
 
-  test('if it fixes a member with the wrong data directory', async () => {
+  test('is allowed if it fixes a member with the wrong data directory', async () => {
     const wrong = await state(['spec.etcd.local.dataDir', '/var/lib/wrong']);
     const change = changeBetween(wrong, states.first);
     const controlPlane = change.controlPlane.map((controlPlaneNode) => ({
@@ -95,14 +95,14 @@ describe('a change is allowed', () => {
     expect(alive[0]?.way).toContain('move /etc/kubernetes/manifests/etcd.yaml away on all control-plane nodes');
   });
 
-  test('if the API servers return to the port that clients use', async () => {
+  test('is allowed if the API servers return to the port that clients use', async () => {
     const moved = await state(['spec.apiServer.bindPort', 7443]);
     const change = changeBetween(moved, states.first);
     expect(await fields(change)).toEqual(['spec.apiServer.bindPort']);
     expect(await fields({ ...change, endpointAnswers: async () => false })).toEqual([]);
   });
 
-  test('if an IP range grows, or one of the other IP family is added', async () => {
+  test('is allowed if an IP range grows, or one of the other IP family is added', async () => {
     const wider = await state(
       ['spec.networking.serviceSubnet', '10.96.0.0/12,fd00:96::/112'],
       ['spec.networking.podSubnet', '10.240.0.0/12,fd00:10::/48'],
@@ -110,7 +110,7 @@ describe('a change is allowed', () => {
     expect(await fields(changeBetween(states.first, wider))).toEqual([]);
   });
 
-  test('if no API objects are applied, as in a rollback, or the API is unavailable', async () => {
+  test('is allowed if no API objects are applied, as in a rollback, or the API is unavailable', async () => {
     const other = await state(
       ['spec.networking.serviceSubnet', '10.112.0.0/16'],
       ['spec.networking.podSubnet', '10.1.0.0/16'],
@@ -182,14 +182,14 @@ describe('if a different load balancer takes over', () => {
     expect(await said(between('kube-vip', 'haproxy-keepalived'))).toEqual([]);
   });
 
-  test('a machine that is offline would later take the address from the others', async () => {
+  test('the change is rejected while a machine is offline, because that machine could later take the address', async () => {
     const change = { ...between('kube-vip', 'haproxy-keepalived'), unseen: ['cp3'] };
     expect(await said(change)).toEqual([expect.stringContaining('cp3 cannot be checked')]);
     const ways = (await rejectionsOf(change)).map(({ way }) => way);
     expect(ways).toContainEqual(expect.stringContaining('wipe its disk before it is connected to the network again'));
   });
 
-  test('no process would listen on the port of HAProxy after its removal, unless the user has prepared that', async () => {
+  test('removing HAProxy is rejected unless the user has prepared another listener for its port', async () => {
     const change = between('haproxy-keepalived', 'kube-vip');
     expect(await said(change)).toEqual([expect.stringContaining('clients connect to the API at 10.0.0.10:8443')]);
     const controlPlane = change.controlPlane.map((each, i) =>
@@ -198,7 +198,7 @@ describe('if a different load balancer takes over', () => {
     expect(await said({ ...change, controlPlane })).toEqual([]);
   });
 
-  test('a machine without HAProxy that does not get one would lose access to the API', async () => {
+  test('the change is rejected if a machine that gets no HAProxy would lose access to the API', async () => {
     const change = between('external', 'local');
     expect(await said(change)).toEqual([]);
     // it is in the cluster file, but is not updated, as with --node cp1

@@ -105,7 +105,7 @@ describe('Kubernetes', () => {
     [['v1.37.4', 'v1.36.2', 'v1.36.2'], 'v1.37.4', /^allowed$/],
     [['v1.37.4', 'v1.37.4', 'v1.36.2'], 'v1.36.2', /^allowed$/],
     [['v1.37.4', 'v1.36.2', 'v1.36.2'], 'v1.35.10', /^cp1: .* to 1\.35\.10.*\ncp2 and cp3: .* to 1\.35\.10/],
-  ])('from %s to %s: %s', (from, to, expected) => {
+  ])('the verdict on a version change from %s to %s matches %s', (from, to, expected) => {
     expect(verdict(change(from, to))).toMatch(expected);
   });
 
@@ -178,7 +178,7 @@ describe('kubelets', () => {
     ['w2', 'v1.33.9'],
   ]);
 
-  test('on workers too are at most three minor versions behind', () => {
+  test('may be at most three minor versions behind, also on workers', () => {
     expect(verdict(change('v1.36.2', 'v1.37.4', { kubelets }))).toBe(
       'the kubelet of w1 and w2 is 1.33, more than three minors older than kube-apiserver 1.37 → first install and restart kubelet 1.36 there',
     );
@@ -197,7 +197,7 @@ describe('kubelets', () => {
     expect(verdict(change('v1.35.2', 'v1.36.2', { kubelets: newer }))).toBe('allowed');
   });
 
-  test('of unknown versions are reported and do not prevent the change', () => {
+  test('an unknown kubelet version is reported and does not prevent the change', () => {
     const blind = change('v1.36.2', 'v1.37.4', { kubelets: 'no answer within 15 s' });
     expect(verdict(blind)).toBe('allowed');
     expect(unknownVersions(blind)).toEqual([
@@ -240,7 +240,7 @@ describe('etcd', () => {
     // started by a version of bootstrap without this rule: the older members must be upgraded first
     [['3.7.0-0', '3.6.8-0', '3.6.8-0'], '3.7.3-0', /^cp2 and cp3: .*=3\.6\.16-0` for all control-plane nodes/],
     [['3.7.0-0', '3.6.8-0', '3.6.8-0'], '3.6.16-0', /^allowed$/],
-  ])('from %s to %s: %s', (from, to, expected) => {
+  ])('the verdict on a version change from %s to %s matches %s', (from, to, expected) => {
     expect(verdict(etcd(from, to))).toMatch(expected);
   });
 
@@ -261,7 +261,7 @@ describe('etcd', () => {
     expect(verdict(etcd(from, '3.6.16-0', { etcd: { healthy } }))).toMatch(/^cp1 and cp2: etcd would be downgraded/);
   });
 
-  test('that runs nowhere can return to a version that was never confirmed to be replaced', () => {
+  test('can return to its previous version if no member runs and the upgrade was never confirmed', () => {
     const none = { etcd: { answering: new Set<string>(), healthy: new Set<string>(), dead: new Set(NODES) } };
     expect(verdict(etcd('3.7.3-0', '3.6.16-0', none))).toContain('would be downgraded');
     expect(verdict(etcd('3.7.3-0', '3.6.16-0', { ...none, returning: NODES }))).toBe('allowed');
@@ -272,7 +272,7 @@ describe('etcd', () => {
     expect(verdict(etcd('@sha256:1', '3.7.3-0', { etcd: { versions: versionsSaid } }))).toContain('3.6.8');
   });
 
-  test('with an image that has no version is reported as unknown', () => {
+  test('the version is reported as unknown if the image has no version', () => {
     expect(verdict(etcd('3.6.16-0', '@sha256:1'))).toBe('allowed');
     expect(unknownVersions(etcd('3.6.16-0', '@sha256:1'))).toEqual([
       'whether the upgrade is supported: an image of etcd on cp1, cp2 and cp3 has no version in its tag',

@@ -62,7 +62,7 @@ describe("a user's pod that is not ready", () => {
     expect(checkReadiness(await observer.readiness(it))).toEqual({ kind: 'good' });
   });
 
-  test('that is removed is pending only until its mirror pod is gone', async () => {
+  test('a removed pod is pending only until its mirror pod is deleted', async () => {
     const { asked, observer, it } = controlPlaneNode();
     await observer.begin(it, { stops: ['default/static-web-cp1'], changed: [], heartbeat: false });
     expect(checkReadiness(await observer.readiness(it))).toEqual({

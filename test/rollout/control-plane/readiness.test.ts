@@ -37,8 +37,8 @@ const pending = (more: Partial<ReadinessInput>): readonly string[] => {
   return seen.kind === 'good' ? [] : [seen.kind, ...seen.pending];
 };
 
-describe('a revision is ready', () => {
-  test('only when every pod is the new one and ready', () => {
+describe('a revision', () => {
+  test('is ready only when every pod has been replaced and is ready', () => {
     expect(checkReadiness(input())).toEqual({ kind: 'good' });
     const scheduler = (pod: MirrorPod) => ({
       mirrors: new Map(NAMES.map((name) => [`${name}-cp1`, name === 'kube-scheduler' ? pod : mirror('new')])),
@@ -52,7 +52,7 @@ describe('a revision is ready', () => {
     expect(pending({ ...late, scheduler: 'hangs up' })).toContain('kube-scheduler: the pod is not ready yet');
   });
 
-  test('if a manifest of another tool was restored, only when the pod of bootstrap is gone', () => {
+  test("a revision that restores another tool's manifest is ready only when bootstrap's pod has terminated", () => {
     const theirs = { pods: pods.map((pod) => ({ ...pod, digest: undefined })) };
     expect(pending(theirs)).toEqual([
       'pending',
@@ -63,14 +63,14 @@ describe('a revision is ready', () => {
     expect(pending({ ...theirs, mirrors: new Map(pods.map(({ name }) => [name, unmarked])) })).toEqual([]);
   });
 
-  test('only when all removed pods are gone', () => {
+  test('is ready only when all removed pods have terminated', () => {
     expect(pending({ lingering: ['etcd-cp1'] })).toEqual([
       'pending',
       'etcd-cp1: the pod is still there, but its manifest is gone',
     ]);
   });
 
-  test('never because of what the API reported before its API server stopped', () => {
+  test('stays pending while its API server is down, whatever the API reported before', () => {
     const stale = new Map(pods.map((pod) => [pod.name, mirror('old')]));
     // what cannot be known now does not count as a failure
     expect(pending({ apiServer: 'connection refused', mirrors: stale })).toEqual([
@@ -79,7 +79,7 @@ describe('a revision is ready', () => {
     ]);
   });
 
-  test('it has failed if a container has crashed three times and is not healthy, and only then', () => {
+  test('has failed only if a container has crashed three times and is not healthy', () => {
     const crashes = (times: number) => new Map([['kube-apiserver-cp1', times]]);
     expect(pending({ crashes: crashes(9) })).toEqual([]);
     const down = { apiServer: 'connection refused', mirrors: undefined } as const;

@@ -70,7 +70,7 @@ const placed = { state: 'placed', to: 2, digest: 'd', from: 1 } as const;
 const CRASHING = { ...GOOD, scheduler: 'no answer' };
 
 describe('control-plane nodes are updated one at a time', () => {
-  test('each is activated, checked and committed before the next one changes', async () => {
+  test('each node is activated, checked and committed before the next node changes', async () => {
     const { context, fleet, stepOf, changes } = fakeCluster();
     expect(
       await outcome(
@@ -336,7 +336,7 @@ describe('the etcd quorum', () => {
 });
 
 describe('all control-plane nodes are updated together', () => {
-  test('if one fails at the start, the others do not wait for it, and all are reported', async () => {
+  test('if one node fails at the start, the others do not wait for it, and all are reported', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
     instead.set('cp2 activate', failing(1000, new BootstrapError('failed', 'cp2: no space left; nothing was changed')));
     for (const name of ['cp1', 'cp3'])
@@ -366,7 +366,7 @@ describe('all control-plane nodes are updated together', () => {
 describe('control-plane nodes with expired certificates', () => {
   const restarted = { kubelet: 'restart', kubeletWhy: ['its client certificate has expired'] } as const;
 
-  test('get new ones together and without a rollback; a kubelet discards its own one and must send heartbeats', async () => {
+  test('get new certificates together and without a rollback; a kubelet discards its certificate and must send heartbeats', async () => {
     const { context, stepOf, changes, began, told } = fakeCluster();
     const steps = [stepOf('cp1'), stepOf('cp2', { ...restarted, givesUpIdentity: true }), stepOf('cp3', restarted)];
     expect(await outcome(startAllAtOnce(context, steps, 'renewal'))).toBe('done');
@@ -389,7 +389,7 @@ describe('control-plane nodes with expired certificates', () => {
     ]);
   });
 
-  test('are not rolled back to expired ones: healthy nodes are committed, the others are reported', async () => {
+  test('are not rolled back to expired certificates: healthy nodes are committed, the others are reported', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
     instead.set('cp3 proofs', async () => ({ ...GOOD, apiServer: 'no answer' }));
     const steps = ['cp1', 'cp2', 'cp3'].map((name) => stepOf(name));
@@ -405,7 +405,7 @@ describe('control-plane nodes with expired certificates', () => {
     ).toEqual(['cp1 commit 2', 'cp2 commit 2']);
   });
 
-  test('do not wait for one that has become unreachable', async () => {
+  test('do not wait for a node that has become unreachable', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
     instead.set('cp1 activate', failing(1000, new BootstrapError('failed', 'cp1: no space left')));
     const steps = ['cp1', 'cp2', 'cp3'].map((name) => stepOf(name));

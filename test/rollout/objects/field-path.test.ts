@@ -53,7 +53,7 @@ describe('a field in a conflict of the API server', () => {
   });
 
   it.each(['', '.nope', '.data.nope', '.spec.containers[name="z"].image', '.spec.containers', 'x', '.spec.replicas.x'])(
-    'does not exist: %j',
+    'the path %j matches no field',
     (field) => {
       expect(withoutField(field === '.spec.containers' ? { spec: {} } : object, field)).toBeUndefined();
     },

@@ -20,7 +20,7 @@ const OWN = entry('bootstrap', {
   },
 });
 
-test('defaults of the API server and the order of keys are no differences', () => {
+test('API server defaults and the order of keys do not count as differences', () => {
   const live = spec({ imagePullPolicy: 'IfNotPresent', ...CONTAINER }, { dnsPolicy: 'Default' });
   expect(fields('Deployment', spec(CONTAINER), live, [OWN])).toEqual([]);
 });
@@ -41,7 +41,7 @@ test('fields of other managers are kept, as in a server-side apply', () => {
   expect(fields('ConfigMap', { data: { Corefile: 'ours', other: 'y' } }, live, [theirs])).toEqual(['data.other']);
 });
 
-test('every word in the rules of a Role counts', () => {
+test('an additional field in a rule of a Role counts as a difference', () => {
   const rule = { apiGroups: [''], resources: ['configmaps'], verbs: ['get'] };
   const own = entry('bootstrap', { 'f:rules': {} });
   const narrow = { rules: [{ ...rule, resourceNames: ['x'] }] };

@@ -109,7 +109,7 @@ describe.runIf(needTool('openssl'))('a serving certificate request of a kubelet'
     ['an administrator', '/O=system:masters/CN=system:node:w1'],
     ['one of two groups', '/O=system:nodes/O=system:masters/CN=system:node:w1'],
     ['two', '/O=system:nodes/CN=system:node:w2/CN=system:node:w1'],
-  ])('is rejected if it would make it %s', async (_, subject) => {
+  ])('is rejected if its subject is not exactly its node (%s)', async (_, subject) => {
     expect(await problem(request({ subject }))).toBe('it requests a different name');
   });
 
@@ -130,7 +130,7 @@ describe.runIf(needTool('openssl'))('a serving certificate request of a kubelet'
     expect(await problem(request(asked))).toContain(said);
   });
 
-  test('is the latest of each kubelet, without decided ones and those for other signers', async () => {
+  test('only the latest pending request of each kubelet is considered, and requests for other signers are ignored', async () => {
     const decided = { more: { status: { conditions: [{ type: 'Denied' }] } } };
     const client = { spec: { signerName: 'kubernetes.io/kube-apiserver-client-kubelet' } };
     const found = await look(

@@ -81,7 +81,7 @@ describe('the client certificate that a kubelet has renewed itself', () => {
 });
 
 describe('the expired certificates on a node', () => {
-  test('are none if all files are as desired, and then no contents are read', () => {
+  test('no certificate is reported and no content is read if all files are as desired', () => {
     expect(expired({})).toEqual({ ...nothing, read: [] });
   });
 

@@ -76,7 +76,7 @@ const refusal = (seen: Situation, ...plans: readonly NodePlan[]): BootstrapError
   }
 };
 
-describe('the mode', () => {
+describe('the rollout mode', () => {
   const withoutNodeName = { data: false, current: 0 };
   const begun = { current: 0, underWay: true };
 
@@ -114,7 +114,7 @@ describe('the mode', () => {
     );
   });
 
-  test('is none if a member of a running cluster has lost its data: that is rejected with the observed state', () => {
+  test('the plan is rejected with the observed state if a member of a running cluster has lost its data', () => {
     const error = refusal(situation(three({}, {}, { data: false }), membersSeen(['cp1', 'cp2'])));
     expect(error.code).toBe('refused');
     expect(error.message).toContain('cp3 has no etcd data, unlike cp1, cp2 (members that respond: cp1, cp2)');
@@ -135,7 +135,7 @@ describe('the mode', () => {
   });
 });
 
-describe('the mode with expired certificates', () => {
+describe('the rollout mode with expired certificates', () => {
   const gone = { expired: 'etcd' } as const;
   const silent: EtcdSeen = { ...membersSeen([]), dead: new Set() };
   const files = (effect: FileEffect, rewritten = true): NodePlan => ({
@@ -144,21 +144,21 @@ describe('the mode with expired certificates', () => {
   });
   const leaf = files({ kind: 'none' });
 
-  test('is a renewal of all control-plane nodes if the members with valid ones have no known quorum', () => {
+  test('is a renewal of all control-plane nodes if the members with valid certificates have no known quorum', () => {
     expect(modeOf(situation(three(gone, gone, gone), silent), leaf)).toBe('renewal');
     expect(modeOf(situation(three(gone, gone, gone), membersSeen([])), leaf)).toBe('renewal');
     expect(modeOf(situation(three({}, gone, gone), silent), leaf)).toBe('renewal');
     expect(modeOf(situation(three({}, gone, gone), membersSeen(['cp1'], [])), leaf)).toBe('renewal');
   });
 
-  test('is rolling if enough healthy members have valid ones', () => {
+  test('is rolling if enough healthy members have valid certificates', () => {
     expect(modeOf(situation(three({}, {}, gone), membersSeen(['cp1', 'cp2'])), leaf)).toBe('rolling');
     expect(
       modeOf(situation(three({}, {}, gone), membersSeen(['cp1', 'cp2'])), files({ kind: 'manifest', pod: 'etcd' })),
     ).toBe('rolling');
   });
 
-  test('is none if requests to etcd time out: the members are slow, not dead or of another cluster', () => {
+  test('no mode is chosen if etcd requests time out: the members count as slow, not as dead or foreign', () => {
     const error = refusal(situation(three(), { ...silent, slow: ['cp1', 'cp3'] }), leaf);
     expect([error.code, error.message]).toEqual(['refused', expect.stringContaining('etcd on cp1, cp3 is slow')]);
     expect(error.hint).toContain('BOOTSTRAP_TIMEOUT_FACTOR=5');
@@ -170,7 +170,7 @@ describe('the mode with expired certificates', () => {
     expect(refusal(situation(three(other, other, other), silent), leaf).message).toContain('no etcd member responds');
   });
 
-  test('is none if a pod would be replaced, unless nothing runs; changes of a mode or owner do not matter', () => {
+  test('a renewal is rejected if it would replace a pod, unless nothing runs; file modes and owners do not matter', () => {
     for (const effect of [
       { kind: 'manifest', pod: 'etcd' },
       { kind: 'pods', pods: ['etcd'] },
@@ -207,19 +207,19 @@ describe('the mode with expired certificates', () => {
     );
   });
 
-  test('is none if the desired certificates have expired too', () => {
+  test('a renewal is rejected if the desired certificates have expired too', () => {
     const error = refusal(situation(three(gone, { ...gone, wanted: true }, gone), silent), leaf);
     expect(error.message).toContain('so have those in the cluster directory: cp2 (etcd/server)');
   });
 
-  test('is none if a member has lost its data: a kubelet that starts there would start an empty member', () => {
+  test('a renewal is rejected if a member has lost its data, because its kubelet would start an empty member', () => {
     expect(refusal(situation(three(gone, gone, { ...gone, data: false }), silent), leaf).message).toContain(
       'cp3 has no etcd data',
     );
   });
 });
 
-describe('the order', () => {
+describe('the rollout order', () => {
   const order = (...of: Parameters<typeof situation>) => orderNodes('rolling', situation(...of));
 
   test('starts with unfinished changes, then a control-plane node without its API server', () => {
@@ -246,7 +246,7 @@ describe('the order', () => {
     expect(order(three(), membersSeen(['cp1', 'cp2']), ['cp1']).nodes).toEqual(['cp3', 'cp2', 'cp1']);
   });
 
-  test('is that of the file if all are updated together', () => {
+  test('follows the cluster file if all nodes are updated together', () => {
     expect(orderNodes('cold-start', situation(three(), membersSeen([]))).nodes).toEqual([...NAMES]);
   });
 

@@ -98,8 +98,8 @@ describe('a node with the desired files', () => {
   });
 });
 
-describe('every single file', () => {
-  test('is listed, and no other, if it was changed on the node', () => {
+describe('each file of a node', () => {
+  test('is the only file in the plan if it was changed on the node', () => {
     for (const { path } of fileSet.files) {
       const plan = planned(fileSet, edited(nodeWith(fileSet), path, 'something else\n'));
       expect(paths(plan), path).toEqual([`change ${path}`]);
@@ -107,13 +107,13 @@ describe('every single file', () => {
     }
   });
 
-  test('is listed, and no other, if it was deleted on the node', () => {
+  test('is the only file in the plan if it was deleted on the node', () => {
     for (const { path } of fileSet.files) {
       expect(paths(planned(fileSet, edited(nodeWith(fileSet), path, undefined)))).toEqual([`create ${path}`]);
     }
   });
 
-  test('is listed, and no other, if its desired content has changed', () => {
+  test('is the only file in the plan if its desired content has changed', () => {
     for (const { path } of fileSet.files) {
       const wanted = replaced(fileSet, path, { content: Buffer.from('something else\n') });
       const plan = planned(wanted, nodeWith(fileSet));
@@ -191,7 +191,7 @@ describe('pods', () => {
     expect(planned(wanted, edited(nodeWith(wanted), APISERVER, b)).pods).toHaveLength(1);
   });
 
-  test('stop with their manifest, start if it was unreadable, and restart if it moves', () => {
+  test('stop if their manifest is removed, start if it was unreadable, and restart if it moves', () => {
     const without = makeNodeFiles(
       fileSet.node,
       [],

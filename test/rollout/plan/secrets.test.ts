@@ -33,8 +33,8 @@ const withSecrets = (of: NodeFiles, text: string): NodeFiles =>
     of.files.map((file) => (file.sensitive ? { ...file, content: Buffer.from(`key ${text} ${file.path}\n`) } : file)),
   );
 
-describe('no secret is shown', () => {
-  test('from sensitive files, before or after the change', () => {
+describe('a plan', () => {
+  test('shows no old or new content of sensitive files', () => {
     fc.assert(
       fc.property(fc.subarray([...fileSet.files]), fc.boolean(), (touched, isBare) => {
         const [old, fresh, odd] = [secret(), secret(), secret()];
@@ -47,7 +47,7 @@ describe('no secret is shown', () => {
     );
   });
 
-  test('from deleted files', () => {
+  test('shows no secrets from deleted files', () => {
     const gone = fileSet.files.filter(({ sensitive }) => sensitive);
     const less = makeNodeFiles(
       fileSet.node,
@@ -79,7 +79,7 @@ describe('no secret is shown', () => {
       (text: string) =>
         `-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n${text}\n-----END PRIVATE KEY-----\n`,
     ],
-  ])('if %s has replaced a public file', (_, content) => {
+  ])('shows no secret if %s has replaced a public file', (_, content) => {
     for (const path of [
       '/etc/kubernetes/controller-manager.conf',
       '/var/lib/kubelet/config.yaml',
@@ -94,7 +94,7 @@ describe('no secret is shown', () => {
     }
   });
 
-  test('from environment variables: only their names and that they change', async () => {
+  test('shows the names of changed environment variables, but not their values', async () => {
     const [old, fresh, same] = [secret(), secret(), secret()];
     const bundleWith = async (password: string) => {
       const env = [
@@ -125,14 +125,14 @@ describe('no secret is shown', () => {
     ['in JSON', (text: string) => `{"spec":{"containers":[{"env":[{"name":"A","value":"${text}"}]}]}}`],
     ['by an alias', (text: string) => `a: &a [{name: A, value: ${text}}]\nspec: {containers: [{env: *a}]}\n`],
     ['in what is no YAML', (text: string) => `spec: {containers: [{env: [{name: A, value: ${text}}\n`],
-  ])('from environment variables that were added manually %s', (_, content) => {
+  ])('shows no values of environment variables that were added manually %s', (_, content) => {
     const text = secret();
     const plan = planOf([fileSet], [edited(nodeWith(fileSet), `${MANIFESTS}/etcd.yaml`, content(text))]);
     expect(plan.nodes[0]?.changes).toHaveLength(1);
     expect(shown(plan)).not.toContain(text);
   });
 
-  test('from root-only files that a cluster file would replace', async () => {
+  test('shows no secrets from root-only files that a cluster file would replace', async () => {
     const [path, text] = ['/etc/shadow', secret()];
     const [named = fileSet] = (await render(specOf(1, { files: [{ path, content: 'x' }] }))).fileSets;
     const isShown = (node: FakeNode) => shown(planOf([named], [node])).includes(text);
@@ -142,7 +142,7 @@ describe('no secret is shown', () => {
     expect(isShown(edited(nodeWith(named), path, text, 0o600))).toBe(true);
   });
 
-  test('from unmanaged manifests', () => {
+  test('shows no secrets from unmanaged manifests', () => {
     const text = secret();
     const manifest = `metadata: {name: etcd, namespace: kube-system}\nspec: {containers: [{env: [{name: A, value: ${text}}]}]}\n`;
     const plan = planOf([fileSet], [edited(nodeWith(fileSet), `${MANIFESTS}/x`, manifest)]);
@@ -150,7 +150,7 @@ describe('no secret is shown', () => {
     expect(shown(plan)).not.toContain(text);
   });
 
-  test('and only enough of its SHA-256 to distinguish two secrets', () => {
+  test("shows only the first 12 digits of a secret's SHA-256", () => {
     const plan = planOf([withSecrets(fileSet, secret())], [nodeWith(withSecrets(fileSet, secret()))]);
     const hashes = plan.nodes.flatMap(({ changes }) =>
       changes.filter(({ sensitive }) => sensitive).flatMap(({ before, after }) => [before?.sha256, after?.sha256]),

@@ -50,7 +50,7 @@ describe('a pod that a step starts or replaces', () => {
     expect(judged([pod('web:2'), ended]).pending).toEqual([]);
   });
 
-  test('that crashes repeatedly has failed after its third restart', () => {
+  test('a pod that crashes repeatedly counts as failed after its third restart', () => {
     const ended = (restarts: number) =>
       judged([pod('web:2', { containers: [running('web', { state: 'exited', restarts })] })]);
     expect(ended(0)).toMatchObject({ pending: ['default/web: its container web has exited'], hasFailed: false });
@@ -58,7 +58,7 @@ describe('a pod that a step starts or replaces', () => {
     expect(ended(3)).toMatchObject({ pending: ['default/web: crashes (3 restarts)'], hasFailed: true });
   });
 
-  test('that waits for an init container reports it, and its retries do not count as a failure', () => {
+  test('a pod that waits for an init container is reported, and the retries do not count as a failure', () => {
     const setup = running('setup', { state: 'exited', restarts: 3 });
     expect(judged([pod('web:2', { containers: [setup] })])).toMatchObject({
       pending: [
@@ -135,7 +135,7 @@ test('the kubelet must be healthy in any case', () => {
   expect(judged([pod('web:2')], { kubelet: 'not ready: syncloop' }).pending).toEqual(['kubelet: not ready: syncloop']);
 });
 
-test('of all init containers only sidecars keep running', () => {
+test('sidecars are the only init containers that keep running', () => {
   const text = `kind: Pod
 metadata: {name: web}
 spec:

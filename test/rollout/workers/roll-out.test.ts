@@ -55,7 +55,7 @@ async function carriedOut(all: ReturnType<typeof hosts>, run = fakeRun(all)) {
 }
 
 describe('workers', () => {
-  test('are updated one alone first, then four in parallel', async () => {
+  test('one worker is updated first, then four in parallel', async () => {
     const all = hosts(6);
     const { result, order, told } = await carriedOut(all);
     expect(result).toBe('done');
@@ -77,7 +77,7 @@ describe('workers', () => {
     expect([3, 90].map((all) => atOnce(all, { percent: 20 }))).toEqual([1, 18]);
   });
 
-  test('whose kubelet sent heartbeats before must do so again after its restart, whatever the local clock is', async () => {
+  test('a kubelet that sent heartbeats must resume them after its restart, regardless of the local clock', async () => {
     const changed = bundleOf('node01', { ...webFile('web:1'), path: '/etc/a.yaml', effect: { kind: 'kubelet' } });
     const lastOf = async (isBack: boolean) => {
       const host = fakeHost('node01', changed, bundleOf('node01'));
@@ -94,7 +94,7 @@ describe('workers', () => {
     expect(await lastOf(false)).toContain('kubelet: has not renewed its Lease since its restart');
   });
 
-  test('without changes are not touched', async () => {
+  test('are skipped if they have no changes', async () => {
     const host = fakeHost('node01', bundleOf('node01', webFile('web:1')), bundleOf('node01', webFile('web:1')));
     const run = fakeRun([host]);
     const plans = await run.plan();
@@ -123,7 +123,7 @@ describe('workers', () => {
     expect(told.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy: true });
   });
 
-  test('that are being updated when another one fails are finished, and no further ones are started', async () => {
+  test('if a worker fails, the updates in progress are finished and no others are started', async () => {
     const all = hosts(7);
     const [, second] = all;
     if (second) breaks(second);
@@ -149,7 +149,7 @@ describe('workers', () => {
     expect(all[0]?.host.placed()?.files.some(({ content }) => content.includes('new:6443'))).toBe(true);
   });
 
-  test('that become unreachable count as failed', async () => {
+  test('count as failed if they become unreachable', async () => {
     const all = hosts(2);
     all[0]?.host.instead.set('lock', async () => {
       throw new BootstrapError('unreachable', 'node01: no route to host');
@@ -159,7 +159,7 @@ describe('workers', () => {
     expect(order).toEqual([]);
   });
 
-  test('that have changed since they were planned are not updated', async () => {
+  test('are not updated if they have changed since planning', async () => {
     const [host] = hosts(1);
     if (!host) throw new Error('no host');
     const run = fakeRun([host]);
@@ -250,7 +250,7 @@ describe('a step on a worker', () => {
     });
   });
 
-  test('reports that rollback if nothing else has to be done, and the node must be healthy afterwards', async () => {
+  test('reports the rollback of an unfinished revision if nothing else changes, and requires a healthy node afterwards', async () => {
     const takenBack = async (isWell: boolean) => {
       const it = only('node01', bundleOf('node01', webFile('web:1')), bundleOf('node01', webFile('web:1')));
       it.host.host.leave(bundleOf('node01', webFile('web:9')));

@@ -8,7 +8,7 @@ const [old, fresh, other] = await Promise.all([madeAuthority(), madeAuthority(),
 const pair = { old: old.certificate, fresh: fresh.certificate };
 const both = `${old.certificate}${fresh.certificate}` as Pem;
 
-test('a bundle trusts all CAs in it, even if they have the same name', () => {
+test('a CA bundle trusts all CAs in it, even if they have the same name', () => {
   expect(trustsOnlyOld(old.certificate, pair)).toBe(true);
   for (const bundle of [fresh.certificate, both, other.certificate, ''])
     expect(trustsOnlyOld(bundle, pair)).toBe(false);
@@ -20,7 +20,7 @@ test('another certificate of the same CA is equivalent', async () => {
   expect(trustsOnlyOld(again.certificate, pair)).toBe(true);
 });
 
-test('invalid parts of a bundle are ignored', () => {
+test('invalid parts of a CA bundle are ignored', () => {
   expect(trustsAll(`# our CAs\n${both}`, both, 'exactly')).toBe(true);
   const broken = '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n';
   const key = '-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n';
@@ -28,7 +28,7 @@ test('invalid parts of a bundle are ignored', () => {
   expect(trustsOnlyOld(old.certificate.slice(0, 200), pair)).toBe(false);
 });
 
-test('an exact comparison of bundles ignores the order, and `at-least` also allows more CAs', () => {
+test('an exact comparison of CA bundles ignores the order, and `at-least` also allows more CAs', () => {
   const turned = `${fresh.certificate}${old.certificate}`;
   expect(trustsAll(turned, both, 'exactly')).toBe(true);
   expect(trustsAll(both, fresh.certificate, 'exactly')).toBe(false);

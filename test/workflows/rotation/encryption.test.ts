@@ -145,7 +145,7 @@ test('objects are rewritten only after every API server has queried the new key 
   expect(missing('cp3', after)).toBeUndefined();
 });
 
-test('API servers since 1.34 report their file; older ones must not have failed to load it last', () => {
+test('the loaded encryption configuration is verified by its hash since 1.34, and by the last reload status before', () => {
   const info =
     'apiserver_encryption_config_controller_last_config_info{apiserver_id_hash="sha256:0",hash="sha256:abc"} 1\n';
   expect([usesConfig(info, 34, 'abc'), usesConfig(info, 34, 'def'), usesConfig('', 34, 'abc')]).toEqual([

@@ -21,11 +21,14 @@ test.each(SUBJECTS)(
   },
 );
 
-test.each(SUBJECTS)('a rollback of %s removes the new one with the checks that would remove the old one', (subject) => {
-  expect(steps(subject, 'back', 'prepare')).toBe(steps(subject, 'forward', 'distrust'));
-});
+test.each(SUBJECTS)(
+  'a rollback of %s removes the new key with the same checks that a rotation uses to remove the old key',
+  (subject) => {
+    expect(steps(subject, 'back', 'prepare')).toBe(steps(subject, 'forward', 'distrust'));
+  },
+);
 
-test('a rollback uses the old one again without checks before, and rewrites encrypted objects', () => {
+test('a rollback switches to the old CA or key without prior checks, and rewrites encrypted objects', () => {
   expect(SUBJECTS.map((subject) => steps(subject, 'back', 'trust'))).toEqual([
     '| awaitPublishedCas awaitConnectivity',
     '| awaitConnectivity verifyNewTokens',

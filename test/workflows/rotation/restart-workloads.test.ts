@@ -80,7 +80,7 @@ describe('a rollout', () => {
     status: { observedGeneration: 2, replicas: 2, updatedReplicas: 2, availableReplicas: 2, ...status },
   });
 
-  test('of a Deployment is finished when only new pods are left and all are ready', () => {
+  test('a Deployment rollout is finished when only new pods are left and all are ready', () => {
     expect(pending('Deployment', deployment({}))).toBe('good');
     expect(pending('Deployment', deployment({ observedGeneration: 1 }))).toMatch(/^pending: has not been processed/);
     expect(pending('Deployment', deployment({ updatedReplicas: 1 }))).toBe('pending: has 1 of 2 new pods');
@@ -100,7 +100,7 @@ describe('a rollout', () => {
     expect(pending('StatefulSet', partly)).toMatch(/^failed: does not update some/);
   });
 
-  test('of a StatefulSet depends on the number of ready pods', () => {
+  test('a StatefulSet rollout is judged by the number of ready pods', () => {
     const set = (status: JsonMap) => ({ metadata: {}, spec: { replicas: 1 }, status });
     expect(pending('StatefulSet', set({ updatedReplicas: 1, readyReplicas: 1 }))).toBe('good');
     expect(pending('StatefulSet', set({ updatedReplicas: 1 }))).toBe('pending: has 0 of 1 pods ready');

@@ -117,7 +117,7 @@ describe('a rotation', () => {
     expect(told.at(-1)).toContain('`bootstrap apply` updates it');
   });
 
-  test('that was interrupted before the last phase reached the workers updates them and finishes', async () => {
+  test('updates the workers and finishes if it was interrupted before the last phase reached them', async () => {
     const { run, from, now } = started(['kubernetes']);
     seen.dies = '8';
     await expect(rotate(run, from)).rejects.toThrow('killed');
@@ -137,7 +137,7 @@ describe('a rollback', () => {
     return { run, journal, now };
   }
 
-  test('that is rejected is not recorded, so the rotation can continue', async () => {
+  test('a rejected rollback is not recorded, so the rotation can continue', async () => {
     const { run, journal, now } = await paused();
     seen.rejects = true;
     await expect(rollBackRotation(run, journal)).rejects.toThrow('the control plane is down');
@@ -146,7 +146,7 @@ describe('a rollback', () => {
     expect(await rotate(run, journal)).toMatchObject({ journal: { direction: 'forward' }, pause: undefined });
   });
 
-  test('that is interrupted is recorded, and is resumed', async () => {
+  test('an interrupted rollback is recorded and resumed', async () => {
     const { run, journal, now } = await paused();
     seen.dies = `${seen.done.length}`;
     await expect(rollBackRotation(run, journal)).rejects.toThrow('killed');

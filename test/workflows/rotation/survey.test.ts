@@ -187,7 +187,7 @@ const request = (name: string, certificate: string, signerName: string, usages =
 });
 
 describe('certificates that the cluster has signed', () => {
-  test("are reported if a user's last one is from the removed CA", async () => {
+  test("are reported if a user's latest certificate is from the removed CA", async () => {
     const server = await goodServer();
     const issue = (ca: MadeAuthority, commonName: string) => ca.issue({ commonName }).then((made) => made.certificate);
     const [ann, oldBob, newBob, hook, strange] = await Promise.all([
@@ -217,7 +217,7 @@ describe('certificates that the cluster has signed', () => {
     expect(await surveyBeforeIssue(input(server))).toEqual([]);
   });
 
-  test('for workers in the cluster file are renewed by the same command, which waits for unreachable ones', async () => {
+  test('a worker in the cluster file that was not updated blocks the rotation, with a hint to repeat the command', async () => {
     const server = await goodServer();
     server.list({ nodes: [object('cp1'), object('w1'), object('w2')] });
     const left = { ...distrust(server), updatedNodes: ['cp1', 'w1'], workersBehind: ['w2', 'deleted'] };
