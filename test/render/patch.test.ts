@@ -27,7 +27,7 @@ describe('mergePatch', () => {
     [{ e: null }, { a: 1 }, { e: null, a: 1 }],
     [[1, 2], { a: 'b', c: null }, { a: 'b' }],
     [{}, { a: { bb: { ccc: null } } }, { a: { bb: {} } }],
-  ])('returns %3$j when it patches %1$j', (target, patch, result) => {
+  ])('%j patched with %j becomes %j', (target, patch, result) => {
     expect(plain(mergePatch(target, patch))).toEqual(result);
   });
 
