@@ -10,7 +10,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs';
-import { connect, createServer } from 'node:net';
+import { createServer } from 'node:net';
 import { tmpdir, userInfo } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -80,10 +80,13 @@ export async function startSshd(options: SshdOptions = {}): Promise<Sshd> {
   const child = spawn(SSHD, ['-D', '-f', at('sshd_config'), '-E', at('log')], { stdio: 'ignore' });
   const exited = once(child, 'exit');
   const log = () => (existsSync(at('log')) ? readFileSync(at('log'), 'utf8') : '');
-  await Promise.race([
-    answers(port),
-    exited.then(() => Promise.reject(new Error(`sshd exited immediately: ${log()}`))),
-  ]);
+  // sshd writes this file once it listens. A connection could reach a different server that has taken the port in the meantime
+  while (!existsSync(at('pid'))) {
+    if (!(await Promise.race([exited, delay(10)]))) continue;
+    if (!log().includes('Address already in use')) throw new Error(`sshd exited immediately: ${log()}`);
+    rmSync(dir, { recursive: true, force: true });
+    return startSshd(options);
+  }
   const { pid = 0 } = child;
   return {
     host: '127.0.0.1',
@@ -150,20 +153,6 @@ async function freePort(): Promise<number> {
   server.close();
   await once(server, 'close');
   return typeof address === 'object' && address ? address.port : 0;
-}
-
-async function answers(port: number): Promise<void> {
-  for (let tries = 0; tries < 200; tries++) {
-    const socket = connect(port, '127.0.0.1');
-    const came = await Promise.race([
-      once(socket, 'data').then(() => true),
-      once(socket, 'error').then(() => false),
-    ]).catch(() => false);
-    socket.destroy();
-    if (came) return;
-    await delay(25);
-  }
-  throw new Error(`sshd does not respond on port ${port}`);
 }
 
 /** All descendants of these processes, deepest last. */
