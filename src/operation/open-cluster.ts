@@ -59,7 +59,7 @@ export interface Change {
 export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'needed' | 'machines'> {
   /** Default: in memory only. To write the directory, the caller must hold its lock. */
   readonly rendering?: RenderDirectoryOptions;
-  /** From `renderInMemory`, if the command has needed the files earlier. They are not rendered again. */
+  /** The result of `renderInMemory`, for commands that only read. It is used instead of rendering again. */
   readonly rendered?: RenderedDirectory;
   /** Called before any machine is connected. @throws to stop the command */
   readonly onRendered?: ((rendered: RenderedDirectory) => void) | undefined;
