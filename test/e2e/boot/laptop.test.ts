@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from 'vitest';
+import { addEmulatedCpuProfile } from '../support/emulated-cpu.ts';
 import { figure } from '../support/figures.ts';
 import { needNetworkImages } from '../support/network-images.ts';
 import { HOME, RIG, RIG_SCRIPTS, VERSION } from '../support/places.ts';
@@ -12,12 +13,8 @@ import { asUser } from '../support/shell.ts';
 const DIR = join(HOME, 'laptop');
 const VM = join(RIG, 'vm');
 
-/** The rig has one Kubernetes version, and its registry is in the default Service subnet. Emulated leaders would lose their Lease. */
-const SETTINGS = [
-  `--kubernetes-version ${VERSION} --service-cidr 10.32.0.0/16`,
-  '--set spec.timeouts.controlPlaneComponentHealthCheck=20m',
-  ...['controllerManager', 'scheduler'].map((name) => `--set spec.${name}.extraArgs.leader-elect=false`),
-].join(' ');
+/** The rig has one Kubernetes version, and its registry is in the default Service subnet. */
+const SETTINGS = `--profile single,emulated-cpu --kubernetes-version ${VERSION} --service-cidr 10.32.0.0/16`;
 
 /** The disk of the rig has no boot loader. Inside a virtual machine, /dev/kvm can exist and not work. */
 const BOOT = `-accel tcg,thread=multi -kernel ${VM}/kernel -initrd ${VM}/initrd -append 'root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off'`;
@@ -33,6 +30,7 @@ beforeAll(async () => {
   await rig('up', '0');
   rmSync(DIR, { recursive: true, force: true });
   mkdirSync(DIR);
+  addEmulatedCpuProfile(join(DIR, 'vm'));
   symlinkSync(join(VM, 'cloud.qcow2'), join(DIR, 'debian-13-genericcloud-amd64.qcow2'));
 });
 afterAll(() => asUser(DIR, '[ ! -f qemu.pid ] || kill $(cat qemu.pid)'));

@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, sshToRig } from '../support/cluster.ts';
+import { addEmulatedCpuProfile } from '../support/emulated-cpu.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
@@ -62,17 +63,13 @@ describe('Debian 13 with its own kernel, and the profile hardened', { timeout: 6
     machine = spawn(VM, ['run'], { env, stdio: 'ignore' });
     rmSync(CLUSTER, { recursive: true, force: true });
     mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
-    must(await bootstrap('init', '--profile', 'single,hardened', '--node', `vm=${ADDRESS}`));
-    // the CPU is emulated: leaders would lose their Lease again and again
+    addEmulatedCpuProfile(CLUSTER);
+    must(await bootstrap('init', '--profile', 'single,hardened,emulated-cpu', '--node', `vm=${ADDRESS}`));
     vi.stubEnv('BOOTSTRAP_TIMEOUT_FACTOR', '10');
-    const alone = { 'leader-elect': false };
     edit({
       'spec.ssh': sshToRig(),
       'spec.kubernetesVersion': VERSION,
       'spec.networking': { plugin: 'flannel', podSubnet: '10.245.0.0/16', serviceSubnet: '10.32.0.0/16' },
-      'spec.timeouts.controlPlaneComponentHealthCheck': '20m',
-      'spec.controllerManager.extraArgs': alone,
-      'spec.scheduler.extraArgs': alone,
     });
     await until('the machine has booted', () => inVm('systemctl is-active firewalld containerd apparmor'), 600);
   });
