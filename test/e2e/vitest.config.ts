@@ -13,7 +13,7 @@ export default defineConfig({
   test: {
     root: fileURLToPath(new URL('../..', import.meta.url)),
     include: ['test/e2e/**/*.test.ts'],
-    // each takes half an hour, so they run only when they are named
+    // each can take an hour, so they run only when they are named
     exclude: process.argv.some((arg) => /virtual|laptop/.test(arg)) ? [] : ['**/{virtual-machine,laptop}.test.ts'],
     setupFiles: ['test/e2e/support/keep-evidence.ts'],
     // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
