@@ -51,9 +51,8 @@ describe('new machines become control-plane nodes automatically', { timeout: 15 
     const before = await filesOn('cp2');
     await rig('kill', 'cp2');
     await rig('start', 'cp2');
-    // before that, the API reports the pods as they were before the power failure
-    const runs = async () => (await inHost('cp2', 'systemctl is-active kubelet || true')) === 'active\n' || undefined;
-    await until('the kubelet of cp2 is running', runs);
+    // The API still reports the pods as Ready, and a kubelet that starts before containerd exits and is restarted after 10 s.
+    await waitUntilHealthy();
     await allReady();
     expect(await filesOn('cp2')).toEqual(before);
     expect(await inHost('cp2', 'cat /var/lib/bootstrap/current')).toBe('1\n');
