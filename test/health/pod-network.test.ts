@@ -70,6 +70,7 @@ interface Given {
   /** Other objects by path. */
   readonly lists?: Readonly<Record<string, readonly JsonMap[]>>;
   readonly log?: string;
+  readonly settleMs?: number;
   /** What the kubelets are configured with. */
   readonly kubelet?: string;
   /** The pod from which a node connects, by default its pod of CoreDNS; undefined if it has none. */
@@ -112,7 +113,8 @@ async function observe(given: Given = {}): Promise<PodNetwork & { readonly asked
       return results.includes(null) ? undefined : (results as ProbeResult[]);
     },
   })) as unknown as readonly ManagedNode[];
-  return { ...(await observePodNetwork({ cluster, api, signal }, nodes)), asked };
+  const { settleMs } = given;
+  return { ...(await observePodNetwork({ cluster, api, signal, ...(settleMs && { settleMs }) }, nodes)), asked };
 }
 
 const shown = (podNetwork: PodNetwork): string =>
@@ -139,6 +141,28 @@ test('status reports "No problems found" only if pods can use the cluster', asyn
   expect(shown(withoutBash)).toMatch(
     /on cp1, cp2 and cp3: it has no bash\n(.*\n)*No problems found, but not everything was checked\.$/,
   );
+});
+
+describe('pods of CoreDNS that have just started and are ready', () => {
+  const justStarted = (restartCount: number) =>
+    ['cp1', 'cp2'].map((node) => {
+      const pod = podObject('kube-dns', node);
+      const state = { running: { startedAt: new Date().toISOString() } };
+      return { ...pod, status: { ...(pod['status'] as JsonMap), containerStatuses: [{ restartCount, state }] } };
+    });
+
+  test('are no problem for `status`, as after a rolling update', async () => {
+    expect(shown(await observe({ pods: justStarted(0) }))).toMatch(/\nNo problems found\.$/);
+  });
+
+  test('are an error if they have crashed before', async () => {
+    expect(shown(await observe({ pods: justStarted(2) }))).toContain('CoreDNS: its container crashes (2 restarts)');
+  });
+
+  test('count as starting while `apply` waits for a new cluster', async () => {
+    const { problems } = await observe({ pods: justStarted(0), settleMs: 60_000 });
+    expect(problems).toMatchObject([{ code: 'cluster-dns', isStarting: true }]);
+  });
 });
 
 describe('an error with the layer, the message of its component and the fix', () => {

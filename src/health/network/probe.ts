@@ -57,6 +57,8 @@ export interface NetworkInput {
   readonly api: Pick<ApiClient, 'get' | 'list' | 'request'>;
   readonly objects: readonly Node[];
   readonly dnsPods: readonly Pod[];
+  /** How long a new container must have run before it counts as ready; 0 by default. */
+  readonly settleMs?: number;
   readonly signal: AbortSignal;
 }
 

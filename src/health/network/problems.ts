@@ -180,7 +180,7 @@ async function dnsProblems(
     const what = 'CoreDNS: it has no pods, so pods cannot resolve names';
     return [problem('cluster-dns', what, hint, { isStarting: true })];
   }
-  const unready = dnsPods.filter((pod) => !isUp(pod));
+  const unready = dnsPods.filter((pod) => !isUp(input, pod));
   const isDown = unready.length > 0 && unready.length === dnsPods.length;
   const own = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
   const errors = (await Promise.all(own.map((pod) => errorOf(input, pod)))).flatMap((error) => error ?? []);
@@ -248,24 +248,25 @@ const timeOf = (event: ApiEvent): string =>
 async function errorsByNode(input: NetworkInput, path: ApiPath<Pod>, labelSelector: string) {
   const { api, signal } = input;
   const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
-  const unready = pods.filter((pod) => !isUp(pod)).slice(0, MAX_PODS);
+  const unready = pods.filter((pod) => !isUp(input, pod)).slice(0, MAX_PODS);
   const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
   return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
 }
 
 /** Whether it is ready, and has been for a while: a container that crashes soon after each start is ready in between. */
-function isUp(pod: Pod): boolean {
+function isUp({ settleMs = 0 }: NetworkInput, pod: Pod): boolean {
   const { ready, restarts, startedAt } = mirrorPodOf(pod);
   const age = Date.now() - Date.parse(startedAt ?? '');
-  return ready && !(age >= 0 && age < (restarts ? 30_000 : 5000));
+  return ready && !(age >= 0 && age < (restarts ? 30_000 : settleMs));
 }
 
 /** kube-proxy logs this as an error with its default configuration. */
 const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
 
-async function errorOf({ api, signal }: NetworkInput, pod: Pod): Promise<PodError | undefined> {
+async function errorOf(input: NetworkInput, pod: Pod): Promise<PodError | undefined> {
+  const { api, signal } = input;
   const { restarts } = mirrorPodOf(pod);
-  if (isUp(pod)) return undefined;
+  if (isUp(input, pod)) return undefined;
   const containers = [...(pod.status?.initContainerStatuses ?? []), ...(pod.status?.containerStatuses ?? [])];
   const waiting = containers
     .flatMap(({ state }) => state?.waiting ?? [])

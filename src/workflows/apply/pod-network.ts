@@ -17,6 +17,9 @@ import { always, type Task, type TaskContext, type TaskInput } from './task.ts';
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
 const GIVE_UP_SECONDS = scaled(120);
 
+/** A new container can be ready for a moment before its first crash. */
+const SETTLE_MS = 5000;
+
 /** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
 const PENDING = 'pod-network';
 
@@ -78,7 +81,8 @@ async function awaitPodNetwork(
   const since = new Map<string, number>();
   const look = async (): Promise<CheckResult> => {
     const nodes = [...connections.controlPlane, ...connections.workers];
-    const found = await observePodNetwork({ cluster, api, signal: run.signal }, nodes).catch(pendingIfSilent);
+    const request = { cluster, api, settleMs: SETTLE_MS, signal: run.signal };
+    const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
     if ('kind' in found) return found;
     problems = found.problems.filter(({ severity }) => severity === 'error');
     if (!problems.length) {
