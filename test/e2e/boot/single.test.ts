@@ -19,7 +19,7 @@ const SETS = [
 ];
 
 test('one command turns a machine into a cluster that runs pods', { timeout: 10 * 60_000 }, async () => {
-  needNetworkImages();
+  needNetworkImages(['flannel', 'flannel-cni-plugin']);
   process.env['RIG_NO_CNI'] = '1';
   try {
     await rig('down');
