@@ -1,14 +1,17 @@
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { leafCertificatesOn } from '../support/certificates.ts';
+import { agedLeaves, replaceInDirectory, replaceOnNode } from '../support/expired-certificates.ts';
 import { HOME, ROOT } from '../support/places.ts';
-import { inHost, rig } from '../support/rig.ts';
+import { rig } from '../support/rig.ts';
 import { addRigProfile, asUser } from '../support/shell.ts';
 import { until } from '../support/until.ts';
 
 const DIR = join(HOME, 'provisioners');
 const CRONTAB = join(DIR, 'cron.txt');
 const EXAMPLES = join(ROOT, 'docs/deploy');
+const DAY = 86_400_000;
 
 describe('the examples in docs/deploy', { timeout: 15 * 60_000 }, () => {
   beforeAll(async () => {
@@ -75,12 +78,25 @@ case $last in -l) cat ${CRONTAB} ;; -) cat >${CRONTAB}.new && mv ${CRONTAB}.new 
     expect(await play()).toContain('changed=4');
     expect(await nodesOf('us')).toMatch(/node\/cp2\nnode\/cp3/);
     expect(await play()).toContain('changed=0');
-    const [, renewal = ''] = /^\d+ \d+ \* \* \* (.*\/us .*)$/m.exec(readFileSync(CRONTAB, 'utf8')) ?? [];
-    const expiry = () => inHost('cp2', 'openssl x509 -noout -enddate -in /etc/kubernetes/pki/apiserver.crt');
-    const before = await expiry();
-    // five seconds less than their validity
-    await asUser(DIR, renewal.replace('30d', `${365 * 86_400 - 5}s`));
-    expect(await expiry()).not.toBe(before);
+  });
+
+  test.each([
+    ['OpenTofu', 'eu', 'cp1'],
+    ['Ansible', 'us', 'cp2'],
+  ] as const)('the cron job of %s renews certificates that are eleven months old', async (_, cluster, node) => {
+    const dir = join(DIR, cluster);
+    const lines = readFileSync(CRONTAB, 'utf8').split('\n');
+    const job = lines.find((line) => line.includes(`${dir} `))?.replace(/^\d+ \d+ \* \* \* /, '') ?? '';
+    const daysLeft = async () =>
+      [...(await leafCertificatesOn(node)).values()].map(({ validTo }) => (Date.parse(validTo) - Date.now()) / DAY);
+    // the hosts share the clock of this machine, so the certificates are backdated instead
+    const aged = await agedLeaves(336, dir);
+    await replaceOnNode(node, aged);
+    replaceInDirectory(aged, dir);
+    expect(Math.round(Math.max(...(await daysLeft())))).toBe(29);
+    await asUser(DIR, job);
+    expect(Math.round(Math.min(...(await daysLeft())))).toBe(365);
+    expect(await nodesOf(cluster)).toContain(`node/${node}`);
   });
 
   test('one command shows how a change of a shared profile affects two clusters', async () => {

@@ -3,7 +3,7 @@ import { bootstrap } from '../support/bootstrap.ts';
 import { kubeletIdentity, leafCertificatesOn } from '../support/certificates.ts';
 import { ensureCluster, must, NAMES, waitUntilHealthy } from '../support/cluster.ts';
 import {
-  expiredLeaves,
+  agedLeaves,
   expireKubeletCertificate,
   replaceInDirectory,
   replaceOnNode,
@@ -21,7 +21,7 @@ describe('a cluster was off until all its certificates expired', { timeout: 40 *
     await ensureCluster();
     await kubectl('delete', 'configmap', 'e2e-expired', '--ignore-not-found');
     await kubectl('create', 'configmap', 'e2e-expired', `--from-literal=text=${WRITTEN}`);
-    const expired = await expiredLeaves();
+    const expired = await agedLeaves(395);
     for (const node of NAMES) {
       const paths = await replaceOnNode(node, expired);
       figure(SCENARIO, `files on ${node} with an expired certificate`, paths.length);

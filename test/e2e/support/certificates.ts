@@ -1,6 +1,6 @@
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { resolve } from 'node:path';
 import { NAMES, NODE_ADDRESSES, type NodeName } from './cluster.ts';
 import { CLUSTER } from './places.ts';
 import { inHost, tryRig } from './rig.ts';
@@ -59,7 +59,7 @@ export function isSignedBy(leaf: X509Certificate, ca: string): boolean {
 /** Returns the certificates or keys of the three CAs in the cluster directory, by path. */
 export function caFiles(under = 'pki', ending: 'crt' | 'key' = 'crt'): ReadonlyMap<string, string> {
   const files = CAS.map((name) => `${name}.${ending}`);
-  return new Map(files.map((file) => [file, readFileSync(join(CLUSTER, under, file), 'utf8')]));
+  return new Map(files.map((file) => [file, readFileSync(resolve(CLUSTER, under, file), 'utf8')]));
 }
 
 /** Returns the fingerprints of the CAs in each bundle on a node, by path. */

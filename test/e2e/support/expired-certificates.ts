@@ -27,20 +27,20 @@ const DAY = 86_400_000;
 type Replacements = ReadonlyMap<string, string>;
 
 /**
- * Signs all leaf certificates of the cluster directory again with openssl, with the same CA and key, but valid from 13 months ago until
- * one month ago.
- * @returns the expired certificates, by the certificate that they replace
+ * Signs all leaf certificates of a cluster directory again with openssl, with the same CA and key, but valid for a year that began
+ * `days` ago.
+ * @returns the aged certificates, by the certificate that they replace
  */
-export async function expiredLeaves(): Promise<Replacements> {
-  const pki = join(CLUSTER, 'pki');
+export async function agedLeaves(days: number, dir = CLUSTER): Promise<Replacements> {
+  const pki = join(dir, 'pki');
   const files = readdirSync(pki, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.crt'));
   const replaced = new Map<string, string>();
   for (const file of files) {
     const pem = readFileSync(join(pki, file), 'utf8');
     if (new X509Certificate(pem).ca) continue;
-    const [ca] = [...caFiles()].find(([, text]) => isSignedBy(new X509Certificate(pem), text)) ?? [];
+    const [ca] = [...caFiles(pki)].find(([, text]) => isSignedBy(new X509Certificate(pem), text)) ?? [];
     if (!ca) throw new Error(`${file}: no CA of the cluster directory has signed it`);
-    replaced.set(pem, await signAgain(join(pki, file), join(pki, ca), 30));
+    replaced.set(pem, await signAgain(join(pki, file), join(pki, ca), days - 365));
   }
   return replaced;
 }
@@ -75,9 +75,9 @@ function replacedIn(text: string, replacements: Replacements): string {
 }
 
 /** Replaces text in all files of the cluster directory. */
-export function replaceInDirectory(replacements: Replacements): void {
-  for (const name of readdirSync(CLUSTER, { recursive: true, encoding: 'utf8' })) {
-    const file = join(CLUSTER, name);
+export function replaceInDirectory(replacements: Replacements, dir = CLUSTER): void {
+  for (const name of readdirSync(dir, { recursive: true, encoding: 'utf8' })) {
+    const file = join(dir, name);
     if (!statSync(file).isFile()) continue;
     const text = readFileSync(file, 'latin1');
     const now = replacedIn(text, replacements);
