@@ -26,7 +26,7 @@ const UNREACHABLE_SECONDS = 20;
 /** Timeout in seconds for a node to become healthy after a rollback. */
 const ROLLBACK_SECONDS = scaled(120);
 
-/** Milliseconds for which a restarted kubelet, and new pods on workers, must run without a problem. */
+/** Milliseconds for which a restarted kubelet, and new pods on workers or of the pod network, must run without a problem. */
 export const SETTLE_MS = 5000;
 
 /** The update of one node to a revision that is already stored on it. */

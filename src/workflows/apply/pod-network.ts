@@ -8,6 +8,7 @@ import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/n
 import { hasSchedulableNode, isSchedulable } from '../../health/schedulable.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
+import { SETTLE_MS } from '../../rollout/step.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -16,9 +17,6 @@ import { always, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
 const GIVE_UP_SECONDS = scaled(120);
-
-/** A new container can be ready for a moment before its first crash. */
-const SETTLE_MS = 5000;
 
 /** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
 const PENDING = 'pod-network';
