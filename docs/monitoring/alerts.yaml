@@ -75,6 +75,20 @@ groups:
     annotations:
       summary: "{{ $labels.cluster }} {{ $labels.node }}: etcd snapshots cannot be uploaded"
       description: "`bootstrap status` shows the error."
+  - alert: DirectoryNotUploaded
+    expr: bootstrap_status_directory_uploaded_ok == 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.cluster }}: the cluster directory in the bucket is missing, outdated or incomplete"
+      description: "Snapshots cannot be restored without it. `bootstrap status` shows the reason."
+  - alert: RestoreWouldFail
+    expr: sum by (cluster, node) (bootstrap_status_problems{code="backup-restore"}) > 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.cluster }} {{ $labels.node }}: a snapshot could not be restored while etcd is down"
+      description: "`bootstrap status` shows which programs are missing."
   - alert: FilesChanged
     expr: bootstrap_status_drifted_files > 0
     for: 1h

@@ -133,7 +133,7 @@ export function etcdCommand(root: CliCommand): void {
     .examples('bootstrap etcd prune --older-than 30d');
   etcd
     .forCluster('restore', 'restore a snapshot on all control-plane nodes; it is verified before etcd stops')
-    .argument('<file>', 'the snapshot: a file, or s3://…')
+    .argument('<file>', 'the snapshot: a file, NODE:PATH or s3://…')
     .option('--accept-unknown', 'restore the snapshot even if its cluster is unknown')
     .confirmed()
     .runs(async () => (await import('./commands/etcd/restore.ts')).etcdRestore)
@@ -152,6 +152,7 @@ export function encryptionCommand(root: CliCommand): void {
     .option('--apply', 'carry out the rotation; without it, only creates the new key and shows the steps')
     .option('--pause-before <phase>', 'stop before this phase: trust, encrypt or distrust')
     .option('--rollback', 'return to the previous encryption; possible until the old key is removed from the nodes')
+    .usesNewKeys()
     .rollsOut()
     .runs(async () => (await import('./commands/certs/rotate.ts')).rotateEncryption)
     .examples('bootstrap encryption rotate --apply', 'bootstrap encryption rotate --rollback --apply');
@@ -214,7 +215,7 @@ export function nodesCommand(root: CliCommand): void {
     .runs(async () => (await import('./commands/nodes/change.ts')).remove)
     .examples('bootstrap nodes remove w1 w2', 'bootstrap nodes remove cp4 cp5 --reset');
   nodes
-    .forCluster('replace', 'set up a node again on a new machine or an empty disk')
+    .forCluster('replace', 'set up a node again on a new machine or an empty disk, or rebuild its damaged etcd member')
     .argument('<name>', 'its name in the cluster file')
     .changesFile()
     .option('--address <address>', 'address of the new machine, if it has changed')

@@ -225,6 +225,11 @@ export async function disarm(etcd: HttpClient, { memberId, alarm }: EtcdAlarm, o
   await call(etcd, 'maintenance/alarm', { action: 'DEACTIVATE', memberID: memberId, alarm }, options);
 }
 
+/** Clears the alarms that match. Needs a quorum. */
+export async function disarmWhere(etcd: HttpClient, matches: (alarm: EtcdAlarm) => boolean): Promise<void> {
+  for (const alarm of await etcdAlarms(etcd)) if (matches(alarm)) await disarm(etcd, alarm);
+}
+
 const DIGEST_BYTES = 32;
 
 /**

@@ -15,8 +15,8 @@ export interface Bucket {
   readonly region: string;
   /** PEM; undefined for the CAs of this machine. */
   readonly ca: string | undefined;
-  /** `ACCESS_KEY_ID:SECRET_ACCESS_KEY`. */
-  readonly login: SecretText;
+  readonly accessKeyId: string;
+  readonly secretAccessKey: SecretText;
   readonly sessionToken: string | undefined;
   readonly signal: AbortSignal;
 }
@@ -40,18 +40,22 @@ export async function listObjects(bucket: Bucket, prefix: string) {
 export const readS3Object = <T>(bucket: Bucket, key: string, read: (body: AsyncIterable<Buffer>) => Promise<T>) =>
   send(bucket, 'GET', key, read);
 
-export const deleteS3Object = (bucket: Bucket, key: string): Promise<unknown> => send(bucket, 'DELETE', key, text);
+/** @returns whether the bucket keeps the object as a noncurrent version */
+export const deleteS3Object = (bucket: Bucket, key: string): Promise<boolean> =>
+  send(bucket, 'DELETE', key, async (response) => {
+    await text(response);
+    return response.headers['x-amz-delete-marker'] === 'true';
+  });
 
 /** Timeout in seconds without any data. */
 const IDLE_SECONDS = 30;
 
 async function send<T>(bucket: Bucket, method: string, path: string, read: (body: IncomingMessage) => Promise<T>) {
-  const { region, ca, login, sessionToken, signal } = bucket;
+  const { region, ca, accessKeyId, secretAccessKey, sessionToken, signal } = bucket;
   const url = new URL(`${bucket.url}/${path}`);
-  const [, accessKeyId = '', secretAccessKey = ''] = /^([^:]*):(.*)$/s.exec(login.reveal()) ?? [];
   const { headers } = aws4.sign(
     { service: 's3', region, method, host: url.host, path: url.pathname + url.search },
-    { accessKeyId, secretAccessKey, ...(sessionToken && { sessionToken }) },
+    { accessKeyId, secretAccessKey: secretAccessKey.reveal(), ...(sessionToken && { sessionToken }) },
   );
   const exchange = async () => {
     const options = { method, headers, ca, signal, timeout: scaled(IDLE_SECONDS) * 1000 };

@@ -189,7 +189,18 @@ export const FIELD_CHANGES = {
   'spec.registryMirrors': { restarts: [], note: 'applies to images that are pulled afterwards' },
   'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS },
   'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS },
-  'spec.containerd': { restarts: ['containerd'], note: KEEPS_PODS },
+  'spec.containerd': {
+    restarts: ['containerd'],
+    note: KEEPS_PODS,
+    refused: {
+      when: 'it moves `root`, `state` or the `root_path` of overlayfs on a node with running pods',
+      why: 'containerd would forget their containers, which would keep running next to new ones',
+      instead: [
+        'drain one node, and run `systemctl stop kubelet && crictl rmp --all --force` there',
+        'apply the change only to that node (`--node NAME`), then continue with the next one',
+      ],
+    },
+  },
   'spec.nodeGroups': GROUP_CHANGE,
   'spec.nodes[].group': GROUP_CHANGE,
   'spec.imageRepository': { restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'] },

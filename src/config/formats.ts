@@ -120,6 +120,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     /^https?:\/\/(?:(?:\{bucket\}\.)?[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)
       ? undefined
       : 'is not a URL such as https://s3.example.com, without a login or a path',
+  's3-region': matching(/^[A-Za-z0-9][\w.-]{0,62}$/, 'a region such as eu-west-1 or RegionOne'),
   bucket: matching(/^[A-Za-z0-9][\w.-]{1,254}$/, 'the name of a bucket'),
   'bucket-prefix': matching(/^\w[\w.-]*(?:\/\w[\w.-]*)*$/, 'a prefix such as clusters/prod'),
   'age-recipient': (text) => (/^age1[0-9a-z]{58}$/.test(text) ? undefined : 'is not an age recipient: age1…'),

@@ -71,7 +71,9 @@ export async function etcdReport(
       .catch((error) => (hasLeader && seenIn(error) ? etcdMembers(etcd, 'local', options) : undefined))
       .catch((error) => void seenIn(error)),
     // members list alarms in their errors, so without errors there are no alarms
-    status.errors.length && hasLeader ? etcdAlarms(etcd, options).catch((error) => alarmsIn(status, error)) : [],
+    status.errors.length && hasLeader
+      ? etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []))
+      : alarmsIn(status),
   ]);
   const problem = hasLeader ? read : 'it has no leader';
   return { node, member, status, members, alarms, serves: mayServe && read === undefined, isDead: false, problem };
@@ -83,11 +85,10 @@ async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): 
 }
 
 /** `memberID:10276657743932975437 alarm:NOSPACE` */
-function alarmsIn(status: EndpointStatus, error: unknown): readonly EtcdAlarm[] {
-  seenIn(error);
+function alarmsIn(status: EndpointStatus): readonly EtcdAlarm[] {
   return status.errors.flatMap((text) => {
-    const [, memberId, alarm] = /memberID:(\d+) alarm:(\w+)/.exec(text) ?? [];
-    return memberId && alarm ? [{ memberId, alarm }] : [];
+    const [, memberId = '0', alarm] = /(?:memberID:(\d+) +)?alarm:(\w+)/.exec(text) ?? [];
+    return alarm ? [{ memberId, alarm }] : [];
   });
 }
 

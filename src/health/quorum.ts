@@ -96,7 +96,8 @@ function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<
   const report = reportOf(member, reports);
   const status = report?.status;
   const follows = status !== undefined && status.leaderId !== '0';
-  const alarms = reports.flatMap((one) => one.alarms.filter(({ memberId }) => memberId === member.id));
+  // 0: the members differ, and none of them has a majority (etcd, etcdserver/corrupt.go)
+  const alarms = reports.flatMap((one) => one.alarms.filter(({ memberId }) => [member.id, '0'].includes(memberId)));
   return {
     name: member.name,
     id: member.id,

@@ -2,7 +2,7 @@ import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/generation.ts';
 import type { TarFile } from '../util/tar.ts';
-import type { NodeFacts } from './node-facts.ts';
+import type { DirectoryCopy, NodeFacts } from './node-facts.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
 
 /** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
@@ -79,6 +79,16 @@ export interface NodeAgent {
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
   /** Checks that containerd can pull images and start a pod with its installed settings. @returns the lines by their first word */
   checkRuntime(endpoint: string): Promise<(word: string) => readonly (readonly string[])[]>;
+  /** Where containerd keeps its containers; see `do_runtime_places`. @returns the lines by their first word */
+  runtimePlaces(): Promise<(word: string) => readonly (readonly string[])[]>;
+  /** Signs that the etcd data is damaged; see `do_damage`. @returns the lines by their first word */
+  damage(dataDir: string): Promise<(word: string) => readonly (readonly string[])[]>;
+  /** Stops the etcd member and moves its data aside. @returns the new path of the data; undefined if it had none */
+  discardMember(dataDir: string, time: string, damage: string): Promise<string | undefined>;
+  /** The SHA-256 of the etcd database. @throws BootstrapError `refused` if etcd is writing to it */
+  idleDatabase(dataDir: string): Promise<string>;
+  /** Reads a snapshot or a database of any size. */
+  giveSnapshot(path: string): AsyncIterable<Buffer>;
   /**
    * Copies an etcd snapshot to the node, where it stays until it is verified or restored.
    * @param onSent called with the number of bytes sent so far
@@ -93,6 +103,10 @@ export interface NodeAgent {
   backups(directory: string): Promise<readonly { readonly path: string; readonly bytes: number }[]>;
   /** Uploads the file `data` to the bucket, with the settings in the other files. @param name below the prefix */
   upload(name: string, filter: 'encrypt' | 'cat', files: readonly TarFile[]): Promise<void>;
+  /** Records that a copy of the cluster directory is in the bucket. @param pending it is not: the node keeps it, and uploads it later */
+  noteDirectory(copy: DirectoryCopy, pending?: PendingUpload): Promise<void>;
+  /** Records the instance of the cluster, which becomes part of the names of its snapshots. */
+  setInstance(instance: string): Promise<void>;
   /** Starts the service for an opened snapshot; see templates/node/parts/open.sh. */
   open(id: string, args: readonly string[], files: readonly TarFile[]): Promise<void>;
   /** Starts its processes, keeps it open for another minute, or deletes it. */
@@ -133,11 +147,17 @@ export interface InstalledFiles {
   readonly units: readonly string[];
 }
 
+interface PendingUpload {
+  /** Without folder and ending. */
+  readonly name: string;
+  /** By ending. */
+  readonly files: readonly TarFile[];
+  readonly problem: string;
+}
+
 export interface TriedSnapshot {
   readonly revision: number;
   readonly keys: number;
-  /** The ConfigMap `kube-system/bootstrap`, in the storage format of the API, which is binary; '' if it is missing. */
-  readonly identity: string;
 }
 
 /** A pod according to the disk of the node, which also works without an API server. */

@@ -37,6 +37,14 @@ export interface NodeFacts {
   readonly backup: BackupFacts | undefined;
   /** Only with a bucket: its newest snapshot of this node, and the last upload. */
   readonly upload?: Pick<BackupFacts, 'taken' | 'problem'>;
+  /** Why its newest snapshot could not have been restored there while etcd is down. */
+  readonly unrestorable?: string;
+  /** The newest copy of the cluster directory in the bucket. */
+  readonly directory?: DirectoryCopy;
+  /** A copy that the node still has to upload, and why that has failed. */
+  readonly pendingDirectory?: DirectoryCopy & { readonly problem: string };
+  /** See `Instance`; left out for clusters from before instances were recorded. */
+  readonly instance?: string;
   /** An etcd restore in progress on the node. */
   readonly restore: RestoreFacts | undefined;
   /** The last revision that the node rolled back automatically, until a different one is committed. */
@@ -91,6 +99,16 @@ interface BackupFacts {
   readonly problem: string;
 }
 
+/** A copy of the cluster directory for the bucket. */
+export interface DirectoryCopy {
+  /** Milliseconds since the epoch. */
+  readonly time: number;
+  /** The ID of its last generation. */
+  readonly generation: string;
+  /** The files that it lacks, as text; '' if it is complete. */
+  readonly missing: string;
+}
+
 export interface RestoreFacts {
   readonly state: (typeof RESTORE_STATES)[number];
   /** Of the snapshot. */
@@ -137,6 +155,12 @@ export function parseFacts(output: string): NodeFacts {
   const [current] = one('current') ?? [];
   const reverted = one('reverted');
   const upload = one('upload');
+  const [[unrestorable] = [], [instance] = [], [problem = ''] = []] = [
+    one('unrestorable'),
+    one('instance'),
+    one('pending/problem'),
+  ];
+  const [directory, pending] = [one('directory'), one('pending/record')];
   const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
   return {
     hostname,
@@ -158,6 +182,10 @@ export function parseFacts(output: string): NodeFacts {
     lock: readLock(one('lock')),
     backup: readBackup(one('backup')),
     ...(upload && { upload: { taken: timeOf(upload[0]), problem: upload[1] ?? '' } }),
+    ...(unrestorable && { unrestorable }),
+    ...(directory && { directory: readDirectory(directory) }),
+    ...(pending && { pendingDirectory: { ...readDirectory(pending), problem } }),
+    ...(instance && /^\w+$/.test(instance) && { instance }),
     restore: readRestore(one('restore')),
     reverted: reverted && { revision: Number(reverted[0]), at: reverted[1] ?? '', why: reverted[2] ?? '' },
   };
@@ -205,6 +233,12 @@ function readTransaction(fields: Fields | undefined): TransactionFacts | undefin
 
 /** Converts seconds to milliseconds; undefined if the time is unknown. */
 const timeOf = (seconds: string | undefined): number | undefined => Number(seconds) * 1000 || undefined;
+
+const readDirectory = ([time, generation = '', missing = '']: Fields): DirectoryCopy => ({
+  time: timeOf(time) ?? 0,
+  generation,
+  missing,
+});
 
 function readBackup(fields: Fields | undefined): BackupFacts | undefined {
   if (!fields) return undefined;

@@ -10,7 +10,7 @@ import { packFiles, unpackFiles } from '../util/tar.ts';
 import type { InstalledFiles, NodeAgent, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
-import { readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
+import { PART_BYTES, readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
 import { MEBIBYTE } from './run-program.ts';
 import { parseEnds, parseImages, parsePull, parseRuntimePods } from './runtime-pods.ts';
 import type { CommandResult, Transport } from './transport.ts';
@@ -49,12 +49,19 @@ const TIMEOUT_SECONDS = {
   // for a new node, this pulls about 400 MB
   pull: 900,
   'check-runtime': 900,
+  'runtime-places': 60,
+  damage: 60,
+  'discard-member': STOPPING_SECONDS,
+  'idle-database': 600,
+  'give-snapshot': 600,
   logs: 30,
   'container-logs': 30,
   'take-snapshot': 600,
   'try-snapshot': 900,
   'list-backups': 60,
   upload: 300,
+  'note-directory': 300,
+  instance: 150,
   open: 60,
   'start-open': 900,
   'keep-open': 30,
@@ -69,7 +76,7 @@ const TIMEOUT_SECONDS = {
 
 type Verb = keyof typeof TIMEOUT_SECONDS;
 
-const SNAPSHOT_RESULT = /^"Revision" : (\d+)\n"Count" : (\d+)\n(.*)$/s;
+const SNAPSHOT_RESULT = /^"Revision" : (\d+)\n"Count" : (\d+)\n$/;
 
 /**
  * Maximum output in bytes; 1 MiB for other verbs. `facts` has a line for each file, `runtime` a few KiB for each container; container
@@ -78,6 +85,7 @@ const SNAPSHOT_RESULT = /^"Revision" : (\d+)\n"Count" : (\d+)\n(.*)$/s;
 const MAX_BYTES: Partial<Record<Verb, number>> = {
   facts: 8 * MEBIBYTE,
   runtime: 32 * MEBIBYTE,
+  'give-snapshot': PART_BYTES + MEBIBYTE,
   logs: 8 * MEBIBYTE,
   'container-logs': 64 * MEBIBYTE,
 };
@@ -214,6 +222,17 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     },
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
     checkRuntime: async (endpoint) => recordsIn(await call('check-runtime', [endpoint])),
+    runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
+    damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),
+    discardMember: async (...args) => String(await call('discard-member', [token, ...args])).trimEnd() || undefined,
+    idleDatabase: async (dataDir) => String(await call('idle-database', [dataDir])).trimEnd(),
+    async *giveSnapshot(path) {
+      for (let offset = 0; ; offset += PART_BYTES) {
+        const part = await call('give-snapshot', [path, String(offset), String(PART_BYTES)]);
+        yield part;
+        if (part.length < PART_BYTES) return;
+      }
+    },
     async takeSnapshot({ read, size, sha256 }, onSent) {
       await sendInParts(read(), async (offset, part) => {
         await call('take-snapshot', [sha256, String(offset), String(size)], part);
@@ -228,6 +247,13 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     async upload(name, filter, files) {
       await call('upload', [name, filter], await packFiles(files));
     },
+    async noteDirectory({ time, generation, missing }, pending) {
+      const args = [String(Math.floor(time / 1000)), generation, missing];
+      if (pending)
+        await call('note-directory', [...args, pending.name, pending.problem], await packFiles(pending.files));
+      else await call('note-directory', args);
+    },
+    setInstance: (instance) => change('instance', instance),
     async open(id, args, files) {
       await call('open', [id, ...args], await packFiles([...files, { path: SCRIPT_FILE, content: script.complete }]));
     },
@@ -285,9 +311,9 @@ function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
 }
 
 function parseTriedSnapshot(output: Buffer): TriedSnapshot {
-  const [, revision, keys, identity = ''] = SNAPSHOT_RESULT.exec(output.toString('latin1')) ?? [];
+  const [, revision, keys] = SNAPSHOT_RESULT.exec(output.toString('latin1')) ?? [];
   if (revision === undefined) throw new Error('the output has no revision');
-  return { revision: Number(revision), keys: Number(keys), identity };
+  return { revision: Number(revision), keys: Number(keys) };
 }
 
 /** The script omits files larger than 1 MiB; a tar also has a header for each file. */

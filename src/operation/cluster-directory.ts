@@ -250,7 +250,9 @@ export function countedKeys(onKey: RenderDirectoryOptions['onKey']): typeof gene
 
 /** Part of a generation, because an old copy of the cluster directory would revert changes of the etcd membership. */
 export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string[] =>
-  nodes.map(({ name }) => `control-plane node ${name}`);
+  nodes.map(({ name }) => rosterEntry(name));
+
+export const rosterEntry = (name: string): string => `control-plane node ${name}`;
 
 const withoutSecrets = (fileSet: NodeFiles): NodeFiles => ({
   ...fileSet,

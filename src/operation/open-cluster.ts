@@ -104,7 +104,7 @@ export const NO_LOCKS = () => [];
  * @throws BootstrapError with the errors of rendering; `unreachable` with every needed node that is unreachable
  */
 export async function withCluster<T>(
-  run: Run,
+  run: Pick<Run, 'signal' | 'step'>,
   request: OpenRequest,
   work: (opened: ConnectedCluster) => Promise<T>,
 ): Promise<T> {

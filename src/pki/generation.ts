@@ -45,10 +45,13 @@ export function withPresent(
   trust: Trust,
   origin: Omit<Generation, 'id'>,
 ): readonly Generation[] {
-  const [before, last] = [generations.at(-2), generations.at(-1)];
-  if (last && last.id === idAfter(before, trust)) return generations;
-  return [...generations, { id: idAfter(last, trust), ...origin }];
+  if (endsWithState(generations, trust)) return generations;
+  return [...generations, { id: idAfter(generations.at(-1), trust), ...origin }];
 }
+
+/** Whether the last generation is this state. */
+export const endsWithState = (generations: readonly Generation[], trust: Trust): boolean =>
+  generations.at(-1)?.id === idAfter(generations.at(-2), trust);
 
 function idAfter(before: Generation | undefined, trust: Trust): string {
   const state = [before?.id ?? '', ...[...trust].sort()];

@@ -16,7 +16,7 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
     before: [
       own,
       '[Unit]',
-      'Description=Takes a snapshot of etcd',
+      'Description=Takes a snapshot of etcd, and tests it',
       // systemd expands variables only in commands
       `RequiresMountsFor=${NODE_STATE} ${systemdWord(directory).replaceAll('$$', '$')}`,
       '[Service]',

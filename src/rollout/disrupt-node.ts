@@ -18,6 +18,8 @@ export interface Disruption {
   readonly isMade?: boolean;
   /** @throws BootstrapError if the node has changed since the plan was made */
   readonly verify?: () => Promise<void>;
+  /** Evicts its pods. That can take long, so the cluster is checked before and after it. */
+  readonly drain?: (() => Promise<void>) | undefined;
   /** Called once the cluster can do without the node. */
   readonly begin: () => Promise<NodeChange>;
 }
@@ -76,11 +78,15 @@ type ActionContext = Pick<StepContext, 'onEvent' | 'signal'>;
  */
 export async function disruptNode(
   context: ActionContext & Pick<StepContext, 'gate'>,
-  { node, controlPlane, isMade = false, verify, begin }: Disruption,
+  { node, controlPlane, isMade = false, verify, drain, begin }: Disruption,
 ): Promise<StepOutcome> {
   if (!isMade) {
     await askGateProgram(context, node);
     if (controlPlane) await passGates(controlPlane.context, node, controlPlane);
+  }
+  if (drain) {
+    await drain();
+    if (controlPlane) await passGates(controlPlane.context, node, controlPlane).catch(staysCordoned(node));
   }
   await verify?.();
   if (controlPlane?.stopsEtcd) await moveLeader(controlPlane.context, node);
@@ -96,6 +102,14 @@ export async function disruptNode(
   }
   return commit();
 }
+
+const staysCordoned =
+  (node: string) =>
+  (error: unknown): never => {
+    if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
+    const hint = `${error.hint}. ${node} is drained, and stays cordoned until then, or until \`bootstrap nodes uncordon ${node}\``;
+    throw new BootstrapError(error.code, error.message, { hint });
+  };
 
 /** Runs an action and waits until the node is ready, without any checks before. @returns the checks that still fail */
 export async function runAction(

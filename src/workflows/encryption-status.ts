@@ -2,6 +2,7 @@ import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/formats.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
+import { contentsOf } from '../health/snapshot-contents.ts';
 import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/stored-encryption.ts';
 import type { SnapshotFile } from '../machines/agent.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
@@ -118,13 +119,13 @@ function having(writings: readonly ResourceEncryption[], is: (resource: string, 
 export async function unreadable(
   cluster: Cluster,
   { fileSets, identities }: Pick<RenderedDirectory, 'fileSets' | 'identities'>,
-  { read }: SnapshotFile,
+  snapshot: SnapshotFile,
   present: readonly ProviderLists[],
 ): Promise<readonly ResourceEncryption[]> {
   // the user's own file defines what they can decrypt
   if (encryptsItself({ fileSets })) return [];
   const known = [...present.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
-  const written = await snapshotWrittenWith(read, rootOf(cluster), known);
+  const written = snapshotWrittenWith(await contentsOf(snapshot), rootOf(cluster), known);
   const stored = [...written].map(([provider, resources]) => ({ provider, resources: [...resources] }));
   const unread = unreadBy(stored, present);
   // a kube-apiserver ignores encryption settings for resources that it does not have

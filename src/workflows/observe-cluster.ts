@@ -1,12 +1,12 @@
 import { ProbeError } from '../clients/probe-error.ts';
-import { allNodes, type Cluster } from '../config/cluster.ts';
+import { allNodes, type Cluster, s3Of } from '../config/cluster.ts';
 import { addonProblems } from '../health/addons.ts';
 import { readyz } from '../health/component-health.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
 import { observePodNetwork, type PodNetwork } from '../health/network/problems.ts';
 import { isReached, type NodeState, readNodes } from '../health/node-state.ts';
-import { type ClusterObservation, observeEtcd, observeNode } from '../health/status/observe.ts';
+import { type ClusterObservation, observeDamage, observeEtcd, observeNode } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
@@ -69,6 +69,8 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       ...aboutCluster(space, cluster),
       nodes,
       etcd,
+      damaged: await observeDamage(controlPlane, etcd),
+      generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       endpoints,
       ...(looks && { looks }),
       ...(uncertified?.size && { uncertified: { nodes: uncertified, hint: SERVING_CERTIFICATE_HINT } }),

@@ -20,7 +20,9 @@ import { podImages } from './apply/images.ts';
 import { controlPlaneTask, ONLY_FILES, workersTask } from './apply/node-tasks.ts';
 import { planTasks } from './apply/plan.ts';
 import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts';
+import { runtimePlaces } from './apply/runtime-places.ts';
 import type { NodesTask, Task, TaskList } from './apply/task.ts';
+import { verifyRepair } from './repaired.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
@@ -63,10 +65,12 @@ function rollbackTasks({ space, to }: RollbackRequest, targets: ReadonlyMap<stri
   });
   const tasks = [
     validCertificates,
+    runtimePlaces,
     podImages,
     rememberTargets,
     controlPlaneTask({ ...ONLY_FILES, deliver }),
     workersTask(deliver),
+    verifyRepair,
   ];
   return tasks.map(despiteObstacles);
 }

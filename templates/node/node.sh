@@ -1,7 +1,7 @@
 #!/bin/sh
 # Reads and changes a node. Each call over SSH sends this file with the parts that its verb needs (src/machines/node-script.ts).
 # The complete script is stored in every revision, and installed as /var/lib/bootstrap/node.sh for the verbs that systemd starts: `recover`
-# at boot, `expire`, `backup` and `upload-backups`. Requires a POSIX shell, coreutils, tar and systemd.
+# at boot, `expire`, `backup`, `upload-backups` and `upload-directory`. Requires a POSIX shell, coreutils, tar and systemd.
 #
 # /var/lib/bootstrap:
 #   revisions/N/       meta (digest, time, user), index, files/<path>, node.sh; `unproven` until it is committed, `taken-back` if it was
@@ -22,11 +22,18 @@
 #   held-back          etcd's manifest was removed at boot because the data was missing
 #   snapshots/SHA256/  an etcd snapshot while it is verified or restored
 #   backup             scheduled snapshots: time and size of the newest, deadline for the next, error of the last run
+#   unrestorable       why the newest of them could not have been restored here while etcd is down
+#   instance           when the cluster was created or recovered; part of the names of its backups (src/workflows/backup/instances.ts)
+#   directory          the newest copy of the cluster directory in the bucket: time, generation, and the files that it lacks
+#   pending/           a copy that is not in the bucket yet: its encrypted files, their name, that record, and the last error
+#   images/PROCESS/    an image whose programs that process uses
+#   damaged            why the etcd data is being moved aside
 #   snapshots/open-ID/ the data and flags of `bootstrap etcd open`
 #   upload, uploaded   time of the newest snapshot in the bucket and error of the last upload; the URLs of the uploaded snapshots
 #   restore            the snapshot that is being restored: SHA-256, time, since when a new etcd cluster is created for it (or `no`),
 #                      whether data of an earlier snapshot is already in use, and the data directory
-# Output: lines with tab-separated fields. Exit status: 0 success, 1 failed, 64 usage, 75 locked by another process, 76 rejected.
+# Output: lines with tab-separated fields. Exit status: 0 success, 1 failed, 64 usage, 69 etcd's programs are missing, 75 locked by
+# another process, 76 rejected.
 # shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317 # `a && b || c` runs c also if b fails; functions are called by name
 set -u
 umask 077
@@ -217,11 +224,13 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/boot.sh"
 . "${0%/*}/parts/reboot.sh"
 . "${0%/*}/parts/reset.sh"
+. "${0%/*}/parts/etcd-programs.sh"
 . "${0%/*}/parts/snapshots.sh"
 . "${0%/*}/parts/backup.sh"
 . "${0%/*}/parts/upload.sh"
 . "${0%/*}/parts/open.sh"
 . "${0%/*}/parts/restore.sh"
+. "${0%/*}/parts/damage.sh"
 
 # do_await_restore runs the verb `await-restore`.
 run=do_$verb

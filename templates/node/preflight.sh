@@ -97,8 +97,11 @@ name_servers() {
 
 # For spec.etcd.backup.s3.
 of_upload_programs() {
-  ! find_program age || say age
-  ! find_program curl || say curl "$("$tool" --version | { read -r _ version _ && printf '%s' "$version"; })"
+  (
+    PATH=$root/usr/local/bin:$PATH # as for an upload
+    ! find_program age || say age
+    ! find_program curl || say curl "$("$tool" --version | { read -r _ version _ && printf '%s' "$version"; })"
+  )
 }
 
 of_kubelet() {

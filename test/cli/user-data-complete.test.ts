@@ -143,8 +143,8 @@ describe('spec.etcd.backup in user-data', () => {
       boot.at('/var/lib/bootstrap/node.sh'),
       ...command.split(/[\s\\]+/).filter(Boolean),
     ]);
-    expect(stderr).toMatch(/^no etcd programs were found: etcd is not running there.*\n$/);
-    expect(boot.read('/var/lib/bootstrap/backup')).toContain('no etcd programs were found');
+    expect(stderr).toMatch(/^the programs of the etcd image are not available.*\n$/);
+    expect(boot.read('/var/lib/bootstrap/backup')).toContain('the programs of the etcd image are not available');
   });
 
   test.each(['ignition', 'tar'])('is part of the format %s too', (format) => {

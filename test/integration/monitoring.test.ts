@@ -82,6 +82,11 @@ const FAULTS: Readonly<Record<string, readonly [Readonly<Record<string, string>>
   BackupOverdue: [{ [problems('backup', 'warning')]: '1x12000' }, 70],
   OffSiteBackupOld: [{ [status('backup_uploaded_timestamp_seconds', ',node="cp1"')]: '0x12000' }, 51 * 60],
   UploadFailed: [{ [problems('backup-upload', 'warning')]: '1x12000' }, 70],
+  DirectoryNotUploaded: [
+    { [status('directory_uploaded_ok')]: '0x12000', [problems('backup-directory', 'warning')]: '1x12000' },
+    70,
+  ],
+  RestoreWouldFail: [{ [problems('backup-restore', 'warning')]: '1x12000' }, 70],
   FilesChanged: [{ [status('drifted_files', ',node="cp1"')]: '2x12000' }, 70],
   UpgradeUnfinished: [{ [status('upgrade_unfinished')]: '1x12000' }, 7 * 1440 + 10],
   RotationUnfinished: [{ [status('rotation_unfinished')]: '1x12000' }, 3 * 1440 + 10],
@@ -124,7 +129,7 @@ function promtool(command: string, file: unknown) {
 test('alerts and dashboard use only metrics that `status -o prometheus` prints', () => {
   const printed = metricsText(statusOf(wellCluster(), BUNDLES, NOW), NOW);
   // these only exist with problems, scheduled snapshots or a bucket
-  const known = `${printed} bootstrap_status_problems bootstrap_status_backup_timestamp_seconds bootstrap_status_backup_uploaded_timestamp_seconds`;
+  const known = `${printed} bootstrap_status_problems bootstrap_status_backup_timestamp_seconds bootstrap_status_backup_uploaded_timestamp_seconds bootstrap_status_directory_uploaded_ok`;
   const used = [...alerts.map((alert) => textAt(alert, 'expr')), ...panels].join(' ').match(/bootstrap_status_\w+/g);
   expect([...new Set(used)].filter((name) => !new RegExp(`${name}\\b`).test(known))).toEqual([]);
 });

@@ -11,7 +11,7 @@ test('a node has a timer and a service for etcd snapshots only if backups are co
   expect(textOf(output, TIMER)).toContain('\nOnCalendar=*-*-* 00/6:00\n');
   expect(textOf(output, SERVICE)).toBe(`# Made by bootstrap; the next apply overwrites what is changed here.
 [Unit]
-Description=Takes a snapshot of etcd
+Description=Takes a snapshot of etcd, and tests it
 RequiresMountsFor=/var/lib/bootstrap "/srv/a b"
 [Service]
 Type=oneshot

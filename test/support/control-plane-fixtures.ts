@@ -1,3 +1,4 @@
+import { Readable } from 'node:stream';
 import type { ClusterNode } from '../../src/config/cluster.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeAgent } from '../../src/machines/agent.ts';
@@ -93,6 +94,8 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
   const calls: string[] = [];
   const told: ApplyEvent[] = [];
   const facts = new Map<string, Partial<NodeFacts>>();
+  /** The last words of a crashed etcd, by node. */
+  const etcdLogs = new Map<string, readonly string[]>();
   const interrupted = new AbortController();
   /** Overrides for calls, by `cp1 activate` or `cp1 proofs`. */
   const instead = new Map<string, () => Promise<unknown>>();
@@ -131,8 +134,15 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     pull: () => act(node, 'pull', { missing: new Map() }),
     logs: () => act(node, 'logs', ''),
     containerLogs: () => act(node, 'container-logs', []),
+    runtimePlaces: async () => () => [],
+    damage: async () => (word) => (word === 'log' ? (etcdLogs.get(node) ?? []).map((line) => [line]) : []),
+    discardMember: () => act(node, 'discard-member', undefined),
+    idleDatabase: () => act(node, 'idle-database', ''),
+    giveSnapshot: () => Readable.from([]),
+    noteDirectory: () => act(node, 'note-directory', undefined),
+    setInstance: () => act(node, 'instance', undefined),
     takeSnapshot: () => act(node, 'take-snapshot', undefined),
-    trySnapshot: () => act(node, 'try-snapshot', { revision: 1, keys: 0, identity: '' }),
+    trySnapshot: () => act(node, 'try-snapshot', { revision: 1, keys: 0 }),
     awaitRestore: () => act(node, 'await-restore', undefined),
     prepareRestore: () => act(node, 'prepare-restore', undefined),
     placeRestored: () => act(node, 'place-restored', undefined),
@@ -208,6 +218,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     calls,
     changes,
     told,
+    etcdLogs,
     facts,
     instead,
     began,

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { Readable } from 'node:stream';
 import type { ClusterNode } from '../../src/config/cluster.ts';
 import { loadUnifiedDiff } from '../../src/config/unified-diff.ts';
 import type { WorkerNode } from '../../src/health/managed-node.ts';
@@ -219,8 +220,15 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
         })),
       logs: (pod) => act(`logs ${pod}`, () => (pod === 'kubelet' ? host.kubeletLog : `${pod} says why`)),
       containerLogs: () => act('container-logs', () => []),
+      runtimePlaces: async () => () => [],
+      damage: async () => () => [],
+      discardMember: () => act('discard-member', () => undefined),
+      idleDatabase: () => act('idle-database', () => ''),
+      giveSnapshot: () => Readable.from([]),
+      noteDirectory: () => act('note-directory', () => undefined),
+      setInstance: () => act('instance', () => undefined),
       takeSnapshot: () => act('take-snapshot', () => undefined),
-      trySnapshot: () => act('try-snapshot', () => ({ revision: 1, keys: 0, identity: '' })),
+      trySnapshot: () => act('try-snapshot', () => ({ revision: 1, keys: 0 })),
       awaitRestore: () => act('await-restore', () => undefined),
       prepareRestore: () => act('prepare-restore', () => undefined),
       placeRestored: () => act('place-restored', () => undefined),

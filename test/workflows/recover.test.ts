@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { ETCD_MANIFEST } from '../../src/health/managed-node.ts';
 import type { EtcdMemberView } from '../../src/health/quorum.ts';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
-import { damageOf } from '../../src/workflows/recover.ts';
+import { etcdDataState } from '../../src/workflows/etcd/data-state.ts';
 import { fakeCluster } from '../support/control-plane-fixtures.ts';
 import { member } from '../support/status-fixtures.ts';
 
@@ -12,6 +12,8 @@ interface Seen {
   readonly members: readonly EtcdMemberView[];
   /** Nodes whose member responds. */
   readonly answering: readonly string[];
+  /** Node → the line with which its etcd has ended. */
+  readonly crashed?: Record<string, string>;
 }
 
 const urlOf = (host: string) => `https://${host}:2380`;
@@ -19,8 +21,9 @@ const at = (name: string, host: string, healthy = false) =>
   member(name, { healthy, leader: false, peerUrls: [urlOf(host)] });
 
 /** The result of `recover` for nodes cp1, cp2, …, whose members should be at `https://cp1:2380`. */
-async function damage(names: readonly string[], { holders, members, answering }: Seen) {
-  const { controlPlane, context, facts } = fakeCluster(names);
+async function damage(names: readonly string[], { holders, members, answering, crashed = {} }: Seen) {
+  const { controlPlane, context, facts, etcdLogs } = fakeCluster(names);
+  for (const [name, line] of Object.entries(crashed)) etcdLogs.set(name, [line]);
   for (const name of names) facts.set(name, { etcdData: holders.includes(name) ? ['/var/lib/etcd'] : [] });
   const manifest = (name: string) => `apiVersion: v1
 kind: Pod
@@ -42,7 +45,7 @@ spec:
     return { ...node, fileSet: makeNodeFiles(node.name, [], [file]) };
   });
   const cluster = { controlPlaneNodes: nodes.map(({ node }) => node) };
-  return damageOf(cluster, { controlPlane: nodes, observer, unreachable: new Map() });
+  return etcdDataState(cluster, { controlPlane: nodes, observer, unreachable: new Map(), signal: context.signal });
 }
 
 const THREE = ['cp1', 'cp2', 'cp3'];
@@ -59,19 +62,19 @@ test('after a lost quorum, only machines that were checked are reported to have 
   const members = [at('cp1', 'cp1'), at('cp2', 'cp2'), at('cp3', '10.0.0.13')];
   expect(await damage(THREE, { holders: ['cp1'], members, answering: ['cp1'] })).toEqual({
     kind: 'quorum',
+    damaged: new Map(),
     holders: ['cp1'],
     lost: ['cp2'],
     elsewhere: ['cp3 (https://10.0.0.13:2380)'],
   });
 });
 
-test('a cluster is not recovered from one member while an unreachable one may have newer data', async () => {
-  const names = [...THREE, 'cp4', 'cp5'];
-  const members = names.map((name) => at(name, name));
-  const seen = { holders: ['cp1', 'cp2'], members };
-  await expect(damage(names, { ...seen, answering: ['cp1'] })).rejects.toMatchObject({
-    message: 'cp2 has etcd data that may be newer than that of the other nodes, but does not respond',
-    hint: expect.stringContaining('`bootstrap reset --node cp2 --force`'),
+test('members that do not respond count as undamaged, unless etcd has said that their data is damaged', async () => {
+  const seen = { holders: THREE, members: THREE.map((name) => at(name, name)), answering: ['cp1'] };
+  const [full, broken] = ['panic: failed to open database: no space left on device', 'panic: invalid database'];
+  expect(await damage(THREE, { ...seen, crashed: { cp2: full } })).toMatchObject({ kind: 'none', damaged: new Map() });
+  expect(await damage(THREE, { ...seen, crashed: { cp2: broken, cp3: broken } })).toMatchObject({
+    kind: 'quorum',
+    holders: ['cp1'],
   });
-  expect(await damage(names, { ...seen, answering: ['cp1', 'cp2'] })).toMatchObject({ kind: 'quorum' });
 });

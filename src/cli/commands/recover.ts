@@ -1,13 +1,20 @@
 import { existsSync } from 'node:fs';
-import { resolve } from 'node:path';
+import { type DamagedMembers, damageText } from '../../health/etcd-damage.ts';
+import { renderInMemory } from '../../operation/cluster-directory.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { downloadSnapshot, isS3Url } from '../../workflows/backup/bucket.ts';
-import { downloadDirectory } from '../../workflows/backup/directory.ts';
+import { isS3Url, listBackups, snapshotAt } from '../../workflows/backup/bucket.ts';
+import { fetchChecked } from '../../workflows/backup/choose-snapshot.ts';
+import { directoryFor, downloadDirectory } from '../../workflows/backup/directory.ts';
+import { type ProvenBackup, proofOf, proveBucket, rejectIncomplete } from '../../workflows/backup/prove-backup.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
+import type { EtcdDataState } from '../../workflows/etcd/data-state.ts';
 import { moveNodes } from '../../workflows/nodes/change-nodes.ts';
-import { type EtcdDataState, recover as recoverNow } from '../../workflows/recover.ts';
-import { processIo } from '../io.ts';
+import { recover as recoverNow } from '../../workflows/recover.ts';
+import { type Io, processIo } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
 import { type ApplyOptions, confirm, consentFor } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
@@ -22,21 +29,22 @@ interface RecoverOptions extends ApplyOptions, SshOptions {
   readonly address?: readonly string[];
 }
 
+const COMMAND = 'bootstrap recover';
+
 /** `recover`: repairs a cluster that has lost its etcd quorum or data, without using its API. */
 export async function recover(options: RecoverOptions): Promise<number> {
   const { from, address = [] } = options;
   const [io, space] = [processIo(options), workspace(options)];
-  const url = isS3Url(from) ? from : undefined;
   checkSshOptions(options);
-  if (url && !existsSync(space.clusterFile)) {
+  if (options.dryRun) return prove(io, space, options);
+  if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
     await makeDirectory(space.dir, 0o755);
-    // selects the user's identities
-    await unlockCopies(io, space, []);
-    await withRun(io, { command: 'bootstrap recover', locked: space }, (run) => downloadDirectory(run, space, url));
+    await selectIdentities(io, space);
+    await withRun(io, { command: COMMAND, locked: space }, (run) => restoreDirectory(run, space, from));
   }
   if (address.length) {
     const change = await checkChange(space, options, (input) => moveNodes(input, address));
-    await withLock(space.dir, 'bootstrap recover', io, change.write);
+    await withLock(space.dir, COMMAND, io, change.write);
     io.note(`${change.current.shown}: ${change.said}`);
   }
   const opened = await openCluster(options);
@@ -44,48 +52,105 @@ export async function recover(options: RecoverOptions): Promise<number> {
   const { cluster } = opened;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
-  return applyOpened(opened, options, async (run, request) =>
+  const ask = async (text: string) => {
+    io.note(text);
+    await confirm(io, 'Continue?', consent);
+  };
+  return applyOpened(opened, options, (run, request) =>
     recoverNow(run, {
       ...request,
-      from: url ? await downloadSnapshot(run, opened, url) : from && resolve(from),
-      tell: (damage, snapshot) => io.note(damageLines(damage, snapshot && space.show(snapshot)).join('\n')),
-      confirmLoss: async (loss) => {
-        io.note(restoreSummary(loss, nodes));
-        await confirm(io, 'Continue?', consent);
-      },
+      from,
+      tell: (state) => io.note(stateLines(state).join('\n')),
+      confirmLoss: (loss) => ask(restoreSummary(loss, nodes)),
+      confirmDiscard: (damaged) => ask(discardText(damaged)),
     }),
   );
 }
 
-function damageLines(damage: EtcdDataState, snapshot: string | undefined): readonly string[] {
-  switch (damage.kind) {
+async function selectIdentities(io: Io, space: Workspace): Promise<Workspace> {
+  await unlockCopies(io, space, []);
+  return space;
+}
+
+async function restoreDirectory(run: Run, space: Workspace, url: string): Promise<void> {
+  const listing = await listBackups(run, undefined, url);
+  const copy = directoryFor(listing, snapshotAt(listing));
+  const missing = await downloadDirectory(run, space, listing, copy);
+  run.note(`restored the cluster directory from ${copy.url}`);
+  if (missing)
+    run.warn(`it lacks ${missing}`, 'if the recovery fails, restore these files, then run the same command again');
+}
+
+/** `--dry-run`: checks a backup without any machine. */
+async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise<number> {
+  const { from } = options;
+  if (from === undefined)
+    throw new BootstrapError('usage', '--dry-run checks a backup, and needs --from', {
+      hint: '`bootstrap etcd snapshots` lists the backups; `bootstrap status` shows whether the cluster must be recovered',
+    });
+  const at = (dir: string) => ({ ...options, dir, file: undefined });
+  const opener = {
+    workspace: (dir: string) => selectIdentities(io, workspace({ ...at(dir), profile: [] })),
+    cluster: (dir: string) => openCluster(at(dir)),
+  };
+  const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');
+  const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {
+    if (!opened || isS3Url(from)) return proveBucket(run, opened, from, opener);
+    const [own, shown] = [await renderInMemory(opened), space.show(space.dir) || '.'];
+    rejectIncomplete(own, 'the cluster directory');
+    return [proofOf(own, await fetchChecked(run, own, from), from, shown)];
+  });
+  io.result({ dryRun: true, backups }, () =>
+    backups.flatMap(({ snapshot, directory, revision, keys, notChecked }) => [
+      `${snapshot} can be restored: revision ${revision}, ${keys} keys`,
+      `  with the cluster directory ${directory}`,
+      ...notChecked.map((what) => `  not checked: ${what}`),
+    ]),
+  );
+  return 0;
+}
+
+const damageLines = (damaged: DamagedMembers) =>
+  [...damaged].map(([node, damage]) => `${node}: etcd: ${damageText(damage)}`);
+
+/** What happens to damaged members while the others have a quorum. */
+export const discardText = (damaged: DamagedMembers): string =>
+  [
+    ...damageLines(damaged),
+    'That data is moved aside, and a new member on the same machine gets the data of the others. Pods keep running.',
+  ].join('\n');
+
+function stateLines(state: EtcdDataState): readonly string[] {
+  switch (state.kind) {
     case 'quorum': {
-      const { holders, lost, elsewhere } = damage;
+      const { holders, lost, elsewhere, damaged } = state;
       const gone = lost.length ? `${listed(lost)} ${lost.length === 1 ? 'has' : 'have'} no data, ` : '';
       const others = `etcd also has the members ${listed(elsewhere)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`;
       return [
+        ...damageLines(damaged),
         `etcd has lost its quorum: ${gone}${listed(holders)} still ${holders.length === 1 ? 'has' : 'have'} data.`,
         ...(elsewhere.length ? [others] : []),
         'A new etcd cluster starts with the most up-to-date data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
       ];
     }
-    case 'all': {
-      const backups = `There are snapshots on ${listed(damage.backups)}. If they are newer, copy one to this machine and use it with --from.`;
-      return [
-        'No control-plane node has etcd data. First check that their disks are mounted.',
-        ...(damage.backups.length ? [backups] : []),
-        ...(snapshot === undefined ? [] : [`A new etcd cluster is created, and ${snapshot} is restored to it.`]),
-      ];
-    }
+    case 'all':
+      return state.damaged.size
+        ? [
+            ...damageLines(state.damaged),
+            'No control-plane node has undamaged etcd data, so a snapshot is restored. The damaged data is moved aside.',
+          ]
+        : [
+            'No control-plane node has etcd data. First check that their disks are mounted.',
+            'A new etcd cluster is created, and a snapshot is restored to it.',
+          ];
     case 'unfinished': {
-      const { time, state } = damage.restore;
+      const { time, state: step } = state.restore;
       return [
-        `An earlier run was interrupted while it restored etcd on ${listed([...damage.begun.keys()])} (${time}).`,
-        ...(state === 'awaited' ? ['The cluster is empty until the restore is complete.'] : []),
-        ...(snapshot === undefined ? [] : [`This run continues with ${snapshot}.`]),
+        `An earlier run was interrupted while it restored etcd on ${listed([...state.begun.keys()])} (${time}).`,
+        ...(step === 'awaited' ? ['The cluster is empty until the restore is complete.'] : []),
       ];
     }
     default:
-      return ['etcd has enough data for its quorum: `bootstrap apply` repairs the rest.'];
+      return ['etcd has enough data for its quorum, so no snapshot is needed.'];
   }
 }

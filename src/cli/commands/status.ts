@@ -67,6 +67,7 @@ export function statusData(status: Status): Data {
       pods: Object.fromEntries([...pods].map(([name, error]) => [name, !error])),
     })),
     schedulable: status.schedulable,
+    ...(status.uploadedDirectory && { uploadedDirectory: { ...status.uploadedDirectory } }),
     notSeen: unchecked,
     problems: problems.map((each) => pick(each, 'severity', 'code', 'node', 'component', 'what', 'hint')),
   };

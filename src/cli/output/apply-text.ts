@@ -8,13 +8,20 @@ import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
 import { machinesIn } from './format.ts';
 
-/** The result of `apply`, and the next steps for a new cluster. */
-export function appliedText(
-  { plan, revisions, objects, lacksPodNetwork }: Applied,
+/** The result of `apply` and of repairs, and the next steps for a new cluster. */
+export function appliedText(applied: Applied, opened: OpenedCluster): string {
+  return [changesText(applied, opened), ...keptLines(applied.kept ?? new Map())].join('\n');
+}
+
+function changesText(
+  { plan, revisions, objects, lacksPodNetwork, restored }: Applied,
   { io: { quiet, clusterFlags }, space, cluster }: OpenedCluster,
 ): string {
   const nodes = [...revisions];
-  const others = plan.parts.flatMap(({ done = [] }) => done);
+  const others = [
+    ...(restored ? [`restored ${space.show(restored)}`] : []),
+    ...plan.parts.flatMap(({ done = [] }) => done),
+  ];
   if (!nodes.length && !objects.length && !others.length) {
     const machines = machinesIn(plan.nodes.length, plan.workers.length, ' and ');
     return `nothing to do: ${machines} ${allPlans(plan).length === 1 ? 'matches' : 'match'} the cluster file`;
@@ -48,7 +55,9 @@ export function revisionsText(revisions: readonly (readonly [node: string, revis
     .join(', ');
 }
 
-export function appliedData({ plan, revisions, objects, unreached }: Applied): { readonly [key: string]: Data } {
+export function appliedData({ plan, revisions, objects, unreached, restored, kept }: Applied): {
+  readonly [key: string]: Data;
+} {
   return {
     mode: plan.mode,
     nodes: allPlans(plan).map(({ node, currentRevision }) => ({
@@ -58,5 +67,13 @@ export function appliedData({ plan, revisions, objects, unreached }: Applied): {
     })),
     objects,
     unreached: [...unreached.keys()],
+    ...(restored && { restored }),
+    ...(kept && { kept: Object.fromEntries(kept) }),
   };
 }
+
+/** @param kept node name → the path of its previous etcd data */
+export const keptLines = (kept: ReadonlyMap<string, string>): readonly string[] => [
+  ...(kept.size ? ['The previous data is kept; delete it when you no longer need it:'] : []),
+  ...[...kept].map(([node, place]) => `  ${node}  ${place}`),
+];

@@ -6,7 +6,10 @@ import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../util
  * The status for `-o prometheus` (docs/status.md). Unknown values are left out.
  * @param now milliseconds since the epoch
  */
-export function metricsText({ cluster, nodes, etcd, certificates, problems }: Status, now: number): string {
+export function metricsText(
+  { cluster, nodes, etcd, certificates, problems, uploadedDirectory: copy }: Status,
+  now: number,
+): string {
   const all: Sample['labels'] = { cluster: cluster.name };
   const one = (value: number | boolean) => [{ labels: all, value: Number(value) }];
   const node = (name: string, value: number | boolean, labels = {}): Sample => ({
@@ -49,6 +52,16 @@ export function metricsText({ cluster, nodes, etcd, certificates, problems }: St
       'backup_uploaded_timestamp_seconds',
       'When the newest snapshot of a node in the bucket was taken, in seconds since 1970; 0 if there is none.',
       byNode(({ backup }) => backup?.upload && secondsOf(backup.upload.at)),
+    ],
+    [
+      'directory_uploaded_timestamp_seconds',
+      'When the cluster directory was last uploaded to the bucket, in seconds since 1970; 0 if never.',
+      copy ? one(secondsOf(copy.at)) : [],
+    ],
+    [
+      'directory_uploaded_ok',
+      'Whether the bucket has a current and complete cluster directory.',
+      copy ? one(copy.current) : [],
     ],
     [
       'certificate_not_after_seconds',

@@ -29,7 +29,7 @@ export function statusText(status: Status, io: TextOptions): string {
     ...(verbose ? detailLines(status.nodes).flatMap((line) => wrap(line, columns, '  ', 4)) : []),
     ...(status.etcd ? lines(etcdLine(status.etcd), 'etcd') : []),
     ...(verbose && status.etcd ? memberTable(status.etcd, columns) : []),
-    ...backupLines(status.nodes).flatMap((line) => lines(line, 'snapshots')),
+    ...backupLines(status).flatMap((line) => lines(line, 'snapshots')),
     ...certificateLines(status.certificates, status.nodes.length, verbose).flatMap((line, i) =>
       i ? wrap(line, columns, '  ', 4) : lines(line, 'certificates'),
     ),
@@ -106,14 +106,15 @@ function memberTable({ members }: EtcdStatus, columns: number): readonly string[
   return text.split('\n').map((line) => `  ${line}`.slice(0, columns).trimEnd());
 }
 
-function backupLines(nodes: readonly NodeStatus[]): readonly string[] {
+function backupLines({ nodes, uploadedDirectory: copy }: Status): readonly string[] {
   const told = nodes.flatMap(({ node, backup }) =>
     backup ? [`${node} ${backup.at === undefined ? 'none yet' : `${backup.at} (${bytesInWords(backup.bytes)})`}`] : [],
   );
   const uploads = nodes.flatMap(({ backup }) => (backup?.upload ? (backup.upload.at ?? '') : []));
   const newest = uploads.toSorted().at(-1);
   const age = newest ? `${newest}, ${timeInWords(Date.now() - Date.parse(newest))} ago` : 'none yet';
-  return told.length ? [listed(told, 7) + (uploads.length ? `; newest in the bucket: ${age}` : '')] : [];
+  const directory = copy ? `; the cluster directory there: ${copy.at ?? 'unknown'}` : '';
+  return told.length ? [listed(told, 7) + (uploads.length ? `; newest in the bucket: ${age}${directory}` : '')] : [];
 }
 
 /** The first certificate to expire, and others that need attention; with `every` all of them. */

@@ -4,6 +4,7 @@ import { count, listed, oneLine } from '../../util/text.ts';
 import { reportsTimeout } from '../../util/timeouts.ts';
 import { withoutNodeName } from '../../util/wait.ts';
 import type { Health } from '../component-health.ts';
+import { type Damage, damageText } from '../etcd-damage.ts';
 import { digestIn } from '../manifest.ts';
 import type { NodeState } from '../node-state.ts';
 import type { MirrorPod } from '../pods/mirror-pod.ts';
@@ -17,7 +18,7 @@ import type { ComponentStatus } from './status.ts';
 export type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
 
 /** Why a component is unhealthy, as far as it matters for the solution. */
-type Cause = 'none' | 'no-manifest' | 'older-manifest' | 'image' | 'no-space' | 'unhealthy' | 'unchecked';
+type Cause = 'none' | 'no-manifest' | 'older-manifest' | 'image' | 'no-space' | 'damaged' | 'unhealthy' | 'unchecked';
 
 export interface Verdict {
   readonly state: State;
@@ -34,7 +35,12 @@ const failing = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ stat
 const unknown = (detail: string): Verdict => ({ state: 'unknown', detail, cause: 'unchecked' });
 
 /** The state of all components of a node. `now`: milliseconds since the epoch, by this machine's clock. */
-export function componentsOf(node: NodeState, etcd: EtcdObservation, now: number): readonly ComponentStatus[] {
+export function componentsOf(
+  node: NodeState,
+  etcd: EtcdObservation,
+  now: number,
+  damage?: Damage,
+): readonly ComponentStatus[] {
   const pods = node.isWorker
     ? []
     : POD_COMPONENTS.filter((component) => component !== 'etcd' || etcd.kind !== 'external');
@@ -42,7 +48,9 @@ export function componentsOf(node: NodeState, etcd: EtcdObservation, now: number
     { component: 'kubelet', ...kubeletVerdict(node), restarts: undefined },
     ...pods.map((component) => ({
       component,
-      ...componentVerdict(node, component, etcd, now),
+      ...(component === 'etcd' && damage
+        ? failing(damageText(damage), 'damaged')
+        : componentVerdict(node, component, etcd, now)),
       restarts: node.pods?.get(component)?.restarts,
     })),
   ];

@@ -43,8 +43,10 @@ const EXPIRED =
 /**
  * Problems of etcd as a whole; a single unhealthy member is a problem of its node.
  * @param expired whether certificates have expired
+ * @param damaged the number of members with damaged data
  */
-export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boolean): readonly Problem[] {
+export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boolean, damaged = 0): readonly Problem[] {
+  const recover = damaged ? 'run `bootstrap recover`' : undefined;
   const lost = (what: string, hint: string) => problem('error', 'etcd-quorum', what, hint, { component: 'etcd' });
   const odd = (what: string, hint: string) => problem('warning', 'etcd-member', what, hint, { component: 'etcd' });
   const foreign = etcd.members
@@ -57,7 +59,7 @@ export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boo
     const isSlow = !expired && reportsTimeout(etcd.silent);
     const what = `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${etcd.silent}`;
     const restart = 'if the control-plane nodes are running, `bootstrap apply` starts all members in parallel';
-    const hint = expired ? EXPIRED : `${isSlow ? slowHint() : restart}; never delete their data`;
+    const hint = expired ? EXPIRED : `${recover ?? (isSlow ? slowHint() : restart)}; never delete their data`;
     return anyReached && etcd.voters > 1 ? [lost(what, hint), ...foreign] : foreign;
   }
   const { healthyVoters, unknownVoters, voters, needed } = etcd;
@@ -71,7 +73,8 @@ export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boo
       return [lost(seen, moved), ...foreign];
     }
     const what = `quorum lost: ${healthyVoters} of ${voters} members healthy, ${needed} needed: etcd is read-only`;
-    const hint = expired ? EXPIRED : 'repair the members as described for their nodes; do not remove members or data';
+    const repair = recover ?? 'repair the members as described for their nodes';
+    const hint = expired ? EXPIRED : `${repair}; do not remove members or data`;
     return [lost(what, hint), ...foreign];
   }
   // with pods as the only source, the leader is unknown

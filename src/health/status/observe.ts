@@ -3,6 +3,7 @@ import { formerRevisions } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
+import { type DamagedMembers, findDamage } from '../etcd-damage.ts';
 import { etcdReports } from '../etcd-report.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../generations.ts';
 import type { ManagedNode } from '../managed-node.ts';
@@ -22,6 +23,9 @@ export interface ClusterObservation extends ClusterSummary {
   /** Names of all control-plane nodes in the cluster file, even if not selected. */
   readonly members: readonly string[];
   readonly etcd: EtcdObservation;
+  readonly damaged?: DamagedMembers;
+  /** The ID of the last generation of the cluster directory; only if the cluster has a bucket. */
+  readonly generationForBucket?: string | undefined;
   /** The cluster directory belongs to a different cluster, or is out of date. */
   readonly outdated?: OutdatedDirectory | undefined;
   /** Nodes with stored revisions that contain a removed CA or key. */
@@ -78,4 +82,12 @@ export async function observeEtcd(
   const view = etcdView(reports);
   if (view.members.length) return { kind: 'seen', view };
   return { kind: 'silent', why: reports.map(({ node, problem }) => `${node}: ${problem ?? 'no response'}`).join('; ') };
+}
+
+/** Nodes that cannot be read are reported separately. */
+export async function observeDamage(nodes: readonly ManagedNode[], etcd: EtcdObservation): Promise<DamagedMembers> {
+  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return new Map();
+  const members = etcd.kind === 'seen' ? etcd.view.members : [];
+  const found = await Promise.all(nodes.map((node) => findDamage([node], members).catch(() => [])));
+  return new Map(found.flatMap((each) => [...each]));
 }

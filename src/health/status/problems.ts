@@ -7,6 +7,7 @@ import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeComponent, NodeState } from '../node-state.ts';
 import { CLOCK_WARNING_MS } from '../preflight/checks.ts';
+import { backupProblems } from './backups.ts';
 import type { State } from './components.ts';
 import { type ClockSkew, type ComponentStatus, type NodeStatus, type Problem, problem } from './status.ts';
 
@@ -23,6 +24,8 @@ export interface ClusterCondition {
   readonly apply: string;
   /** Other nodes that have etcd data, if this one should have it but does not. */
   readonly nodesWithData: readonly string[];
+  /** What repairs the node if its etcd data is damaged. */
+  readonly rebuild: string;
 }
 
 /** The problems of one node, except clock and certificates. */
@@ -54,8 +57,7 @@ function findProblems(status: NodeStatus, observed: NodeState, condition: Cluste
     ...revisionProblems(status),
     ...fileProblems(status, condition),
     ...machineProblems(status, observed),
-    ...backupProblems(status),
-    ...uploadProblems(status),
+    ...backupProblems(status, observed),
     ...restoreProblems(status, observed),
   ];
 }
@@ -155,27 +157,6 @@ function machineProblems({ node, disk, components }: NodeStatus, { contact, runt
   return problems;
 }
 
-function uploadProblems({ node, backup }: NodeStatus): readonly Problem[] {
-  if (!backup?.upload?.problem) return [];
-  const { at, problem: why } = backup.upload;
-  const newest =
-    at === undefined ? 'the bucket has no snapshot of it' : `its newest snapshot in the bucket is from ${at}`;
-  const hint = `it is repeated every five minutes, or now by \`systemctl restart bootstrap-upload\` on ${node}`;
-  return [problem('warning', 'backup-upload', `its last upload failed, and ${newest}: ${why}`, hint)];
-}
-
-function backupProblems({ node, backup }: NodeStatus): readonly Problem[] {
-  if (!backup) return [];
-  if (backup.problem) {
-    const hint = `\`systemctl start bootstrap-backup\` on ${node} takes a new one; \`journalctl -u bootstrap-backup\` there shows details`;
-    return [problem('warning', 'backup', `its last etcd snapshot failed: ${backup.problem}`, hint)];
-  }
-  if (!backup.late) return [];
-  const what = `${backup.at === undefined ? 'it has no etcd snapshot yet' : `its newest etcd snapshot is from ${backup.at}`}, and two were due since then`;
-  const hint = `\`systemctl status bootstrap-backup.timer bootstrap-backup\` on ${node} shows why; \`systemctl restart bootstrap-backup.timer\` there starts the timer again`;
-  return [problem('warning', 'backup', what, hint)];
-}
-
 function restoreProblems({ lock }: NodeStatus, { contact }: NodeState): readonly Problem[] {
   const restore = contact.kind === 'reached' ? begunRestore(contact.facts) : undefined;
   if (!restore || lock?.live) return [];
@@ -212,8 +193,9 @@ function componentProblems(status: NodeStatus, condition: ClusterCondition) {
     const followers = rest.filter((each) => follows(each, root));
     const what = `${root.detail || root.state}${followers.length ? `; with it: ${namesOf(followers)}` : ''}`;
     const hint = condition.expired && root.cause === 'unhealthy' ? EXPIRED : hintFor(status, root, condition);
+    const code = root.cause === 'damaged' ? 'etcd-damaged' : 'component';
     const severity = RANK[root.state] > 1 ? 'error' : 'warning';
-    problems.push(problem(severity, 'component', what, hint, { component: root.component }));
+    problems.push(problem(severity, code, what, hint, { component: root.component }));
     rest = rest.filter((each) => each !== root && !followers.includes(each));
   }
   return problems;
@@ -223,7 +205,7 @@ const EXPIRED = 'certificates have expired there: renew them first';
 
 function follows(each: ComponentStatus, root: ComponentStatus): boolean {
   if (!FOLLOWERS[root.component]?.includes(each.component)) return false;
-  if (each.cause === 'no-manifest' || each.cause === 'image') return false;
+  if (each.cause === 'no-manifest' || each.cause === 'image' || each.cause === 'damaged') return false;
   if (each.cause === 'older-manifest' && root.component !== 'kubelet') return false;
   return RANK[each.state] <= RANK[root.state];
 }
@@ -231,8 +213,9 @@ function follows(each: ComponentStatus, root: ComponentStatus): boolean {
 function hintFor(
   { node, drift, revision }: NodeStatus,
   { component, state, cause }: ComponentStatus,
-  { apply, nodesWithData }: ClusterCondition,
+  { apply, nodesWithData, rebuild }: ClusterCondition,
 ): string {
+  if (cause === 'damaged') return rebuild;
   if (component === 'kubelet') {
     if (state === 'absent') return `install a kubelet and a container runtime on ${node}, then ${apply}`;
     if (state === 'unknown') return `check that ${node} uses systemd`;

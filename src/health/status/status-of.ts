@@ -3,14 +3,16 @@ import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts'
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
 import { isRecorded } from '../drift.ts';
+import { haveQuorumWithout } from '../etcd-damage.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../generations.ts';
 import { ETCD_MANIFEST } from '../managed-node.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import { isOfControlPlane } from '../through-api.ts';
+import { directoryStatus } from './backups.ts';
 import { certificateProblems, certificateStatuses, nodesWithExpired } from './certificates.ts';
 import { componentsOf } from './components.ts';
 import { etcdProblems, etcdStatus } from './etcd.ts';
-import type { ClusterObservation, EtcdObservation } from './observe.ts';
+import type { ClusterObservation } from './observe.ts';
 import {
   type ClusterCondition,
   clientProblems,
@@ -38,24 +40,26 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
   const wanted = new Map(
     fileSets.map((fileSet) => [fileSet.node, keepingFirstFlags(fileSet, there.get(fileSet.node))]),
   );
-  const pairs = observed.nodes.map(
-    (node) => [nodeStatus(node, observed.etcd, wanted.get(node.node), now), node] as const,
-  );
+  const pairs = observed.nodes.map((node) => [nodeStatus(node, observed, wanted.get(node.node), now), node] as const);
   const nodes = pairs.map(([status]) => status);
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
   const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
   const expired = nodesWithExpired(certificates);
   const { podNetwork } = observed;
+  const directory = directoryStatus(observed);
   const problems = [
     ...(applied ? [] : [nothingApplied(observed.nodes)]),
     ...trustProblems(observed),
-    ...(etcd && applied ? etcdProblems(etcd, observed.nodes.some(isReached), expired.size > 0) : []),
+    ...(etcd && applied
+      ? etcdProblems(etcd, observed.nodes.some(isReached), expired.size > 0, observed.damaged?.size)
+      : []),
     ...pairs
       .flatMap(([status, node]) => nodeProblems(status, node, conditionFor(observed, node, expired.has(node.node))))
       .filter(({ code }) => applied || code !== 'never-applied'),
     ...certificateProblems(certificates, observed.nodes, now),
     ...clockProblems(nodes),
+    ...directory.problems,
     ...nodes.flatMap((node) => kubeletVersionProblem(node, observed.kubernetesVersion)),
     ...(observed.endpoints ? clientProblems(observed.endpoints) : []),
     ...(podNetwork?.problems ?? []).map(({ isStarting: _, ...found }) => found),
@@ -77,6 +81,7 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     podNetwork: podNetwork?.nodes ?? [],
     schedulable: podNetwork?.schedulable,
     unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
+    uploadedDirectory: directory.status,
     problems: worstFirst(problems),
   };
 }
@@ -89,7 +94,8 @@ function kubeletCertificateProblems({ uncertified }: ClusterObservation): readon
   });
 }
 
-function conditionFor({ nodes, etcd }: ClusterObservation, state: NodeState, expired: boolean): ClusterCondition {
+function conditionFor(observed: ClusterObservation, state: NodeState, expired: boolean): ClusterCondition {
+  const { nodes, etcd } = observed;
   const hasOwnEtcd = etcd.kind === 'seen' || etcd.kind === 'silent';
   // if no etcd member is running, all must start in parallel, like in a new cluster: `apply` rejects a single node
   const isAlone = state.isWorker || etcd.kind !== 'silent';
@@ -97,7 +103,20 @@ function conditionFor({ nodes, etcd }: ClusterObservation, state: NodeState, exp
   const hasData = ({ contact: { facts } }: ReachedNode) => facts.etcdData.length > 0 && facts.current !== undefined;
   const withData = isEmpty ? nodes.filter(isReached).filter(hasData) : [];
   const apply = `\`bootstrap apply${isAlone ? ` --node ${state.node}` : ''}\``;
-  return { expired, apply, nodesWithData: withData.map(({ node }) => node) };
+  return {
+    expired,
+    apply,
+    nodesWithData: withData.map(({ node }) => node),
+    rebuild: rebuildHint(observed, state.node),
+  };
+}
+
+function rebuildHint({ etcd, damaged = new Map() }: ClusterObservation, node: string): string {
+  const kept = 'the damaged data is moved aside';
+  if (etcd.kind !== 'seen' || !haveQuorumWithout(damaged, etcd.view.members))
+    return `\`bootstrap recover\` restores etcd from the best undamaged member, or else from the newest snapshot; ${kept}`;
+  const command = damaged.size > 1 ? 'recover' : `nodes replace ${node}`;
+  return `\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
 }
 
 /** Clusters created by kubeadm count too. */
@@ -118,7 +137,7 @@ function nothingApplied(nodes: readonly NodeState[]): Problem {
 
 function nodeStatus(
   observed: NodeState,
-  etcd: EtcdObservation,
+  { etcd, damaged }: ClusterObservation,
   wanted: NodeFiles | undefined,
   now: number,
 ): NodeStatus {
@@ -130,7 +149,7 @@ function nodeStatus(
     role: isWorker ? 'worker' : 'control-plane',
     isThroughApi: contact.kind === 'api',
     unreachable: contact.kind === 'unreachable' ? oneLine(contact.why) : undefined,
-    components: componentsOf(observed, etcd, now),
+    components: componentsOf(observed, etcd, now, damaged?.get(node)),
     revision: revisionStatus(observed, wanted),
     drift: drift.map(({ path, detail, what }) => ({ path: oneLine(path), detail: oneLine(detail || what) })),
     strays: strays.map((path) => oneLine(path)),
@@ -189,6 +208,7 @@ const CODES_FIRST: readonly ProblemCode[] = [
   'outdated',
   // most other problems follow from this one
   'certificate-expired',
+  'etcd-damaged',
   'etcd-quorum',
   'unreachable',
   'runtime',

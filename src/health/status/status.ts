@@ -44,6 +44,8 @@ export interface Status {
   readonly unchecked: readonly string[];
   /** Whether a node accepts pods without tolerations; undefined if unknown. */
   readonly schedulable?: boolean | undefined;
+  /** The newest copy of the cluster directory in the bucket; undefined without a bucket, or if no node was checked. */
+  readonly uploadedDirectory?: { readonly at: string | undefined; readonly current: boolean } | undefined;
   /** Worst first. */
   readonly problems: readonly Problem[];
 }
@@ -161,6 +163,7 @@ export type ProblemCode =
   | 'boot'
   | 'etcd-quorum'
   | 'etcd-member'
+  | 'etcd-damaged'
   | 'certificate-expired'
   | 'certificate-ending'
   | 'certificate-not-yet-valid'
@@ -168,7 +171,9 @@ export type ProblemCode =
   | 'clock'
   | 'disk'
   | 'backup'
+  | 'backup-restore'
   | 'backup-upload'
+  | 'backup-directory'
   | 'drift'
   | 'stray'
   | 'unfinished'

@@ -1,4 +1,4 @@
-import { addLearner, promoteMember, removeMember, updateMember } from '../../clients/etcd-client.ts';
+import { addLearner, disarmWhere, promoteMember, removeMember, updateMember } from '../../clients/etcd-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -97,6 +97,9 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
       hint: 'run the command again: it creates a new plan',
     });
   await moveLeader(context, node);
+  // etcd keeps the alarms of removed members, and would stay read-only
+  if (member.alarms.length)
+    await observer.changeMembers((etcd) => disarmWhere(etcd, ({ memberId }) => memberId === id));
   const [why] = await waitAtGate(context, node, () => tryChange(observer, (etcd) => removeMember(etcd, id)));
   if (why !== undefined) throw new BootstrapError('failed', why);
   onEvent({ kind: 'member', node, state: 'removed' });

@@ -45,8 +45,9 @@ export const NO_MEMBER_CHANGES: MemberChanges = { dead: [], joining: [], leaving
  */
 export function memberChanges(
   { controlPlane, nodes, chosen }: Pick<RolloutRequest, 'controlPlane' | 'nodes' | 'chosen'>,
-  { nodes: seen, view: { etcd } }: Pick<Survey, 'nodes' | 'view'>,
+  { nodes: seen, view }: Pick<Survey, 'nodes' | 'view'>,
 ): MemberChanges {
+  const { etcd } = view;
   if (etcd.leader === undefined) return NO_MEMBER_CHANGES;
   const wanted = controlPlane.flatMap((node) => {
     const [own] = desiredMembers(node);
@@ -54,8 +55,8 @@ export function memberChanges(
     const hasData = Boolean(seen.get(node.name)?.facts.etcdData.length);
     return own ? [{ ...own, member, hasData }] : [];
   });
-  const outsiders = wanted.filter(({ member, hasData }) => !member && hasData);
-  if (outsiders.length) throw takenOut(outsiders.map(({ node }) => node));
+  const removed = outsiders(controlPlane, { nodes: seen, view });
+  if (removed.length) throw takenOut(removed);
   const joins = wanted.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];
     const isUnderWay = member && (member.name === '' || member.learner);
@@ -76,6 +77,18 @@ export function memberChanges(
       .filter((node) => chosen.has(node.name) && isMisplaced(node, seen, etcd))
       .map(({ name }) => name),
   };
+}
+
+/** Nodes with etcd data whose member the quorum does not list. */
+export function outsiders(
+  controlPlane: readonly ManagedNode[],
+  { nodes, view: { etcd } }: Pick<Survey, 'nodes' | 'view'>,
+): readonly string[] {
+  if (etcd.leader === undefined) return [];
+  return controlPlane
+    .flatMap(desiredMembers)
+    .filter((own) => nodes.get(own.node)?.facts.etcdData.length && !etcd.members.some((member) => isOf(own, member)))
+    .map(({ node }) => node);
 }
 
 function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Survey['view']['etcd']): boolean {
@@ -119,8 +132,8 @@ const isOf = ({ name, peerUrls }: DesiredMember, member: EtcdMemberView): boolea
 function takenOut(nodes: readonly string[]): BootstrapError {
   const [has, is, its] = nodes.length === 1 ? ['has', 'is', 'its'] : ['have', 'are', 'their'];
   const message = `${listed(nodes)} ${has} etcd data, but ${is} no longer a member: a removed member cannot return with ${its} old data`;
-  const resets = nodes.map((node) => `\`bootstrap reset --node ${node}\``).join(', ');
-  const hint = `run ${resets}, then this command again: the node joins as a new member`;
+  const command = nodes.length === 1 ? `nodes replace ${nodes.join()}` : 'recover';
+  const hint = `\`bootstrap ${command}\` moves that data aside, and adds ${nodes.length === 1 ? 'a new member' : 'new members'}`;
   return new BootstrapError('refused', message, { hint });
 }
 

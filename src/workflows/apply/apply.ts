@@ -12,7 +12,13 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { bucketTest, uploadedDirectory } from '../backup/tasks.ts';
+import {
+  bucketTest,
+  createdInstance,
+  directoryBeforeChange,
+  earlierCluster,
+  uploadedDirectory,
+} from '../backup/tasks.ts';
 import { preflightChecks } from '../preflight.ts';
 import { addons, cilium } from './addons.ts';
 import { apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects, kubeVipServices } from './api-objects.ts';
@@ -31,6 +37,7 @@ import { publishedIntoVolume, publishedPods } from './published-pods.ts';
 import { removedNodes } from './removed-nodes.ts';
 import { restoredTrust } from './restored-trust.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
+import { runtimePlaces } from './runtime-places.ts';
 import { storedDirectory } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
 
@@ -39,11 +46,15 @@ const API_OBJECTS = [kubeVipObjects, restoredTrust, newEndpoint, apiObjects, for
 /** What `apply` does, in this order. */
 export const APPLY: TasksFor = (cluster) => [
   wholeFirstBoot,
+  earlierCluster,
   preflightChecks,
+  runtimePlaces,
   issuers,
   bucketTest,
   newPackages,
   images,
+  createdInstance,
+  directoryBeforeChange,
   generation,
   snapshot,
   providerIds,

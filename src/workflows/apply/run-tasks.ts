@@ -26,6 +26,10 @@ export interface ApplyRequest extends PlanRequest {
 
 export interface Applied extends Readonly<TaskResults>, Pick<NodePlans, 'unreached'> {
   readonly plan: Plan;
+  /** The snapshot that was restored before. */
+  readonly restored?: string;
+  /** By node: where its previous etcd data was moved. */
+  readonly kept?: ReadonlyMap<string, string>;
 }
 
 /** Plans the tasks of a command, asks the user, and runs them in their order. */

@@ -1,10 +1,8 @@
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { dirname, join, normalize, relative, sep } from 'node:path';
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import type { ApiClient } from '../../clients/api-client.ts';
-import type { Cluster } from '../../config/cluster.ts';
-import { GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
-import { toJson } from '../../config/tree.ts';
+import { pathBelow } from '../../config/contents.ts';
 import { firstAnswer } from '../../health/node-client.ts';
 import type { ApiPath, ConfigMap } from '../../kubernetes/objects.ts';
 import { apisOf } from '../../operation/connections.ts';
@@ -12,17 +10,16 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { objectPath } from '../../render/cluster/object.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { isList, isMap, type Json } from '../../util/json.ts';
 import { log } from '../../util/log.ts';
 import { holdsKey } from '../../util/secret.ts';
-import { packFiles, type TarFile, unpackFiles } from '../../util/tar.ts';
+import { packFiles, unpackFiles } from '../../util/tar.ts';
+import { CLUSTER_FILE, isOwn, ownFiles } from '../backup/directory-files.ts';
 import { always, type Task } from './task.ts';
 
 /** A Secret, because the cluster file can contain passwords. */
 const OBJECT = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
 const PATH: ApiPath<ConfigMap> = objectPath(OBJECT);
 const KEY = 'directory.tar.gz';
-export const CLUSTER_FILE = 'cluster.yaml';
 
 /** Maximum size of a Secret (pkg/apis/core: MaxSecretSize). */
 const MOST_BYTES = 1024 * 1024;
@@ -44,49 +41,6 @@ export const storedDirectory: Task = ({ space, loaded: { cluster }, connections 
   };
   return { when: always, run };
 };
-
-/** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */
-export function ownFiles({ dir, clusterFile }: Workspace, { spec }: Cluster, maxBytes: number): readonly TarFile[] {
-  // charts can be downloaded again
-  const below = pathsBelow(dir, ['profiles', 'templates', 'addons', 'charts']).filter(
-    (path) => !existsSync(`${path}.sha256`),
-  );
-  const named = [...referencesIn(toJson(spec))].map((name) => join(dirname(clusterFile), name));
-  const files = [...new Set([...below, ...named])].sort().flatMap((path): readonly TarFile[] => {
-    const name = pathBelow(dir, path);
-    const isStored = name !== undefined && isOwn(name) && statSync(path, { throwIfNoEntry: false })?.isFile();
-    return isStored && statSync(path).size < maxBytes ? [{ path: name, content: readFileSync(path) }] : [];
-  });
-  return [{ path: CLUSTER_FILE, content: readFileSync(clusterFile) }, ...files];
-}
-
-/** Without decrypted copies, which are temporary. */
-function pathsBelow(dir: string, folders: readonly string[]): readonly string[] {
-  const existing = folders.map((name) => join(dir, name)).filter((folder) => existsSync(folder));
-  const entries = existing.flatMap((folder) => readdirSync(folder, { recursive: true, withFileTypes: true }));
-  const paths = entries.filter((entry) => !entry.isDirectory()).map((entry) => join(entry.parentPath, entry.name));
-  return paths.filter((path) => !existsSync(`${path}.age`) && statSync(path, { throwIfNoEntry: false })?.isFile());
-}
-
-/** All files in these folders. Links to files elsewhere are followed only in `pki/`, whose keys may be on another disk. */
-export const filesBelow = (dir: string, folders: readonly string[]): readonly TarFile[] =>
-  pathsBelow(dir, folders)
-    .filter((path) => pathBelow(dir, path) ?? /^pki\/.*\.(?:key|crt|pub|age)$/.test(relative(dir, path)))
-    .map((path) => ({ path: relative(dir, path), content: readFileSync(path) }));
-
-/** The values of all fields that can be relative paths. */
-function* referencesIn(value: Json): Generator<string> {
-  if (isList(value)) for (const item of value) yield* referencesIn(item);
-  if (!isMap(value)) return;
-  for (const [key, item] of Object.entries(value)) {
-    if (key === 'valuesFiles' && isList(item)) yield* item.map(String);
-    else if (typeof item !== 'string') yield* referencesIn(item);
-    else if (/^(?:source|configFile|key|caFile|config|chart)$/.test(key) && !/^[/~]|:/.test(item)) yield item;
-  }
-}
-
-export const isOwn = (path: string): boolean =>
-  !/^[./]/.test(normalize(path)) && !GENERATED_DIRS.includes(path.split(sep)[0] ?? '') && path !== CLUSTER_FILE;
 
 /**
  * Restores the files that the cluster file uses, but keeps existing ones.

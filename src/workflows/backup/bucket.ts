@@ -5,41 +5,59 @@ import { bucketUrl, type S3Settings, s3Of } from '../../config/cluster.ts';
 import { FORMATS } from '../../config/formats.ts';
 import { readTextFile } from '../../config/read-file.ts';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
+import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { streamFileAtomic } from '../../util/atomic-file.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
-import { bytesInWords } from '../../util/text.ts';
+import { bytesInWords, count, groupByKey } from '../../util/text.ts';
 import { makeFolderOf, SNAPSHOT_FOLDERS, takenAt } from '../etcd/snapshot.ts';
+import {
+  type BackupOrigin,
+  beganEmpty,
+  byInstance,
+  choiceLines,
+  type Instance,
+  instanceOn,
+  isEarlier,
+  originIn,
+} from './instances.ts';
 
 export const isS3Url = (text = ''): boolean => text.startsWith('s3://');
 
 /** A snapshot or a copy of the cluster directory in a bucket. */
-export interface Backup {
+export interface Backup extends BackupOrigin {
   readonly kind: 'snapshots' | 'directories';
   readonly key: string;
   readonly url: string;
   readonly bytes: number;
   /** ISO 8601. */
   readonly time: string;
-  /** See `clusterIdOf`. */
-  readonly clusterId: string;
 }
+
+/** The identity of users who have only a passphrase must be outside of the archive that it decrypts. */
+export const identityKeyOf = ({ key }: Backup): string => key.replace(/tar\.gz\.age$/, 'identity.age');
+
+export type Listing = Awaited<ReturnType<typeof listBackups>>;
 
 /** Tells clusters with the same name and prefix apart. Nodes put it into the names of their snapshots (parts/backup.sh). */
 export const clusterIdOf = ({ trust }: Pick<RenderedCluster['rendered'], 'trust'>): string =>
   trust.generations[0]?.id.slice(0, 8) ?? '';
 
-const NAME = /^(snapshots|directories)\/[\w.-]+-([0-9a-f]{8})-[\dT-]{17}Z\.(?:db|tar\.gz)\.age$/;
+const NAME = /^(snapshots|directories)\/[\w.-]+\.age$/;
 
 /**
  * Lists the backups below a prefix, newest first.
  * @param url `s3://BUCKET/PREFIX`, or the URL of a snapshot. Default: the place in the cluster file
  * @param directory undefined during a recovery, until the cluster file is downloaded
- * @returns `chosen`: the snapshot that the URL names; `backups`: only of its cluster, or else of the own one
+ * @returns `chosen`: the snapshot that the URL names; `backups`: only of its cluster, or else of the own one, but of all instances
  */
-export async function listBackups(run: Run, directory: ClusterDirectory | undefined, url?: string) {
+export async function listBackups(
+  run: Pick<Run, 'signal' | 'step'>,
+  directory: ClusterDirectory | undefined,
+  url?: string,
+) {
   const own = directory && (await renderInMemory(directory));
   const s3 = own && s3Of(own.loaded.cluster);
   const address = url ?? `s3://${s3?.bucket}/${s3?.prefix}`;
@@ -52,9 +70,9 @@ export async function listBackups(run: Run, directory: ClusterDirectory | undefi
   const bucket = bucketFor(name, s3, own?.rendered.identities.bucket?.login, run.signal);
   const objects = await run.step(`listing s3://${name}/${prefix}`, () => listObjects(bucket, `${prefix}/`));
   const all = objects.flatMap(({ key, bytes }): readonly Backup[] => {
-    const [, kind, clusterId = ''] = NAME.exec(key.slice(prefix.length + 1)) ?? [];
-    const found = { key, url: `s3://${name}/${key}`, bytes, time: takenAt(key), clusterId };
-    return kind === 'snapshots' || kind === 'directories' ? [{ kind, ...found }] : [];
+    const [[, kind] = [], origin] = [NAME.exec(key.slice(prefix.length + 1)) ?? [], originIn(key)];
+    const found = { key, url: `s3://${name}/${key}`, bytes, time: takenAt(key) };
+    return origin && (kind === 'snapshots' || kind === 'directories') ? [{ kind, ...found, ...origin }] : [];
   });
   const chosen = all.find((each) => each.url === address);
   if (file && !chosen) throw new BootstrapError('usage', `${address} does not exist`);
@@ -62,15 +80,15 @@ export async function listBackups(run: Run, directory: ClusterDirectory | undefi
   const backups = all
     .filter(({ clusterId }) => id === undefined || clusterId === id)
     .sort((a, b) => b.time.localeCompare(a.time));
-  return { bucket, prefix, chosen, backups, keys: objects.map(({ key }) => key) };
+  return { address, bucket, chosen, backups, keys: objects.map(({ key }) => key) };
 }
 
 /** The variables of the AWS CLI replace the key of the nodes, which usually cannot read, and a missing cluster file. */
 function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | undefined, signal: AbortSignal): Bucket {
   const env = (key: string) => process.env[`AWS_${key}`] || undefined;
   const [id, secret, caFile] = [env('ACCESS_KEY_ID'), env('SECRET_ACCESS_KEY'), env('CA_BUNDLE')];
-  const login = id && secret ? new SecretText(`${id}:${secret}`) : own;
-  if (!login)
+  const [accessKeyId, key] = id && secret ? [id, secret] : (own?.reveal().split(/:(.*)/s) ?? []);
+  if (!accessKeyId || !key)
     throw new BootstrapError('usage', `there is no key for the bucket ${name}`, {
       hint: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless it is at AWS',
     });
@@ -82,15 +100,77 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
   const endpoint = settings?.endpoint ?? given ?? `https://s3.${region}.amazonaws.com`;
   const ca = settings?.ca ?? (caFile && readTextFile(caFile, `AWS_CA_BUNDLE: ${caFile}`));
   const url = bucketUrl({ endpoint, bucket: name });
-  return { url, region, ca, login, sessionToken: id && env('SESSION_TOKEN'), signal };
+  return {
+    url,
+    region,
+    ca,
+    accessKeyId,
+    secretAccessKey: new SecretText(key),
+    sessionToken: id && env('SESSION_TOKEN'),
+    signal,
+  };
 }
+
+/**
+ * The snapshots that an address can mean: the one that it names, or the newest one of each instance that may be the right one.
+ * @param own the instance that runs on the nodes, if any
+ * @throws BootstrapError `refused` if the prefix is shared by clusters with other directories
+ */
+export function snapshotsAt(
+  { address, chosen, backups }: Listing,
+  own?: Instance,
+): ReturnType<typeof byInstance<Backup>> {
+  if (chosen) return [[chosen]];
+  const snapshots = backups.filter(({ kind }) => kind === 'snapshots');
+  if (new Set(backups.map(({ clusterId }) => clusterId)).size > 1) {
+    const clusters = [...groupByKey(snapshots.map((each) => [each.clusterId, each])).values()];
+    throw severalClusters(
+      address,
+      clusters.flatMap((each) => byInstance(each, undefined)),
+    );
+  }
+  // an empty cluster must not hide the one that it has replaced
+  const hasReplaced =
+    own !== undefined && beganEmpty(own) && snapshots.some(({ instance }) => isEarlier(instance, own));
+  return byInstance(snapshots, hasReplaced ? undefined : own);
+}
+
+function severalClusters(address: string, groups: ReturnType<typeof snapshotsAt>): BootstrapError {
+  const lines = [
+    `${address} has backups of several clusters. Their newest snapshots:`,
+    ...choiceLines(groups, ({ url }) => url),
+  ];
+  return new BootstrapError('refused', lines.join('\n  '), {
+    hint: 'run this command with the address of one of them',
+  });
+}
+
+/** Like `snapshotsAt`. @returns undefined if there is none. @throws BootstrapError `refused` if the user must choose */
+export function snapshotAt(listing: Listing, own?: Instance): Backup | undefined {
+  const groups = snapshotsAt(listing, own);
+  if (groups.length > 1) throw severalClusters(listing.address, groups);
+  return groups[0]?.[0];
+}
+
+export const noSnapshotAt = (url: string) => new BootstrapError('refused', `${url} has no snapshot of this cluster`);
+
+/** The instance that runs on the nodes; undefined if they are new or unreachable. */
+const runningInstance = (run: Run, own: ClusterDirectory): Promise<Instance | undefined> =>
+  withCluster(run, own, ({ connections }) => instanceOn(connections.controlPlane));
 
 /** Downloads a snapshot to the cluster directory, where it stays encrypted. @param url without a file: the newest one. @returns its path */
 export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: string): Promise<string> {
-  const { bucket, chosen, backups } = await listBackups(run, own, url);
-  const snapshot = chosen ?? backups.find(({ kind }) => kind === 'snapshots');
-  if (!snapshot) throw new BootstrapError('refused', `${url} has no snapshot of this cluster`);
-  const { dir, show } = own.space;
+  const listing = await listBackups(run, own, url);
+  const hasChoice = !listing.chosen && new Set(listing.backups.map(({ instance }) => instance)).size > 1;
+  const snapshot = snapshotAt(listing, hasChoice ? await runningInstance(run, own) : undefined);
+  if (!snapshot) throw noSnapshotAt(url);
+  const file = await downloadTo(run, own.space.dir, listing.bucket, snapshot);
+  run.note(`downloaded ${snapshot.url} to ${own.space.show(file)}`);
+  return file;
+}
+
+/** Downloads a snapshot to a cluster directory, unless it is there. @returns its path */
+export async function downloadTo(run: Run, dir: string, bucket: Bucket, snapshot: Backup): Promise<string> {
   const file = join(dir, SNAPSHOT_FOLDERS[0], basename(snapshot.key));
   if (statSync(file, { throwIfNoEntry: false })?.size === snapshot.bytes) return file;
   await makeFolderOf(file, dir);
@@ -104,13 +184,13 @@ export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: str
       }
     });
   await run.step('downloading the snapshot', () => readS3Object(bucket, snapshot.key, save));
-  run.note(`downloaded ${snapshot.url} to ${show(file)}`);
   return file;
 }
 
 /**
- * Deletes the backups of this cluster from before a time, except for the newest snapshot and the newest directory.
+ * Deletes the backups of the running instance from before a time, except for its newest snapshot and its newest directory.
  * @param confirm returns whether to delete them
+ * @throws BootstrapError `refused` if there are several instances, and no node tells which one this is
  */
 export async function pruneBackups(
   run: Run,
@@ -118,10 +198,34 @@ export async function pruneBackups(
   before: number,
   confirm: (old: readonly Backup[]) => Promise<boolean>,
 ): Promise<readonly Backup[]> {
-  const { bucket, backups } = await listBackups(run, own);
+  const { address, bucket, backups: all, keys } = await listBackups(run, own);
+  const instances = new Set(all.map(({ instance }) => instance));
+  if (!instances.size) return [];
+  const running = await runningInstance(run, own);
+  if (running === undefined && instances.size > 1)
+    throw new BootstrapError(
+      'refused',
+      `${address} has backups of several clusters with this cluster directory, and no node tells which one this is`,
+      {
+        hint: 'run this command where a running control-plane node can be reached',
+      },
+    );
+  const backups = all.filter(({ instance }) => running === undefined || instance === running);
+  if (backups.length < all.length)
+    run.note(`${count(all.length - backups.length, 'backup')} of earlier clusters or drills will be kept`);
   const isNewest = (each: Backup) => backups.find(({ kind }) => kind === each.kind) === each;
   const old = backups.filter((each) => Date.parse(each.time) < before && !isNewest(each));
-  if (old.length && (await confirm(old)))
-    await run.step('deleting', () => mapConcurrent(old, ({ key }) => deleteS3Object(bucket, key)));
+  if (!old.length || !(await confirm(old))) return old;
+  const identities = old
+    .filter(({ kind }) => kind === 'directories')
+    .map(identityKeyOf)
+    .filter((key) => keys.includes(key));
+  const deleted = [...old.map(({ key }) => key), ...identities];
+  const kept = await run.step('deleting', () => mapConcurrent(deleted, (key) => deleteS3Object(bucket, key)));
+  if (kept.includes(true))
+    run.warn(
+      'the bucket has versioning, so the deleted backups still use space as noncurrent versions',
+      'give it a lifecycle rule with NoncurrentVersionExpiration, such as 30 days',
+    );
   return old;
 }

@@ -1,77 +1,112 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { dirname, join, normalize } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { readS3Object } from '../../clients/s3-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import { commonDir, pathBelow } from '../../config/contents.ts';
+import { pathBelow } from '../../config/contents.ts';
 import { writeGitignore } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { encrypterFor } from '../../pki/age/age.ts';
 import { OWN_IDENTITY, readOpened } from '../../pki/age/keys.ts';
 import { makeDirectory, removeFiles, writeFileAtomic, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, errorText } from '../../util/errors.ts';
 import { packFiles, unpackFiles } from '../../util/tar.ts';
-import { CLUSTER_FILE, filesBelow, isOwn, ownFiles } from '../apply/stored-directory.ts';
-import { listBackups } from './bucket.ts';
+import { oneLine } from '../../util/text.ts';
+import { type Backup, identityKeyOf, type Listing } from './bucket.ts';
+import { backupFiles, CLUSTER_FILE, COMMON_FILES, isOwn } from './directory-files.ts';
+import { isEarlier } from './instances.ts';
 
 /** Without the bundle, and far more than the charts and keys of any cluster. */
 const MAX_BYTES = 256 * 2 ** 20;
 
-/** The identity of users who have only a passphrase must be outside of the files that it decrypts. */
-export const identityName = (clusterId: string): string => `directories/identity-${clusterId}.age`;
+/** In an archive, the names of the files that it lacks. */
+const MISSING = '.missing';
 
-/** Everything in the cluster directory that cannot be generated again, encrypted. Files of `../common` become its own. */
+/** An encrypted copy of the cluster directory. @returns also the files that it lacks, as text */
 export async function packDirectory(space: Workspace, cluster: Cluster, recipients: readonly string[]) {
-  const common = commonDir(space.dir);
-  const shared = common ? filesBelow(common, ['profiles', 'templates', 'addons']) : [];
-  const all = [...shared, ...ownFiles(space, cluster, MAX_BYTES), ...filesBelow(space.dir, ['pki', 'charts'])];
-  const tar = await packFiles([...new Map(all.map((file) => [file.path, file])).values()]);
-  return Buffer.from(await (await encrypterFor(recipients)).encrypt(gzipSync(tar)));
+  const { files, missing: names } = backupFiles(space, cluster, MAX_BYTES);
+  const missing = names.join(', ');
+  const tar = await packFiles([...files, ...(missing ? [{ path: MISSING, content: Buffer.from(missing) }] : [])]);
+  return { archive: Buffer.from(await (await encrypterFor(recipients)).encrypt(gzipSync(tar))), missing };
 }
 
 /**
- * Restores the newest copy of the cluster directory from a bucket. The cluster file is written last, so an interrupted run resumes.
- * @throws BootstrapError `refused` if there is no copy, several clusters have one, or other files are in the way
+ * The newest copy of the cluster directory for a snapshot: of its instance, or else of the one that it was restored from.
+ * @param snapshot undefined if the bucket has none
+ * @throws BootstrapError `refused` if there is no copy
  */
-export async function downloadDirectory(run: Run, { dir, clusterFile, show }: Workspace, url: string): Promise<void> {
-  const { bucket, prefix, backups, keys } = await listBackups(run, undefined, url);
-  const newest = backups.find(({ kind }) => kind === 'directories');
-  if (!newest)
-    throw new BootstrapError('refused', `${url} has no copy of a cluster directory`, {
-      hint: 'check the prefix, or run this command in a copy of the cluster directory',
-    });
-  if (backups.some(({ clusterId }) => clusterId !== newest.clusterId)) {
-    const snapshots = backups.filter(({ kind }) => kind === 'snapshots').toReversed();
-    const byCluster = new Map(snapshots.map((each) => [each.clusterId, each.url]));
-    const lines = [`${url} has backups of several clusters. Their newest snapshots:`, ...byCluster.values()];
-    throw new BootstrapError('refused', lines.join('\n  '), { hint: 'use one of them with --from' });
-  }
+export function directoryFor({ address, backups }: Listing, snapshot: Backup | undefined): Backup {
+  const all = backups.filter(({ kind }) => kind === 'directories');
+  const of = (is: (instance: string, wanted: string) => boolean) =>
+    snapshot && all.find(({ instance }) => is(instance, snapshot.instance));
+  const found = of((instance, wanted) => instance === wanted) ?? of(isEarlier) ?? all[0];
+  if (found) return found;
+  throw new BootstrapError('refused', `${address} has no copy of a cluster directory`, {
+    hint: 'check the prefix, or run this command in a copy of the cluster directory',
+  });
+}
+
+/**
+ * Restores a copy of the cluster directory from a bucket. The cluster file is written last, so an interrupted run resumes.
+ * @returns the files that the copy lacks, as text
+ * @throws BootstrapError `refused` if it is damaged, or other files are in the way
+ */
+export async function downloadDirectory(
+  run: Run,
+  { dir, clusterFile, show }: Workspace,
+  { bucket, keys }: Listing,
+  copy: Backup,
+): Promise<string> {
   const [archive, identity] = [join(dir, 'directory.tar.gz.age'), join(dir, 'pki', OWN_IDENTITY)];
-  const identityKey = `${prefix}/${identityName(newest.clusterId)}`;
-  if (keys.includes(identityKey) && !existsSync(identity)) {
+  // earlier releases uploaded it under one name
+  const identityKey = [identityKeyOf(copy), `${dirname(copy.key)}/identity-${copy.clusterId}.age`].find((key) =>
+    keys.includes(key),
+  );
+  if (identityKey !== undefined && !existsSync(identity)) {
     await makeDirectory(dirname(identity), 0o700);
     await writeFileAtomic(identity, await readS3Object(bucket, identityKey, buffer), 0o600);
   }
-  await writeFileAtomic(archive, await readS3Object(bucket, newest.key, buffer), 0o600);
-  const packed = await buffer(readOpened(archive)).finally(() => removeFiles([archive]));
-  const files = await unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
-  const text = files.get(CLUSTER_FILE);
+  const encrypted = await run.step('downloading the cluster directory', () => readS3Object(bucket, copy.key, buffer));
+  await writeFileAtomic(archive, encrypted, 0o600);
   const hint = 'delete it from the bucket, then run this command again to use the copy before it';
-  if (!text) throw new BootstrapError('refused', `${newest.url} contains no ${CLUSTER_FILE}`, { hint });
-  // everyone with the key of the nodes can upload an archive
-  const restored = [...files]
-    .filter(([name]) => (isOwn(name) || /^pki\/(?!.*\.\.)/.test(name)) && pathBelow(dir, join(dir, name)))
-    .map(([name, content]) => ({ path: join(dir, name), content, mode: 0o600 }));
+  const files = await unpack(archive).catch((cause: unknown) => {
+    if (!(cause instanceof BootstrapError))
+      throw new BootstrapError('refused', `${copy.url} is damaged: ${errorText(cause)}`, { hint, cause });
+    throw new BootstrapError(cause.code, cause.message.replace(archive, copy.url), {
+      cause,
+      ...(cause.hint && { hint: cause.hint }),
+    });
+  });
+  const text = files.get(CLUSTER_FILE);
+  if (!text) throw new BootstrapError('refused', `${copy.url} contains no ${CLUSTER_FILE}`, { hint });
+  const restored = [...files].flatMap(([name, content]) => {
+    const path = placeOf(dir, name);
+    return path === undefined ? [] : [{ path, content, mode: 0o600 }];
+  });
   const other = restored.find(({ path, content }) => existsSync(path) && !readFileSync(path).equals(content));
   if (other)
-    throw new BootstrapError('refused', `${show(other.path)} differs from the file in ${newest.url}`, {
-      hint: 'use an empty directory: --dir',
+    throw new BootstrapError('refused', `${show(other.path)} differs from the file in ${copy.url}`, {
+      hint: 'use an empty directory in an empty folder: --dir NEW/cluster',
     });
   for (const { path } of restored) await makeDirectory(dirname(path), 0o700);
-  await writeFilesAtomic(restored);
+  await writeFilesAtomic(restored.filter(({ path }) => !existsSync(path)));
   await writeGitignore(dir);
   await writeFileAtomic(clusterFile, text, 0o644);
-  run.note(`restored the cluster directory from ${newest.url}`);
+  return oneLine(files.get(MISSING)?.toString() ?? '', 1000);
+}
+
+async function unpack(archive: string): Promise<ReadonlyMap<string, Buffer>> {
+  const packed = await buffer(readOpened(archive)).finally(() => removeFiles([archive]));
+  return unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
+}
+
+/** Where a file of an archive belongs; undefined if nowhere: everyone with the key of the nodes can upload an archive. */
+function placeOf(dir: string, name: string): string | undefined {
+  if (normalize(name) !== name) return undefined;
+  const [folder, below] = name.startsWith(COMMON_FILES)
+    ? [join(dirname(dir), 'common/files'), name.slice(COMMON_FILES.length)]
+    : [dir, isOwn(name) || name.startsWith('pki/') ? name : '..'];
+  return pathBelow(folder, join(folder, below)) ? join(folder, below) : undefined;
 }

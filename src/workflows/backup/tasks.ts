@@ -1,26 +1,18 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { randomUUID } from 'node:crypto';
 import { s3Of } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { openOfflineBundle } from '../../offline/bundle.ts';
 import { checkRecipients } from '../../pki/age/age.ts';
-import { OWN_IDENTITY } from '../../pki/age/keys.ts';
 import { BUCKET_LOGIN } from '../../pki/bucket-keys.ts';
+import { BY as BY_USER_DATA } from '../../publish/user-data/seal.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
-import { always, type PlannedTask, type Task, type TaskContext, type TaskInput } from '../apply/task.ts';
-import { timeInName } from '../etcd/snapshot.ts';
-import { clusterIdOf } from './bucket.ts';
-import { identityName, packDirectory } from './directory.ts';
-
-/** Uploads through a node, with the settings that it has or will get. */
-function upload({ agent, fileSet }: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') {
-  const settings = fileSet.files.flatMap(({ path, content }) =>
-    path.startsWith(`${BUCKET_DIR}/`) ? [{ path: path.slice(BUCKET_DIR.length + 1), content }] : [],
-  );
-  return agent.upload(name, filter, [...settings, { path: 'data', content: data }]);
-}
+import { scaled } from '../../util/timeouts.ts';
+import { always, type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from '../apply/task.ts';
+import { instanceIn, newInstance } from './instances.ts';
+import { listOwnSnapshots } from './list-snapshots.ts';
+import { recordsOn, upload, uploadDirectory } from './upload-directory.ts';
 
 /** Before nodes get new settings for the bucket, each one uploads a test file with them. */
 export const bucketTest: Task = (input) => planBucketTest(input, input.force === true);
@@ -37,7 +29,13 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
     controlPlane?.plan.mode === 'first-boot' || due.some(({ node }) => surveyed.get(node.name)?.facts.current);
   const test = async (node: ManagedNode) => {
     await installPrograms(node, input);
-    await upload(node, `test/${node.name}.age`, Buffer.from('bootstrap apply has tested this bucket.\n'), 'encrypt');
+    // some buckets accept each name only once
+    await upload(
+      node,
+      `test/${node.name}-${randomUUID()}.age`,
+      Buffer.from('bootstrap apply has tested this bucket.\n'),
+      'encrypt',
+    );
   };
   const run = async ({ run }: TaskContext) => {
     const results = await mapConcurrent(due, ({ node }) => test(node).then(() => [], errorText));
@@ -72,26 +70,73 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
   if (small.length) await packages.clear();
 }
 
-/** Snapshots are useless without the keys in the cluster directory. A failure is only a warning. */
-export const uploadedDirectory: Task = ({ space, loaded: { cluster }, rendered, connections }) => {
-  const { login, recipients = [] } = rendered.identities.bucket ?? {};
-  if (!login || !recipients.length || !connections.controlPlane.length) return undefined;
-  const run = async ({ run }: TaskContext) => {
-    const [id, identity] = [clusterIdOf(rendered), join(space.dir, 'pki', OWN_IDENTITY)];
-    const archive = await packDirectory(space, cluster, recipients);
-    const name = `directories/directory-${id}-${timeInName(Date.now())}.tar.gz.age`;
-    // one other node is enough to rule out a problem of the first
-    let failure: unknown;
-    for (const node of connections.controlPlane.slice(0, 2)) {
-      try {
-        if (existsSync(identity)) await upload(node, identityName(id), readFileSync(identity), 'cat');
-        return await upload(node, name, archive, 'cat');
-      } catch (error) {
-        if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-        failure = error;
-      }
-    }
-    run.warn(`the cluster directory was not uploaded: ${errorText(failure)}`, '`bootstrap apply` tries it again');
+/** What the connected control-plane nodes have recorded. */
+const records = shared(({ connections, surveyed }) => recordsOn(connections.controlPlane, surveyed));
+
+/** Records the instance of the cluster on control-plane nodes that lack it. @param how the cluster begins, if it is new */
+export const instanceTask =
+  (how: 'created' | 'recovered'): Task =>
+  async (input) => {
+    const { controlPlane, connections, loaded } = input;
+    if (!controlPlane || loaded.cluster.etcd.kind !== 'local') return undefined;
+    const facts = await records(input);
+    const recorded = instanceIn([...facts.values()]);
+    // a cluster from user-data uploads nothing before its first `apply`
+    const isFromUserData = [...facts.values()].every(({ revisions }) =>
+      revisions.every(({ by }) => by === BY_USER_DATA),
+    );
+    const isNew = recorded === undefined || (recorded === '' && isFromUserData && s3Of(loaded.cluster) !== undefined);
+    const begins = isNew && (controlPlane.plan.mode === 'first-boot' || recorded === '');
+    const run = async () => {
+      const instance = begins ? newInstance(how, Date.now()) : recorded;
+      const lacking = connections.controlPlane.filter(({ name }) => facts.get(name)?.instance !== instance);
+      if (instance) await Promise.all(lacking.map(({ agent }) => agent.setInstance(instance)));
+    };
+    return { when: always, run };
   };
+
+export const createdInstance = instanceTask('created');
+
+/** Seconds for listing the bucket, which may be reachable only from the nodes. */
+const LISTING_SECONDS = 10;
+
+/** Empty machines may replace a cluster whose data the user wants back. */
+export const earlierCluster: Task = async (input) => {
+  if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
+  const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
+  const quiet = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
+  const { snapshots, failures } = await listOwnSnapshots(quiet, input, input.connections);
+  input.signal.throwIfAborted();
+  const newest = snapshots.at(-1);
+  const what = 'this creates a new, empty cluster';
+  if (newest) {
+    const found = `there are snapshots of an earlier one, such as ${newest.source}`;
+    return { warnings: [`${what}, although ${found}. To get its data back, run \`bootstrap recover\` instead`] };
+  }
+  if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
+  const unknown = 'The bucket could not be checked for snapshots of an earlier one';
+  return {
+    warnings: [`${what}. ${unknown}: to get the data of a lost cluster back, run \`bootstrap recover\` instead`],
+  };
+};
+
+/** Snapshots are useless without the cluster directory, so each run uploads it once. */
+const uploadOnce = shared((input): PlannedTask | undefined => {
+  const { login, recipients = [] } = input.rendered.identities.bucket ?? {};
+  if (!login || !recipients.length || !input.connections.controlPlane.length) return undefined;
+  let uploaded: Promise<unknown> | undefined;
+  const run = ({ run }: TaskContext) => (uploaded ??= uploadDirectory(run, input));
   return { step: 'uploading the cluster directory', when: always, run };
+});
+
+/** Runs after the nodes have accepted the cluster file, so that one that does not work stays out of the bucket. */
+export const uploadedDirectory: Task = (input) => uploadOnce(input);
+
+/** Runs before the nodes change, if the copy in the bucket would not restore the snapshots from then on. */
+export const directoryBeforeChange: Task = async (input) => {
+  const planned = uploadOnce(input);
+  if (!planned) return undefined;
+  const generation = input.rendered.trust.generations.at(-1)?.id;
+  const isThere = [...(await records(input)).values()].some(({ directory }) => directory?.generation === generation);
+  return isThere && !input.controlPlane?.endangersData ? undefined : planned;
 };

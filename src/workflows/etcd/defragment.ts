@@ -139,7 +139,7 @@ export async function alarms(
 
 /** Before 3.6 etcd does not report its quota. If the database is still full, it raises the alarm again at the next write. */
 function causeOf({ dbSize = 0, dbSizeInUse = 0, dbSizeQuota }: EtcdMemberView, alarm: string): string | undefined {
-  if (alarm !== NO_SPACE) return 'its data differs from the other members';
+  if (alarm !== NO_SPACE) return 'its data differs from the other members; `bootstrap status` shows the repair';
   if (dbSizeQuota === undefined || dbSize < dbSizeQuota) return undefined;
   const free = Math.max(0, dbSize - dbSizeInUse);
   return `its database has reached its quota of ${bytesInWords(dbSizeQuota)}, ${bytesInWords(free)} of it are free space`;

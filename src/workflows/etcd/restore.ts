@@ -1,31 +1,31 @@
-import { createHash } from 'node:crypto';
-import { endpointStatus } from '../../clients/etcd-client.ts';
-import type { DirectoryTrust } from '../../health/generations.ts';
+import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { nameOnNode } from '../../health/manifest.ts';
-import type { NodeClient } from '../../health/node-client.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
-import type { NodeAgent, RestoreOptions, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
+import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { readOpened } from '../../pki/age/keys.ts';
-import { compareGenerations, type Generation, readGenerations } from '../../pki/generation.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
-import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
+import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
 import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
-import { readNote, type SnapshotNote, sentTo, snapshotsIn, takenAt, timeInName, trySnapshot } from './snapshot.ts';
+import { unhealthyComponents } from '../repaired.ts';
+import { noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
+import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
 
 export interface RestoreRequest extends ClusterDirectory {
   readonly file: string;
+  /** The result of `readSnapshotFile`, if the caller has it. */
+  readonly snapshot?: SnapshotFile;
   /** Control-plane nodes whose members are restored; default all. The others are then no longer members. */
   readonly nodes?: ReadonlySet<string>;
   /** Ignore an unfinished restore of an earlier run. */
@@ -57,22 +57,33 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
   const { space, loaded, file } = request;
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
-  const snapshot = await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
+  const snapshot =
+    request.snapshot ?? (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file))));
   return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record }) => {
     const { connections } = opened;
     const nodes = connections.controlPlane;
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
-    const living = await currentRevision(connections);
+    const before = await statusesOf(connections);
+    const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
     const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
     if (from) run.note(`resuming the restore of ${from.time}`);
     else await prepare(run, request, opened, { snapshot, living });
-    return record(() => replaceData(run, connections));
+    // a resumed restore may have started its members already
+    const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
+    const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
+    return record(() => replaceData(run, connections, replaced, origin?.instance));
   });
 }
 
-async function replaceData(run: Run, connections: Connections): Promise<ReadonlyMap<string, string>> {
+/** @param replaced the IDs of the etcd clusters that must no longer run. @param instance of the snapshot, if it is known */
+async function replaceData(
+  run: Run,
+  connections: Connections,
+  replaced: ReadonlySet<string>,
+  instance: string | undefined,
+): Promise<ReadonlyMap<string, string>> {
   const agents = connections.controlPlane.map(({ agent }) => agent);
   await run.step('stopping the control plane', () => stopAll(run, connections.controlPlane));
   const kept = new Map<string, string>();
@@ -83,10 +94,31 @@ async function replaceData(run: Run, connections: Connections): Promise<Readonly
   await run.step('installing the restored data', () => Promise.all(agents.map(install)));
   // the initial members need each other
   await start(run, connections, ['etcd']);
+  await checkMembers(connections, replaced);
   await start(run, connections, ['kube-apiserver']);
   await start(run, connections, ['kube-controller-manager', 'kube-scheduler']);
+  const own = await instanceOn(connections.controlPlane);
+  // its own snapshots so far are those of an empty cluster
+  if (own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own) {
+    const next = newInstance('recovered', Date.now());
+    await Promise.all(agents.map((agent) => agent.setInstance(next)));
+  }
   await run.step('restarting the kubelets', () => Promise.all(agents.map((agent) => agent.endRestore())));
+  await run.step('checking the control plane', () => awaitComponents(run, connections, POD_COMPONENTS));
   return kept;
+}
+
+/** Verifies that the members run on the restored data, which has a new cluster ID, and clears the alarms of the previous members. */
+async function checkMembers(connections: Connections, replaced: ReadonlySet<string>): Promise<void> {
+  if ((await statusesOf(connections)).some(({ clusterId }) => replaced.has(clusterId)))
+    throw new BootstrapError('failed', 'the restore did not finish: etcd still runs on its previous data', {
+      hint: 'check that the data directory in its manifest is mounted from the same path of the node, then run the same command again',
+    });
+  const [client] = connections.nodeClients.values();
+  const etcd = await client?.etcdClient();
+  if (!etcd) return;
+  const members = await etcdMembers(etcd, 'linearizable');
+  await disarmWhere(etcd, ({ memberId }) => !members.some(({ id }) => id === memberId));
 }
 
 /**
@@ -107,28 +139,6 @@ export function findUnfinishedRestore(
   return isSame && (first?.state === 'placed' || known.length === begun.length) ? first : undefined;
 }
 
-/** Reads a snapshot, which ends with the SHA-256 of everything before it. It may be encrypted, also by `age` itself. */
-export async function readSnapshotFile(file: string, shown: string): Promise<SnapshotFile> {
-  const [whole, store] = [createHash('sha256'), createHash('sha256')];
-  let last: Buffer = Buffer.alloc(0);
-  let size = 0;
-  try {
-    for await (const piece of readOpened(file)) {
-      const all = Buffer.concat([last, piece]);
-      store.update(all.subarray(0, Math.max(0, all.length - 32)));
-      last = all.subarray(Math.max(0, all.length - 32));
-      whole.update(piece);
-      size += piece.length;
-    }
-  } catch (error) {
-    if (error instanceof BootstrapError) throw error;
-    throw new BootstrapError('usage', `${shown}: cannot be read: ${systemErrorReason(error)}`);
-  }
-  if (store.digest().equals(last)) return { read: () => readOpened(file), size, sha256: whole.digest('hex') };
-  const message = `${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`;
-  throw new BootstrapError('refused', message);
-}
-
 /** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. */
 async function prepare(
   run: Run,
@@ -145,9 +155,10 @@ async function prepare(
   // `recover` has already selected the nodes
   if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
   const { sha256, size } = snapshot;
-  const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
   const note = noteOf(space.dir, file, sha256);
-  rejectOtherCluster(rendered, tried, note, acceptsUnknown);
+  const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
+  rejectOtherCluster({ rendered, loaded }, contents, note, acceptsUnknown, originOf(file, note)?.clusterId);
+  const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
   const present = await providersOn(controlPlane);
   const next = rendered.identities.encryption?.providers ?? new Map();
   const unread = await run.step('finding its encrypted objects', () =>
@@ -219,47 +230,12 @@ async function memberOn({ name, agent }: ManagedNode): Promise<OwnMember> {
   return { member: etcdSetting(process, 'name') ?? 'default', peerUrls, dataDir: etcdDataDir(process) };
 }
 
-/** The current revision of etcd; undefined if no member responds. */
-async function currentRevision({ nodeClients }: Connections): Promise<number | undefined> {
+/** Of the members that respond. */
+async function statusesOf({ nodeClients }: Connections) {
   const answers = await Promise.allSettled(
     [...nodeClients.values()].map(async (client) => endpointStatus(await client.etcdClient())),
   );
-  const known = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value.revision] : []));
-  return known.length ? Math.max(...known) : undefined;
-}
-
-/** Finds the metadata next to the snapshot, or in the cluster directory if the snapshot was moved. */
-const noteOf = (dir: string, file: string, sha256: string): SnapshotNote | undefined =>
-  [file, ...snapshotsIn(dir, /\.json$/)].map(readNote).find((note) => note?.sha256 === sha256);
-
-/** @throws BootstrapError `refused` if the snapshot belongs to another cluster, or its cluster is unknown */
-export function rejectOtherCluster(
-  { trust: { generations } }: { readonly trust: Pick<DirectoryTrust, 'generations'> },
-  { identity }: Pick<TriedSnapshot, 'identity'>,
-  note: Pick<SnapshotNote, 'generation' | 'time'> | undefined,
-  acceptsUnknown: boolean,
-): void {
-  const theirs = generationsIn(identity);
-  const noted = note?.generation ? [{ id: note.generation, since: note.time, by: '', what: '' }] : [];
-  const known = theirs.length ? theirs : noted;
-  if (!known.length) {
-    if (acceptsUnknown) return;
-    const message = 'neither the snapshot nor its metadata contains the cluster that it is from';
-    throw new BootstrapError('refused', message, { hint: 'if you are sure that it is this one: --accept-unknown' });
-  }
-  const { kind } = compareGenerations(generations, known);
-  if (kind === 'same' || kind === 'ahead') return;
-  if (kind === 'unrelated')
-    throw new BootstrapError('refused', 'the snapshot is from another cluster; nothing was changed');
-  const message = 'the snapshot has newer CAs or keys than this cluster directory, which is out of date';
-  const hint = 'use cluster.yaml and pki/ from the directory that was used last';
-  throw new BootstrapError('refused', message, { hint });
-}
-
-/** Reads generations from an object as stored in etcd: binary or JSON. */
-function generationsIn(object: string): readonly Generation[] {
-  const text = object.replaceAll('\\t', '\t').replaceAll('\\n', '\n');
-  return readGenerations((text.match(/[0-9a-f]{32}\t[^\n]*/g) ?? []).join('\n'));
+  return answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
 }
 
 /** Timeouts in seconds for pods to stop and to start. */
@@ -285,30 +261,17 @@ async function runningOn({ name, agent }: ManagedNode): Promise<readonly string[
 }
 
 /** Puts the manifests back on all nodes in parallel, and waits until their pods are healthy. */
-async function start(run: Run, { controlPlane, nodeClients }: Connections, components: readonly PodComponent[]) {
+async function start(run: Run, connections: Connections, components: readonly PodComponent[]) {
   await run.step(`starting ${components.join(' and ')}`, async () => {
     const paths = components.map((component) => `${MANIFESTS}/${component}.yaml`);
-    await Promise.all(controlPlane.map(({ agent }) => agent.moveManifests('show', paths)));
-    const look = async () => {
-      const found = [...nodeClients].flatMap(([name, client]) =>
-        components.map(async (component) => {
-          const problem = await problemOf(client, component);
-          return problem === undefined ? [] : [`${name}: ${problem}`];
-        }),
-      );
-      return (await Promise.all(found)).flat();
-    };
-    await awaitRestoreStep(run, look, START_SECONDS, '`bootstrap status` shows more');
+    await Promise.all(connections.controlPlane.map(({ agent }) => agent.moveManifests('show', paths)));
+    await awaitComponents(run, connections, components);
   });
 }
 
-async function problemOf(client: NodeClient, component: PodComponent): Promise<string | undefined> {
-  if (component === 'etcd') {
-    const { serves, problem } = await client.etcd('answers');
-    return serves ? undefined : (problem ?? 'it does not serve yet');
-  }
-  const { ok, seen } = await client.health(component);
-  return ok ? undefined : seen;
+function awaitComponents(run: Run, { nodeClients }: Connections, components: readonly PodComponent[]): Promise<void> {
+  const look = () => unhealthyComponents([...nodeClients.values()], components);
+  return awaitRestoreStep(run, look, START_SECONDS, '`bootstrap status` shows more');
 }
 
 /** @param look returns what is still pending */

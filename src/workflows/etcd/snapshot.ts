@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
+import { CORRUPT } from '../../health/etcd-damage.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd-report.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
@@ -10,7 +11,7 @@ import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
-import { encrypting } from '../../pki/age/stream.ts';
+import { encrypting, type Take } from '../../pki/age/stream.ts';
 import { factsIn } from '../../pki/facts.ts';
 import { tokenKeysIn } from '../../pki/generation.ts';
 import { readRecipients, SEALED } from '../../pki/store.ts';
@@ -18,6 +19,7 @@ import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '.
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
 import { withoutNodeName } from '../../util/wait.ts';
+import { type BackupOrigin, type Instance, instanceOn, originIn } from '../backup/instances.ts';
 
 /** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
 export interface SnapshotNote {
@@ -40,6 +42,8 @@ export interface SnapshotNote {
   readonly serviceAccountKey: string;
   /** The generation of trusted CAs and keys at that time (`pki/generations`). */
   readonly generation: string | null;
+  /** Left out by earlier releases. */
+  readonly instance?: Instance;
   /** Verified by restoring it and counting its keys. */
   readonly proven: boolean;
   /** Why it could not be verified. */
@@ -93,10 +97,22 @@ export const timeInName = (now: number): string => isoSeconds(now).replaceAll(':
 
 /** `NAME-TIME.db` in the cluster directory, with the suffix `.age` if snapshots are encrypted there. */
 export function snapshotFile({ space, loaded: { cluster } }: ClusterDirectory, folder = FOLDER): string {
-  const time = timeInName(Date.now());
-  const ending = isEncrypted(join(space.dir, 'pki')) ? `.db${SEALED}` : '.db';
-  return join(space.dir, folder, `${cluster.name.replace(/[^\w.-]/g, '_')}-${time}${ending}`);
+  const name = `${cluster.name.replace(/[^\w.-]/g, '_')}-${timeInName(Date.now())}`;
+  return join(space.dir, folder, name + snapshotEnding(space.dir));
 }
+
+export const snapshotEnding = (dir: string): string => (isEncrypted(join(dir, 'pki')) ? `.db${SEALED}` : '.db');
+
+/** Writes what `produce` passes on, encrypted if the keys of the cluster directory are. The file appears only when it is complete. */
+export async function writeSnapshot(dir: string, file: string, produce: (take: Take) => Promise<void>): Promise<void> {
+  await makeFolderOf(file, dir);
+  const recipients = readRecipients(join(dir, 'pki'));
+  await streamFileAtomic(file, 0o600, (write) => encrypting(write, recipients, produce));
+}
+
+/** The instance of a snapshot according to its metadata, or its cluster according to the name that a node has given it. */
+export const originOf = (file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined =>
+  note ? { instance: note.instance ?? '' } : originIn(file);
 
 export const noteFile = (file: string): string => `${file.replace(ENDING, '')}.json`;
 
@@ -134,10 +150,8 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
   // a linearizable read: afterwards the member has all writes that were confirmed before
   if (source.serves) await etcdRead(etcd, { signal });
   const time = isoSeconds(Date.now());
-  await makeFolderOf(file, input.space.dir);
   const hash = createHash('sha256');
   let bytes = 0;
-  const recipients = readRecipients(join(input.space.dir, 'pki'));
   const download = (take: (piece: Buffer) => Promise<void>) => {
     const onPiece = async (piece: Buffer) => {
       hash.update(piece);
@@ -147,7 +161,7 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
     };
     return readSnapshot(etcd, onPiece, { seconds: PIECE_SECONDS, signal });
   };
-  await streamFileAtomic(file, 0o600, (write) => encrypting(write, recipients, download));
+  await writeSnapshot(input.space.dir, file, download);
   const sha256 = hash.digest('hex');
   const tried = await tryOut(run, connections, node, { read: () => readOpened(file), size: bytes, sha256 });
   const { identities, trust } = rendered;
@@ -167,6 +181,7 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
     ),
     serviceAccountKey: tokenKeysIn(identities.serviceAccount.publicKeys)[0]?.split(' ').at(-1) ?? '',
     generation: trust.generations.at(-1)?.id ?? null,
+    instance: (await instanceOn(connections.controlPlane)) ?? '',
     proven: tried.why === null,
     why: tried.why,
   };
@@ -186,10 +201,18 @@ type Source = MemberReport & { readonly status: NonNullable<MemberReport['status
 
 /**
  * Selects the member for a snapshot: a follower, since the leader has more load. Without a quorum, the most up-to-date member.
- * @throws BootstrapError `unreachable` if no member responds
+ * @throws BootstrapError `unreachable` if no member responds; `refused` if all are damaged
  */
 export function sourceOf(reports: readonly MemberReport[]): Source {
-  const answering = reports.filter((report): report is Source => report.status !== undefined);
+  const corrupt = reports.flatMap(({ alarms }) =>
+    alarms.flatMap((each) => (each.alarm === CORRUPT ? each.memberId : [])),
+  );
+  const responding = reports.filter((report): report is Source => report.status !== undefined);
+  const answering = responding.filter(({ status }) => !corrupt.includes(status.memberId) && !corrupt.includes('0'));
+  if (responding.length && !answering.length)
+    throw new BootstrapError('refused', `the data of all etcd members that respond is damaged (alarm ${CORRUPT})`, {
+      hint: '`bootstrap recover` restores an earlier snapshot',
+    });
   const isLeader = ({ status }: Source) => Number(status.leaderId === status.memberId);
   const serving = answering.filter(({ serves }) => serves).sort((a, b) => isLeader(a) - isLeader(b));
   const furthest = answering

@@ -4,7 +4,7 @@ import { beginApiChange, NO_LOCKS, type RecordChange, withApi, withChange } from
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
-import { type Disruption, disruptNode, type NodeChange } from '../../rollout/disrupt-node.ts';
+import { type Disruption, disruptNode } from '../../rollout/disrupt-node.ts';
 import { rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drain } from '../apply/removed-nodes.ts';
 
@@ -30,13 +30,19 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
     const api = await readyApi(connections);
     for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
     const unended: string[] = [];
-    const drainOne = async (node: string): Promise<NodeChange> => {
-      unended.push(...(await drain(run, api, node, { seconds, force })));
-      run.note('is drained', node);
-      return { actions: [], commit: async () => ({ kind: 'done' }), recover: (error) => Promise.reject(error) };
-    };
+    const drainOne = (node: string): Change => ({
+      drain: async () => {
+        unended.push(...(await drain(run, api, node, { seconds, force })));
+        run.note('is drained', node);
+      },
+      begin: async () => ({
+        actions: [],
+        commit: async () => ({ kind: 'done' }),
+        recover: (error) => Promise.reject(error),
+      }),
+    });
     await record(async () => {
-      for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, () => drainOne(node)));
+      for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
     });
     return unended;
   });
@@ -53,12 +59,14 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
   });
 }
 
+type Change = Pick<Disruption, 'drain' | 'begin'>;
+
 /** A cluster that is opened for the maintenance of machines. */
 export interface Maintenance {
   readonly connections: Connections;
   readonly record: RecordChange;
   /** `disruptNode` for a node of this cluster. @param isAllowed the user's `--gate` program has already agreed */
-  readonly disrupt: (node: string, begin: Disruption['begin'], isAllowed?: boolean) => Promise<unknown>;
+  readonly disrupt: (node: string, change: Change, isAllowed?: boolean) => Promise<unknown>;
 }
 
 /** Connects to the control-plane nodes and these machines, and locks what will change. */
@@ -78,10 +86,10 @@ export function withMaintenance<T>(
     const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
     const context: ApplyContext = { observer, signal, onEvent, ...times };
     const role = { context, controlPlane, nodes: names, stopsEtcd: true };
-    const disrupt: Maintenance['disrupt'] = (node, begin, isAllowed) =>
+    const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
       disruptNode(
         { ...context, gate: isAllowed ? undefined : gate },
-        { node, controlPlane: names.includes(node) ? role : undefined, begin },
+        { node, controlPlane: names.includes(node) ? role : undefined, ...change },
       );
     await refreshAll(connections);
     return work({ connections, record, disrupt });

@@ -25,6 +25,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { asRead, readCurrent } from '../change-cluster-file.ts';
+import { takeSnapshot } from '../etcd/snapshot.ts';
 
 /** What was found on a machine that will be reset. */
 export interface FoundOnNode extends InstalledFiles {
@@ -109,8 +110,10 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       await onEach('removing files from', (machine) => machine.agent.reset(what, dataDirOf(machine)));
     };
     await refreshAll(connections);
-    // no API is left afterwards, so the entry is completed first. It remains with --keep-data
-    await withNodeLocks(toReset, run.who, () => (isAll ? record(async () => {}).then(remove) : record(remove)));
+    if (isAll && !keepData && toReset.some(({ found }) => found.data.size))
+      await takeSnapshot(run, { space, loaded, rendered, connections });
+    // after `--all`, no API is left that could record the end
+    await withNodeLocks(toReset, run.who, () => record(remove));
     return result;
   });
 }

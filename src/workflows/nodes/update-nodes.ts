@@ -6,7 +6,7 @@ import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
-import { type NodeChange, NotReady } from '../../rollout/disrupt-node.ts';
+import { type Disruption, type NodeChange, NotReady } from '../../rollout/disrupt-node.ts';
 import { nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
 import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
@@ -136,10 +136,10 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
   // without either, an earlier run was interrupted before the node was healthy
   const isChecked = packages.length > 0 || !reboots;
   if (isChecked)
-    await maintenance.disrupt(name, () => drainFor(update, 'updates', packages.length ? install : async () => {}));
+    await maintenance.disrupt(name, await drainFor(update, 'updates', packages.length ? install : async () => {}));
   const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
   // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
-  if (willReboot) await maintenance.disrupt(name, () => drainFor(update, 'restart', () => reboot(update)), isChecked);
+  if (willReboot) await maintenance.disrupt(name, await drainFor(update, 'restart', () => reboot(update)), isChecked);
   const took = secondsText((performance.now() - began) / 1000);
   const cordon = (await uncordon(update)) ? '' : '; it stays cordoned, as before';
   run.note(`${willReboot ? 'was restarted, and ' : ''}is healthy (${took})${cordon}`, name);
@@ -155,23 +155,31 @@ const reboot = (update: NodeUpdate): Promise<void> =>
     throw error;
   });
 
-/** Drains the node. @returns the change, after which the node stays cordoned */
+/** A change of a drained node, after which it stays cordoned. */
 async function drainFor(
   update: NodeUpdate,
   what: 'updates' | 'restart',
   change: () => Promise<void>,
-): Promise<NodeChange> {
+): Promise<Pick<Disruption, 'drain' | 'begin'>> {
   const { run, request, maintenance, node } = update;
   const { seconds, force } = request;
   const { connections } = maintenance;
   const { name } = node;
   const before = await node.agent.facts(factsRequest(node));
   rejectUnsettled(name, before);
-  await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
-  run.note('is drained', name);
-  const isReady = await healthChecks(connections, node, before, what === 'restart');
-  return {
-    actions: [{ run: change, isReady, seconds, pauseMs: 2000 }],
+  const evict = async () => {
+    await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+    run.note('is drained', name);
+  };
+  const begin = async (): Promise<NodeChange> => ({
+    actions: [
+      {
+        run: change,
+        isReady: await healthChecks(connections, node, before, what === 'restart'),
+        seconds,
+        pauseMs: 2000,
+      },
+    ],
     commit: async () => ({ kind: 'done' }),
     recover: async (error) => {
       const noRollback = what === 'updates' ? 'packages cannot be rolled back; ' : '';
@@ -182,7 +190,8 @@ async function drainFor(
         ? new BootstrapError(error.code, error.message, { hint })
         : error;
     },
-  };
+  });
+  return { drain: evict, begin };
 }
 
 /** @throws BootstrapError `refused` if the node would not be the same after a restart */

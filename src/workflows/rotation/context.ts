@@ -16,6 +16,8 @@ export interface RotationSettings {
   /** How long tokens signed with the old key must remain valid. */
   readonly tokensLastMs: number;
   readonly acceptLosses: boolean;
+  /** Use the new keys although they cannot be uploaded to the bucket. */
+  readonly force?: boolean;
   readonly restartWorkloads: boolean;
   readonly given: readonly GivenAuthority[];
   /** Create new CAs although the keys of the old ones are not in the cluster directory. */

@@ -1,6 +1,7 @@
 import { isRollback, type Journal, removesTrust } from '../../pki/rotation/journal.ts';
 import { kindOf, type Phase, type RotationKind } from '../../pki/rotation/phases.ts';
 import { rejectIfUnhealthy } from './apply-phase.ts';
+import { uploadNewKeys } from './backup.ts';
 import { awaitOldCaUnpublished, awaitPublishedCas, checkBeforeDistrust, checkBeforeIssue } from './cas.ts';
 import { awaitConnectivity, awaitOldClientsRejected } from './connectivity.ts';
 import type { RotationContext } from './context.ts';
@@ -31,8 +32,8 @@ interface Rotation {
 const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
   cas: {
     phases: [
-      { phase: 'trust', before: [rejectIfUnhealthy], verify: [awaitPublishedCas, awaitConnectivity] },
-      { phase: 'issue', before: [checkBeforeIssue], verify: [awaitPublishedCas, awaitConnectivity] },
+      { phase: 'trust', before: [rejectIfUnhealthy, uploadNewKeys], verify: [awaitPublishedCas, awaitConnectivity] },
+      { phase: 'issue', before: [checkBeforeIssue, uploadNewKeys], verify: [awaitPublishedCas, awaitConnectivity] },
       {
         phase: 'distrust',
         before: [checkBeforeDistrust],
@@ -42,8 +43,8 @@ const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
   },
   'service-account': {
     phases: [
-      { phase: 'trust', before: [rejectIfUnhealthy], verify: [awaitConnectivity, verifyNewTokens] },
-      { phase: 'sign', verify: [awaitConnectivity, verifyNewTokens] },
+      { phase: 'trust', before: [rejectIfUnhealthy, uploadNewKeys], verify: [awaitConnectivity, verifyNewTokens] },
+      { phase: 'sign', before: [uploadNewKeys], verify: [awaitConnectivity, verifyNewTokens] },
       {
         phase: 'distrust',
         pause: pauseForOldTokens,
@@ -55,8 +56,8 @@ const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
   encryption: {
     always: findUnreadableData,
     phases: [
-      { phase: 'trust', before: [rejectIfUnhealthy], verify: [awaitKeysLoaded] },
-      { phase: 'encrypt', verify: [reencrypt] },
+      { phase: 'trust', before: [rejectIfUnhealthy, uploadNewKeys], verify: [awaitKeysLoaded] },
+      { phase: 'encrypt', before: [uploadNewKeys], verify: [reencrypt] },
       { phase: 'distrust', before: [retireOldKeys], verify: [verifyOldKeysUnused] },
     ],
   },

@@ -84,6 +84,9 @@ facts_state() {
   ! read_lock || print_lock
   [ ! -f "$state/reverted" ] || { read -r line <"$state/reverted" && printf 'reverted\t%s\n' "$line"; }
   [ ! -f "$state/backup" ] || { read -r line <"$state/backup" && printf 'backup\t%s\n' "$line"; }
+  for name in instance unrestorable directory pending/record pending/problem; do
+    [ ! -f "$state/$name" ] || { IFS= read -r line <"$state/$name" && printf '%s\t%s\n' "$name" "$line"; }
+  done
   [ ! -f "$BUCKET/url" ] || printf 'upload\t%s\n' "$(print_files "$state/upload")"
   [ ! -f "$state/restore" ] || facts_restore "$1"
 }

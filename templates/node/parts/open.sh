@@ -34,7 +34,7 @@ do_open() {
 do_start_open() {
   cd "$state/snapshots/$1" || exit 1
   url=${2:-}
-  [ -z "$url" ] || { find_etcd || fail "$NO_ETCD"; query_member snapshot save "$PWD/db" || fail "no snapshot could be taken: $said"; }
+  [ -z "$url" ] || { find_etcd; query_member snapshot save "$PWD/db" || fail "no snapshot could be taken: $said"; }
   : >started
 }
 
@@ -49,7 +49,7 @@ do_keep_open() {
 do_close_open() { [ ! -d "$state/snapshots/$1" ] || systemd stop bootstrap-open.service || fail "$said"; }
 
 do_clean_open() {
-  ! find_program ctr || { ctr=$tool mounted='open-etcd open-kube-apiserver'; unmount_images; }
+  unmount_images
   staging=$state/snapshots/$1
 }
 
@@ -77,9 +77,8 @@ do_serve_open() {
   find_restorer
   try gently "$restorer" snapshot restore db --data-dir=data || fail "the snapshot cannot be restored: ${said##*"$nl"}"
   rm db
-  unmount_images
   spawn_from etcd "$2"
-  until "$state/open-etcd/usr/local/bin/etcdctl" --command-timeout=1s get health >/dev/null 2>&1; do check_processes; done
+  until "$mounted/usr/local/bin/etcdctl" --command-timeout=1s get health >/dev/null 2>&1; do check_processes; done
   spawn_from kube-apiserver "$3"
   while :; do check_processes; done
 }
@@ -94,8 +93,8 @@ spawn() {
 
 # NAME IMAGE
 spawn_from() {
-  mount_image "$2" "open-$1" || fail "$2 cannot be mounted: ${said##*"$nl"}"
-  spawn "$1" sh "$1.sh" "$state/open-$1/usr/local/bin/$1"
+  mount_image "$2" || fail "$2 cannot be mounted: ${said##*"$nl"}"
+  spawn "$1" sh "$1.sh" "$mounted/usr/local/bin/$1"
 }
 
 check_processes() {

@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction runtime rollback
+# Uses: etcd-data facts pods transaction manifests runtime rollback etcd-programs
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -25,8 +25,8 @@ do_remains() {
 
 # REVISION…: sets $installed to their existing files (kind, tab, path), $folders to directories that they have created or need, $data to
 # the directories of etcd members that we have started, $own_units to their systemd units, $own_kubelet if the kubelet has our
-# configuration, and $generated to files that the kubelet and our timers have created. $wanted_data is checked for data too, because
-# `apply` rejects existing data, and a disk can outlive the operating system.
+# configuration, and $generated to files that the kubelet and our timers have created. $wanted_data is checked for our data too,
+# because `apply` rejects existing data, and a disk can outlive the operating system.
 find_installed() {
   installed='' folders='' data='' own_units='' own_kubelet='' generated=''
   for revision; do
@@ -47,8 +47,7 @@ find_installed() {
   case $installed in *"$tab$manifest$nl"*) manifest= ;; esac
   # the data of a member whose manifest is not ours is kept
   if [ -n "$wanted_data" ] && { [ -z "$manifest" ] || [ ! -e "$root$manifest" ]; }; then
-    places=$nl/var/lib/etcd$nl
-    [ "$wanted_data" = /var/lib/etcd ] || places=$places$wanted_data$nl
+    ! is_our_data "$wanted_data" || places=$nl$wanted_data$nl
   fi
   find_data_dirs "$state"/revisions/[0-9]*/files/etc/kubernetes/manifests/etcd.*
   lines
@@ -87,6 +86,13 @@ find_installed() {
   done
 }
 
+# DIRECTORY: whether it contains the database of a cluster that `bootstrap` has managed, and no etcd uses it.
+is_our_data() {
+  grep -qsF /configmaps/kube-system/bootstrap "$root$1/member/snap/db" && ! is_in_use "$1"
+}
+
+is_in_use() (cd -- "$root$1" && has_etcd any)
+
 # TOKEN pods|all|keep-data [ETCD_DATA_DIR]: removes everything that was installed, and nothing else. `pods` only removes the manifests,
 # and does not wait until the pods have terminated. `all` removes the rest, the records last, so that an interrupted reset can be
 # repeated. `all+flannel` and `keep-data+flannel` also remove the pod network.
@@ -108,6 +114,7 @@ do_reset() {
       case $nl$installed in *"${nl}runtime$tab"*) restart_runtime || say "containerd could not be restarted: $said" ;; esac
       [ "${2%+flannel}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
       remove_folders
+      unmount_images
       # sync before the records are removed
       try sync -f -- "$root/etc" "$root/var/lib" && remove_records ||
         fail "$(describe_error "$(shown "$state") cannot be removed" "$root/var/lib")" ;;
@@ -179,6 +186,7 @@ remove_data() {
   lines
   for place in $data; do
     words
+    ! is_in_use "$place" || { said="an etcd that bootstrap has not started uses $place: stop it, or add --keep-data"; return 1; }
     try rm -rf -- "$root$place/member" "$root$place"/*.wal "$root$place"/*.tmp || return 1
   done
   words

@@ -50,6 +50,7 @@ do_place_restored() {
   fi
   rmdir -- "$data/restored" 2>/dev/null
   [ -d "$data/member" ] || fail "$(shown "$data") contains no etcd data: check that its disk is mounted"
+  rm -f -- "$state/damaged"
   [ ! -d "$before" ] || printf '%s\n' "$(shown "$before")"
 }
 

@@ -99,3 +99,16 @@ start_test_pod() {
   [ "$started" != 0 ] || crictl rmp -f "${said##*"$nl"}" >/dev/null 2>&1
   return "$started"
 }
+
+# Prints where containerd keeps its containers: `running` according to its current settings, `machine` without those of the cluster file,
+# and which of these settings the cluster file has changed.
+do_runtime_places() {
+  # shellcheck disable=SC2016 # for awk
+  places='/^ *\[/ { table = $0; next }
+    $2 == "=" && (table == "" && ($1 == "root" || $1 == "state") || table ~ /\.snapshotter\.v1\.overlayfs/ && $1 == "root_path") {
+      value = $0; sub(/^[^=]*= */, "", value); gsub(/["\047]/, "", value); print word "\t" $1 "\t" value }'
+  machine=$(! find_program containerd || "$tool" config dump 2>/dev/null)
+  printf '%s\n' "$machine" | awk -v word=machine "$places"
+  { cat -- "$root/run/containerd-bootstrap.toml" 2>/dev/null || printf '%s\n' "$machine"; } | awk -v word=running "$places"
+  for file in "$root"/etc/containerd/bootstrap/*-user.toml; do [ ! -f "$file" ] || awk -v word=changed "$places" "$file"; done
+}

@@ -82,7 +82,7 @@ schedule_backup() {
     write_backup
   else
     systemd stop bootstrap-backup.timer bootstrap-backup.service # fails if both are unknown
-    rm -f -- "$state/backup" "$state/upload"
+    rm -rf -- "$state/backup" "$state/unrestorable" "$state/upload" "$state/directory" "$state/pending"
     for place in $METRICS; do rm -f -- "$root$place/etcd_backup.prom"; done
     systemd daemon-reload
   fi
@@ -120,6 +120,7 @@ write_metrics() {
   read_backup
   read_upload
   metrics=$state/.backup.prom.$$ off_site=
+  [ ! -f "$state/unrestorable" ] || problem=yes
   [ ! -f "$BUCKET/url" ] || off_site="# HELP etcd_backup_uploaded_timestamp_seconds When the newest snapshot in the bucket was taken, 0 = never.
 # TYPE etcd_backup_uploaded_timestamp_seconds gauge
 etcd_backup_uploaded_timestamp_seconds $uploaded

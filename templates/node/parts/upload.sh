@@ -1,4 +1,4 @@
-# Uses: lock timers
+# Uses: lock timers backup
 
 # S3 allows 10,000 parts. Only one of them is on the disk at a time.
 PART_MIB=64
@@ -10,6 +10,8 @@ do_upload_backups() {
   read_upload
   at_exit=end_upload
   begin_upload "$BUCKET"
+  # the snapshots may need its keys
+  send_directory || fail "$said"
   own=$1 sent=$(cat -- "$state/uploaded" 2>/dev/null) kept=
   set --
   for file in "$root$own"-????-??-??T??????Z.db; do [ ! -f "$file" ] || set -- "$file" "$@"; done
@@ -40,8 +42,50 @@ do_upload() {
   send_file "$2" "$staging/data" || fail "$said"
 }
 
+# TIME GENERATION MISSING [NAME ERROR]: records a copy of the cluster directory that is in the bucket. With a name, its upload has
+# failed, and this node repeats it; on standard input a tar with its encrypted files.
+do_note_directory() {
+  [ $# -ge 3 ] || usage
+  make_state
+  record=$1$tab$2$tab$3
+  if [ $# = 3 ]; then
+    put "$state/directory" "$record" && try rm -rf -- "$state/pending" || fail "$(describe_error 'the upload cannot be recorded' "$state")"
+    return
+  fi
+  staging=$state/snapshots/upload-$$
+  try mkdir -p -- "$staging" && try tar -x -C "$staging" && put "$staging/record" "$record" && put "$staging/name" "$4" &&
+    put "$staging/problem" "$5" && try sync -- "$staging"/* && try rm -rf -- "$state/pending" && try rename "$staging" "$state/pending" ||
+    fail "$(describe_error 'the cluster directory cannot be kept' "$state")"
+  ! find_tool systemd-run || start_upload bootstrap-upload-directory "$state/node.sh" upload-directory
+}
+
+do_upload_directory() {
+  [ -f "$BUCKET/url" ] || return 0
+  begin_upload "$BUCKET"
+  send_directory || fail "$said"
+}
+
+# Uploads the pending copy of the cluster directory. Other nodes do that too, and a bucket may accept each name only once.
+send_directory() {
+  record=$(cat -- "$state/pending/record" 2>/dev/null) && read -r name <"$state/pending/name" || return 0
+  name=directory-copy$(od -An -N 4 -tx4 /dev/urandom | tr -d ' ')-${name#directory-}
+  for ending in identity.age tar.gz.age; do
+    target=$url/directories/$name.$ending
+    [ ! -f "$state/pending/$ending" ] || send_file cat "$state/pending/$ending" || {
+      error=$said
+      put "$state/pending/problem" "$(one_line "$error")"
+      said=$error
+      return 1
+    }
+  done
+  # a newer copy may have arrived in the meantime
+  [ "$record" = "$(cat -- "$state/pending/record" 2>/dev/null)" ] || { said='the cluster directory has changed'; return 1; }
+  put "$state/directory" "$record" && try rm -rf -- "$state/pending"
+}
+
 # [SETTINGS]: by default, they are read from standard input.
 begin_upload() {
+  PATH=$root/usr/local/bin:$PATH # for a newer curl: Red Hat's sudo leaves this directory out
   for program in age curl; do find_program "$program" || { failure="$program is not installed"; refuse "$failure"; }; done
   case $(curl --version) in
     'curl 7.'[0-7]?.* | 'curl 7.8'[0-6].*) fail 'its curl cannot upload to S3: install 7.87 or later, for example in /usr/local/bin' ;;

@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
 import { replay } from '../../recorded/recorded.ts';
-import { MANIFESTS, makeBox } from '../../support/node-box.ts';
+import { facts, MANIFESTS, makeBox, program } from '../../support/node-box.ts';
 
 const FOLDER = '/var/backups/etcd';
 const DEFAULT_IMAGE = `example.com:5000/etcd:${newestEtcdTag('3.6')}`;
@@ -16,12 +16,13 @@ const SHA = createHash('sha256').update(SNAPSHOT).digest('hex');
 const RESTORE = `for word; do case $word in --data-dir=*) mkdir -p "\${word#*=}/member/snap"; : >"\${word#*=}/member/snap/db" ;; esac; done
 echo "\${0##*/}" >>"$BOOTSTRAP_NODE_ROOT/restored"`;
 
-/** Images are the directories below /images; `pull` copies them from /registry. */
+/** Images are the directories below /images; `pull` copies them from /registry. test/integration/images.test.ts uses the real one. */
 const CTR = `cd "$BOOTSTRAP_NODE_ROOT"
 for last; do :; done
-case $4 in
-  mount) [ -d "images/$5" ] || { echo "ctr: image \\"$5\\": not found" >&2; exit 1; }; cp -R "images/$5/." "$6" ;;
-  unmount) rm -rf "$last/usr" ;;
+case $2 in
+  create) [ -d "images/$3" ] || { echo "ctr: image \\"$3\\": not found" >&2; exit 1; }; echo "$3" >"container-$4" ;;
+  mounts) echo "mount $PWD/images/$(cat "container-$4") $3" ;;
+  delete) rm "container-$3" ;;
   pull) [ -d "registry/$last" ] || { echo 'ctr: failed to resolve reference' >&2; exit 1; }; cp -R "registry/$last" "images/$last" ;;
 esac`;
 
@@ -33,12 +34,16 @@ function nodeWith(etcdctl: '3.5.30' | '3.6.13', image = 'example.com:5000/etcd:o
   box.write(`${MANIFESTS}/etcd.yaml`, `spec:\n  containers:\n  - name: etcd\n    image: ${image}\n`);
   writeFileSync(box.at('/snapshot'), SNAPSHOT);
   install('/usr/bin/ctr', CTR);
+  program(join(box.dir, 'bin/mount'), 'cp -R "$1/." "$2"');
+  program(join(box.dir, 'bin/umount'), 'rm -rf "$2/usr"');
+  // containerd stores an image with a digest without its tag
+  const stored = image.replace(/:[^:]+@/, '@');
   install(
-    `/images/${image}/usr/local/bin/etcd`,
+    `/images/${stored}/usr/local/bin/etcd`,
     `exec '${process.execPath}' -e "require('net').createServer().listen('client:0')"`,
   );
   install(
-    `/images/${image}/usr/local/bin/etcdctl`,
+    `/images/${stored}/usr/local/bin/etcdctl`,
     `for last; do :; done
 case "$*" in
   *--help) ${replay(`etcdctl-${etcdctl}`, 'help of snapshot restore')} ;;
@@ -77,7 +82,7 @@ test.each(['example.com:5000/etcd:3.6.4-0', `example.com:5000/etcd:3.6.4-0@sha25
     await node.restore();
     expect(node.restoredBy()).toEqual(['etcdutl']);
     expect(node.box.has('/var/lib/etcd/restored/member')).toBe(true);
-    expect(['image', 'etcdutl-image'].filter((name) => existsSync(node.box.state(name)))).toEqual([]);
+    expect(readdirSync(node.box.state('images'))).toEqual([]);
   },
 );
 
@@ -97,6 +102,7 @@ test('a node that cannot restore snapshots keeps backups whose checksum is right
     status: 0,
     stderr: expect.stringContaining('only its checksum was verified'),
   });
+  expect((await facts(box.agent())).unrestorable).toContain('its etcd image has no etcdutl');
   const kept = readdirSync(box.at(FOLDER));
   expect(kept).toEqual([expect.stringMatching(/^cp1-.*Z\.db$/)]);
   box.write('/snapshot', 'x'.repeat(64));

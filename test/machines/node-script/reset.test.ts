@@ -91,21 +91,25 @@ test('the etcd data can be kept, and an uncommitted revision is removed too', as
   );
 });
 
+const OURS = '/registry/configmaps/kube-system/bootstrap';
+
 test('etcd data of old installations is removed from the configured directory, except for that of other clusters', async () => {
   const box = makeBox();
   onTestFinished(() => box.remove());
-  for (const place of ['/var/lib/etcd', '/srv/etcd']) box.write(`${place}/member/wal/0-0.wal`, 'x');
+  for (const place of ['/var/lib/etcd', '/srv/etcd']) box.write(`${place}/member/snap/db`, OURS);
+  box.write('/srv/foreign/member/snap/db', '/registry/configmaps/kube-system/kubeadm-config');
+  expect(await box.agent().remains('/srv/foreign')).toBeUndefined();
   expect(await box.agent().remains()).toBeUndefined();
   const manifest = `${MANIFESTS}/etcd.yaml`;
   box.write(manifest, 'by hand\n');
   expect(await box.agent().remains('/srv/etcd')).toBeUndefined();
   rmSync(box.at(manifest));
-  expect([...((await box.agent().remains('/srv/etcd'))?.data.keys() ?? [])]).toEqual(['/var/lib/etcd', '/srv/etcd']);
+  expect([...((await box.agent().remains('/srv/etcd'))?.data.keys() ?? [])]).toEqual(['/srv/etcd']);
   const agent = box.agent({}, HOLDER);
   await agent.lock(WHO);
   await agent.reset('pods');
   await agent.reset('all', '/srv/etcd');
-  expect(tree(box)).toEqual({});
+  expect(Object.keys(tree(box))).toEqual(['/srv/foreign/member/snap/db', '/var/lib/etcd/member/snap/db']);
 });
 
 test('pods of a stopped kubelet are terminated; if this fails, their files are not removed', async () => {

@@ -6,13 +6,14 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import type { Cluster, EncryptionSettings } from '../../../src/config/cluster.ts';
+import { contentsOf } from '../../../src/health/snapshot-contents.ts';
 import { snapshotWrittenWith } from '../../../src/health/stored-encryption.ts';
 import { ensureEncryption, keyNameOf, readAlso, retireOthers, writingOf } from '../../../src/pki/encryption.ts';
 import type { Pki } from '../../../src/pki/pki.ts';
 import { beginJournal } from '../../../src/pki/rotation/journal.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { unreadable } from '../../../src/workflows/encryption-status.ts';
-import { readSnapshotFile } from '../../../src/workflows/etcd/restore.ts';
+import { readSnapshotFile } from '../../../src/workflows/etcd/check-snapshot.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 
@@ -74,7 +75,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
         // the old text is still in the file
         expect(readFileSync(file, 'latin1').split(OLD).length).toBeGreaterThan(20);
         const known = ['secrets', 'ingresses.networking.k8s.io'];
-        const found = await snapshotWrittenWith(() => createReadStream(file), '/registry', known);
+        const found = snapshotWrittenWith(await contentsOf({ read: () => createReadStream(file) }), '/registry', known);
         return Object.fromEntries([...found].map(([provider, resources]) => [provider, [...resources].sort()]));
       };
       const names = Array.from({ length: 600 }, (_, i) => `secrets/default/s${i}`);

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
-import { findUnfinishedRestore, rejectOtherCluster, rejectOthers } from '../../../src/workflows/etcd/restore.ts';
+import { rejectOtherCluster } from '../../../src/workflows/etcd/check-snapshot.ts';
+import { findUnfinishedRestore, rejectOthers } from '../../../src/workflows/etcd/restore.ts';
 import { sourceOf } from '../../../src/workflows/etcd/snapshot.ts';
 
 const member = (node: string, id: number, index: number, serves: boolean, leader = 1): MemberReport => ({
@@ -56,7 +57,11 @@ const [first, second, third] = ['a', 'b', 'c'].map((digit, i) => ({
   what: 'rotation',
 }));
 const generations = [first, second].flatMap((each) => each ?? []);
-const own = { trust: { generations } };
+const own = {
+  rendered: { trust: { generations, trust: new Set<string>() } },
+  loaded: { cluster: { controlPlaneNodes: [] } },
+};
+const holding = (identity: string) => ({ identity, values: new Map() });
 const note = (generation: string | null) => ({ generation, time: '2026-12-20T08:00:00Z' });
 
 test('a snapshot is matched to its cluster by its content or its metadata; if both are missing, it must be accepted explicitly', () => {
@@ -66,17 +71,15 @@ test('a snapshot is matched to its cluster by its content or its metadata; if bo
     `k8s\0\n\x02v1\x12\tConfigMap\n\x0bgenerations\x12a${text}\x1a\0`,
     JSON.stringify({ data: { text } }),
   ])
-    expect(() => rejectOtherCluster(own, { identity }, note('d'.repeat(32)), false)).not.toThrow();
-  expect(() => rejectOtherCluster(own, { identity: '' }, note('b'.repeat(32)), false)).not.toThrow();
-  expect(() => rejectOtherCluster(own, { identity: '' }, note('d'.repeat(32)), true)).toThrow(
-    'is from another cluster',
-  );
-  expect(() => rejectOtherCluster(own, { identity: 'k8s:enc:aescbc:v1:…' }, undefined, false)).toThrow(
+    expect(() => rejectOtherCluster(own, holding(identity), note('d'.repeat(32)), false)).not.toThrow();
+  expect(() => rejectOtherCluster(own, holding(''), note('b'.repeat(32)), false)).not.toThrow();
+  expect(() => rejectOtherCluster(own, holding(''), note('d'.repeat(32)), true)).toThrow('is from another cluster');
+  expect(() => rejectOtherCluster(own, holding('k8s:enc:aescbc:v1:…'), undefined, false)).toThrow(
     'neither the snapshot nor its metadata',
   );
-  expect(() => rejectOtherCluster(own, { identity: '' }, undefined, true)).not.toThrow();
+  expect(() => rejectOtherCluster(own, holding(''), undefined, true)).not.toThrow();
   const newer = generationsText([...generations, ...(third ? [third] : [])]);
-  expect(() => rejectOtherCluster(own, { identity: newer }, undefined, false)).toThrow('which is out of date');
+  expect(() => rejectOtherCluster(own, holding(newer), undefined, false)).toThrow('which is out of date');
 });
 
 test('a restore is resumed if it is active on any node, or prepared everywhere with etcd stopped; otherwise it starts again', () => {

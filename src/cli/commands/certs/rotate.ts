@@ -135,6 +135,7 @@ interface RotationOptions extends RolloutOptions {
   readonly fromNodes?: boolean;
   readonly settle?: string;
   readonly acceptLosses?: boolean;
+  readonly force?: boolean;
   readonly newCa?: readonly string[];
   readonly lostKey?: boolean;
   readonly restartWorkloads?: boolean;
@@ -171,6 +172,7 @@ function rotationSettings(cluster: Cluster, subjects: readonly Subject[], option
     settleMs: options.settle === undefined ? settleTime(cluster, subjects) : parseTime('--settle', options.settle),
     tokensLastMs: parseTime('--tokens-last', options.tokensLast ?? '24h'),
     acceptLosses: options.acceptLosses === true,
+    force: options.force === true,
     restartWorkloads: options.restartWorkloads === true,
     given: (options.newCa ?? []).map((text) => readGivenCa(text, subjects)),
     isKeyLost: options.lostKey === true,

@@ -46,6 +46,11 @@ export async function etcdPrune(options: CommonOptions & { readonly olderThan: s
 }
 
 export function etcdLogin(options: CommonOptions & { readonly accessKeyId: string }): Promise<number> {
+  // curl takes the first colon for the end of the ID
+  if (options.accessKeyId.includes(':'))
+    throw new BootstrapError('usage', '--access-key-id: nodes cannot upload with an ID that contains a colon', {
+      hint: 'use a key without one',
+    });
   const login = { file: BUCKET_LOGIN, user: options.accessKeyId, secret: 'secret access key', isValid: isBucketLogin };
   return storeLogin(options, 'etcd login', login, 'set spec.etcd.backup.s3');
 }

@@ -1,8 +1,8 @@
-import { resolve } from 'node:path';
 import { BootstrapError } from '../../../util/errors.ts';
-import { downloadSnapshot, isS3Url } from '../../../workflows/backup/bucket.ts';
+import { fetchSnapshot } from '../../../workflows/backup/fetch-snapshot.ts';
 import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
 import type { CommonOptions } from '../../command-parts.ts';
+import { keptLines } from '../../output/apply-text.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
@@ -22,9 +22,7 @@ export async function etcdRestore(
   rejectIfCannotAsk(io, consent);
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
   const command = 'bootstrap etcd restore';
-  const file = isS3Url(source)
-    ? await withRun(io, { command }, (run) => downloadSnapshot(run, { space, loaded }, source))
-    : resolve(source);
+  const file = await withRun(io, { command }, (run) => fetchSnapshot(run, { space, loaded }, source));
   const kept = await withRun(io, { command, locked: space, saying }, (run) =>
     restore(run, {
       space,
@@ -38,11 +36,7 @@ export async function etcdRestore(
     }),
   );
   io.result({ restored: file, kept: Object.fromEntries(kept) }, () =>
-    [
-      `Restored ${space.show(file)} on ${nodes.join(', ')}.`,
-      ...(kept.size ? ['The previous data is kept; delete it when you no longer need it:'] : []),
-      ...[...kept].map(([node, place]) => `  ${node}  ${place}`),
-    ].join('\n'),
+    [`Restored ${space.show(file)} on ${nodes.join(', ')}.`, ...keptLines(kept)].join('\n'),
   );
   io.note(
     '`bootstrap plan` shows API objects that were applied after that snapshot; `bootstrap apply` applies them again',

@@ -1,17 +1,24 @@
 import type { ClusterNode } from '../../../config/cluster.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import type { DamagedMembers } from '../../../health/etcd-damage.ts';
+import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
+import type { Run } from '../../../operation/run.ts';
+import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { removalTask, removedNodes } from '../../../workflows/apply/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
-import { applyChange, type ChangeInput } from '../../../workflows/change-cluster-file.ts';
+import { applyChange, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
+import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
 import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
+import { withVerifiedRepair } from '../../../workflows/repaired.ts';
 import { processIo } from '../../io.ts';
 import { Interrupted } from '../../output/format.ts';
 import { type ChangeOptions, changedLines, changeFile } from '../../rollout/change-file.ts';
 import { confirm, consentFor } from '../../rollout/rollout-request.ts';
+import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 import { nodeFaults, readNodes } from '../init/new-node.ts';
+import { discardText } from '../recover.ts';
 import { resetText } from '../reset.ts';
 
 interface ReplaceOptions extends ChangeOptions {
@@ -41,10 +48,34 @@ export function add(
   return changeFile(options, 'nodes add', (input) => addNodes(input, entries), showing(options));
 }
 
-export function replace(options: ReplaceOptions & { readonly providerId?: string }, name = ''): Promise<number> {
+/** `nodes replace NAME`: sets a node up again. On the same machine, damaged etcd data is moved aside first. */
+export async function replace(options: ReplaceOptions & { readonly providerId?: string }, name = ''): Promise<number> {
+  const io = processIo(options);
   const addresses = options.address?.split(',').filter(Boolean);
+  const discard = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
+    const { cluster } = loaded;
+    const needed = new Set(cluster.controlPlaneNodes.map((node) => node.name));
+    if (isEdit || cluster.etcd.kind !== 'local' || !needed.has(name)) return undefined;
+    const confirmDiscard = async (damaged: DamagedMembers) => {
+      io.note(discardText(damaged));
+      isDamaged = true;
+      if (!options.dryRun) await confirm(io, 'Continue?', consentFor(space, cluster, needed, options.yes));
+    };
+    return discardDamaged(run, { space, loaded, only: name, needed, dryRun: options.dryRun, confirmDiscard });
+  };
+  let isDamaged = false;
   const decide = (input: ChangeInput) => replaceNode(input, name, addresses, options.providerId);
-  return changeFile(options, 'nodes replace', decide, showing(options));
+  if (options.dryRun && options.apply !== false) {
+    const opened = await openCluster(options);
+    const { isEdit } = await checkChange(opened.space, options, decide);
+    await withRun(io, { command: 'bootstrap nodes replace' }, (run) => discard(run, opened, isEdit));
+  }
+  const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
+    const kept = await discard(run, request, change.isEdit);
+    const applied = await showing(options)(run, { ...request, tasks: withVerifiedRepair(request.tasks) }, change);
+    return kept?.size ? { ...applied, kept } : applied;
+  });
+  return status || (options.dryRun && isDamaged ? EXIT_STATUS.difference : 0);
 }
 
 /** `nodes remove NAME…`: removes nodes from the cluster file, then from the cluster. */

@@ -1,0 +1,117 @@
+import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
+import { dirname, join, normalize, relative, resolve, sep } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { commonDir, GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
+import { asText, type Tree } from '../../config/tree.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { TarFile } from '../../util/tar.ts';
+
+export const CLUSTER_FILE = 'cluster.yaml';
+
+/** In an archive, the place of `../common/files`. */
+export const COMMON_FILES = '.common/files/';
+
+const FOLDERS = ['profiles', 'templates', 'addons'];
+
+/** Whether a relative path is one of the user's files in a cluster directory, other than the cluster file. */
+export const isOwn = (path: string): boolean =>
+  !/^[./]/.test(normalize(path)) && !GENERATED_DIRS.includes(path.split(sep)[0] ?? '') && path !== CLUSTER_FILE;
+
+/** A file on this machine, and its name in a copy of the cluster directory. */
+interface Entry {
+  readonly name: string;
+  readonly path: string;
+}
+
+/** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */
+export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): readonly TarFile[] {
+  // charts can be downloaded again
+  const below = entriesBelow(space.dir, [...FOLDERS, 'charts']).filter(({ path }) => !existsSync(`${path}.sha256`));
+  const entries = [...below, ...namedEntries(space, cluster)].filter(
+    ({ name, path }) => isOwn(name) && isOwnIn(space.dir, path) && statSync(path).size < maxBytes,
+  );
+  return read(space, entries);
+}
+
+/**
+ * Everything in the cluster directory that cannot be generated again. The profiles, templates and addons of `../common` become its own.
+ * @returns `missing`: the files that a recovery would need, but that cannot be part of it
+ */
+export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number) {
+  const { dir, trusted, show } = space;
+  const common = commonDir(dir);
+  // a link from a pull request must not add any file of this machine
+  const isAllowed = ({ name, path }: Entry) => {
+    if (name.startsWith(`pki${sep}`))
+      return pathBelow(join(dir, 'pki'), path) !== undefined || /\.(?:key|crt|pub|age|login|token)$/.test(name);
+    const isInside = isOwnIn(dir, path) || (common !== undefined && pathBelow(common, path) !== undefined);
+    return (isOwn(name) || name.startsWith(COMMON_FILES)) && (trusted || isInside);
+  };
+  const all = [
+    ...(common ? entriesBelow(common, FOLDERS) : []),
+    ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']),
+    ...namedEntries(space, cluster),
+  ];
+  const kept = new Set(all.filter((entry) => isAllowed(entry) && statSync(entry.path).size < maxBytes));
+  const names = new Set([CLUSTER_FILE, ...[...kept].map(({ name }) => name)]);
+  const missing = all.filter(({ name, isOptional }: NamedEntry) => !names.has(name) && !isOptional);
+  return { files: read(space, [...kept]), missing: [...new Set(missing.map(({ path }) => show(path)))] };
+}
+
+const isOwnIn = (dir: string, path: string): boolean => isOwn(pathBelow(dir, path) ?? '..');
+
+/** Later entries replace earlier ones with the same name. */
+function read({ clusterFile }: Workspace, entries: readonly Entry[]): readonly TarFile[] {
+  const paths = [...new Map(entries.map(({ name, path }) => [name, path]))].sort(([a], [b]) => (a < b ? -1 : 1));
+  return [[CLUSTER_FILE, clusterFile] as const, ...paths].map(([name, path]) => ({
+    path: name,
+    content: readFileSync(path),
+  }));
+}
+
+const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
+
+/** The files in these folders, also behind links. Without decrypted copies, which are temporary. */
+function entriesBelow(dir: string, folders: readonly string[], above: readonly string[] = []): readonly Entry[] {
+  return folders.flatMap((name) => {
+    const path = join(dir, name);
+    if (!existsSync(path)) return [];
+    if (!statSync(path).isDirectory()) return isFile(path) && !existsSync(`${path}.age`) ? [{ name, path }] : [];
+    const real = realpathSync(path);
+    const children = above.includes(real) ? [] : readdirSync(path).map((child) => join(name, child));
+    return entriesBelow(dir, children, [...above, real]);
+  });
+}
+
+interface NamedEntry extends Entry {
+  /** It belongs to this machine, like the SSH key. */
+  readonly isOptional?: boolean;
+}
+
+/** The files that the cluster file names, by the path that it uses. */
+function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): readonly NamedEntry[] {
+  const [base, common] = [dirname(clusterFile), join(dirname(dir), 'common', 'files', sep)];
+  return [...referencesIn(spec)].flatMap(([key, text]) => {
+    const path = resolve(base, text);
+    const isCommon = base === dir && path.startsWith(common);
+    const name = text.startsWith('/') ? text : isCommon ? COMMON_FILES + relative(common, path) : relative(base, path);
+    return isFile(path) ? [{ name, path, isOptional: key === 'configFile' }] : [];
+  });
+}
+
+/** The fields that can be paths, with their values. */
+function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {
+  // these belong to other programs
+  if (/^(?:values|manifest|patch|extraArgs|labels|taints)$/.test(key)) return;
+  if (tree.kind === 'list') for (const item of tree.items) yield* referencesIn(item, key);
+  if (tree.kind === 'map') for (const [name, item] of tree.entries) yield* referencesIn(item, name);
+  const text = tree.kind === 'scalar' ? asText(tree) : undefined;
+  if (text && /^(?:source|configFile|key|caFile|config|chart|valuesFiles)$/.test(key)) yield [key, text];
+}
+
+/** The fields that the command line sets, except for those that belong to this machine. */
+export function fieldsOfOptions(tree: Tree): readonly string[] {
+  if (/\.(?:ssh|bundle)$/.test(tree.path)) return [];
+  if (tree.kind === 'scalar') return tree.origin.kind === 'option' ? [tree.path] : [];
+  return (tree.kind === 'list' ? tree.items : [...tree.entries.values()]).flatMap(fieldsOfOptions);
+}

@@ -1,0 +1,93 @@
+import { factsRequest, type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
+import { groupByKey, isoSeconds } from '../../util/text.ts';
+
+/**
+ * One cluster directory can create several clusters: a new, empty one after the machines were lost, or a recovered one in a drill. Their
+ * backups are told apart by how and when each one began: `created20261229T064209`, `recovered20270104T101500`. Control-plane nodes record
+ * it. '' is a cluster from before instances were recorded.
+ */
+export type Instance = string;
+
+export const newInstance = (how: 'created' | 'recovered', now: number): Instance =>
+  how + isoSeconds(now).replace(/[-:Z]/g, '');
+
+/** Whether it began without data. */
+export const beganEmpty = (instance: Instance): boolean => instance.startsWith('created');
+
+const startOf = (instance: Instance): string => instance.replace(/^[a-z]+/, '');
+const byStart = (a: Instance, b: Instance): number => startOf(a).localeCompare(startOf(b));
+
+/** Whether `one` began before `other`. */
+export const isEarlier = (one: Instance, other: Instance): boolean => byStart(one, other) < 0;
+
+/** `created empty at 2026-12-29 06:42 UTC`. */
+function instanceText(instance: Instance): string {
+  const time = startOf(instance).replace(/^(....)(..)(..)T(..)(..)..$/, '$1-$2-$3 $4:$5 UTC');
+  if (!instance) return 'the first one';
+  return beganEmpty(instance) ? `created empty at ${time}` : `recovered at ${time}, possibly in a drill`;
+}
+
+/** The instance according to these nodes; undefined if all of them are new. */
+export function instanceIn(nodes: readonly Pick<NodeFacts, 'instance' | 'current'>[]): Instance | undefined {
+  const recorded = nodes.flatMap(({ instance }) => instance ?? []).sort(byStart);
+  return recorded.at(-1) ?? (nodes.some(({ current }) => current !== undefined) ? '' : undefined);
+}
+
+/** Like `instanceIn`; unreachable nodes are left out. */
+export async function instanceOn(nodes: readonly ManagedNode[]): Promise<Instance | undefined> {
+  return instanceIn((await readReachable(nodes, (node) => node.agent.facts(factsRequest(node)))).found);
+}
+
+/** The cluster that a backup belongs to. */
+export interface BackupOrigin {
+  /** See `clusterIdOf`. */
+  readonly clusterId: string;
+  readonly instance: Instance;
+}
+
+/** The part of a backup's name between its beginning and its time, as nodes write it (templates/node/parts/backup.sh). */
+export const originText = ({ instance, clusterId }: BackupOrigin): string =>
+  [instance, clusterId].filter(Boolean).join('-');
+
+const NAME = /(?:-((?:created|recovered)\d{8}T\d{6}))?-([0-9a-f]{8})-[\dT-]{17}Z\.(?:db|tar\.gz)(?:\.age)?$/;
+
+export function originIn(name: string): BackupOrigin | undefined {
+  const [, instance = '', clusterId] = NAME.exec(name) ?? [];
+  return clusterId === undefined ? undefined : { clusterId, instance };
+}
+
+interface Dated {
+  /** ISO 8601. */
+  readonly time: string;
+  readonly instance: Instance;
+  /** It was taken with this copy of the cluster directory. */
+  readonly isLocal?: boolean;
+}
+
+/**
+ * Decides whose snapshots "the newest one" refers to. A newer instance does not win by being newer: it may be empty, or a drill.
+ * @param own the instance that is meant, if it has snapshots
+ * @returns the snapshots of each instance that remains, newest first. If there are several, the user must choose
+ */
+export function byInstance<T extends Dated>(
+  snapshots: readonly T[],
+  own: Instance | undefined,
+): readonly (readonly [T, ...T[]])[] {
+  // of equal ones, the first is preferred
+  const sorted = snapshots.toSorted((a, b) => b.time.localeCompare(a.time));
+  const groups = [...groupByKey(sorted.map((each) => [each.instance, each])).values()]
+    .flatMap(([first, ...more]): readonly (readonly [T, ...T[]])[] => (first ? [[first, ...more]] : []))
+    .sort(([a], [b]) => byStart(a.instance, b.instance));
+  const mine = groups.find(([{ instance }]) => instance === own);
+  if (mine) return [mine];
+  // an earlier instance has outlived a drill
+  const left = groups.filter(([newest], i) => !groups.slice(0, i).some(([other]) => other.time > newest.time));
+  const last = left.at(-1);
+  // a drill has a cluster directory of its own
+  return last && !beganEmpty(last[0].instance) && last.some(({ isLocal }) => isLocal) ? [last] : left;
+}
+
+/** A line for each choice of `byInstance`. */
+export const choiceLines = <T extends Dated>(groups: readonly (readonly [T, ...T[]])[], text: (newest: T) => string) =>
+  groups.map(([newest]) => `${text(newest)} (${instanceText(newest.instance)})`);

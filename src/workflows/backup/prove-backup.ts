@@ -1,0 +1,109 @@
+import { join } from 'node:path';
+import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
+import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
+import { rejectLocked } from '../../operation/load-addons.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { makeDirectory } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { encryptsItself } from '../encryption-status.ts';
+import { type CheckedSnapshot, checkSnapshot } from '../etcd/check-snapshot.ts';
+import { type Backup, downloadTo, type Listing, listBackups, noSnapshotAt, snapshotsAt } from './bucket.ts';
+import { directoryFor, downloadDirectory } from './directory.ts';
+import { choiceLines } from './instances.ts';
+
+/** A snapshot and a cluster directory that have passed all checks. A type, not an interface, so that it can be printed as data. */
+export type ProvenBackup = {
+  readonly snapshot: string;
+  readonly directory: string;
+  readonly revision: number;
+  readonly keys: number;
+  readonly notChecked: readonly string[];
+};
+
+/** Opens directories like the command line does. */
+export interface Opener {
+  /** Also selects the user's identities for it. */
+  readonly workspace: (dir: string) => Promise<Workspace>;
+  readonly cluster: (dir: string) => Promise<ClusterDirectory>;
+}
+
+/**
+ * Proves that a bucket alone can recover a cluster, in a temporary directory and without any machine.
+ * @param own the cluster directory, if there is one: it only tells where the bucket is, and which cluster is meant
+ * @returns several if the user would have to choose between instances
+ * @throws BootstrapError with what is wrong
+ */
+export async function proveBucket(
+  run: Run,
+  own: ClusterDirectory | undefined,
+  url: string,
+  open: Opener,
+): Promise<readonly ProvenBackup[]> {
+  const listing = await listBackups(run, own, url);
+  const groups = snapshotsAt(listing);
+  if (!groups.length) throw noSnapshotAt(url);
+  if (groups.length > 1)
+    run.warn(
+      [
+        `${url} has backups of several clusters, so a recovery needs the address of a snapshot:`,
+        ...choiceLines(groups, (each) => each.url),
+      ].join('\n  '),
+    );
+  const proven: ProvenBackup[] = [];
+  for (const [snapshot] of groups) {
+    const temporary = makeRunDir(process.env['TMPDIR']);
+    try {
+      proven.push(await provePair(run, listing, snapshot, join(temporary, 'cluster'), open));
+    } finally {
+      removeRunDir(temporary);
+    }
+  }
+  return proven;
+}
+
+async function provePair(
+  run: Run,
+  listing: Listing,
+  snapshot: Backup,
+  dir: string,
+  open: Opener,
+): Promise<ProvenBackup> {
+  const copy = directoryFor(listing, snapshot);
+  await makeDirectory(dir, 0o700);
+  const missing = await downloadDirectory(run, await open.workspace(dir), listing, copy);
+  run.note(`checking ${snapshot.url} with ${copy.url}`);
+  if (missing) throw incomplete(copy.url, missing);
+  const own = await renderInMemory(await open.cluster(dir));
+  rejectIncomplete(own, copy.url);
+  const checked = await checkSnapshot(run, own, await downloadTo(run, dir, listing.bucket, snapshot), snapshot.url);
+  return proofOf(own, checked, snapshot.url, copy.url);
+}
+
+/** @throws BootstrapError if the directory lacks keys, addons or values of charts */
+export function rejectIncomplete({ loaded, rendered }: RenderedCluster, shown: string): void {
+  // rendering would create them
+  if (rendered.unsaved.length)
+    throw incomplete(shown, `keys, or has other ones than it has recorded (${listed(rendered.unsaved, 5)})`);
+  rejectLocked(loaded);
+}
+
+const incomplete = (shown: string, what: string) =>
+  new BootstrapError('refused', `${shown} is incomplete: it lacks ${what}`, {
+    hint: 'add the missing files to the cluster directory, then run `bootstrap apply`, which uploads it',
+  });
+
+export function proofOf(
+  { rendered }: RenderedCluster,
+  { contents }: CheckedSnapshot,
+  snapshot: string,
+  directory: string,
+): ProvenBackup {
+  const hasPlugin = rendered.identities.encryption?.settings.some(({ kms }) => kms);
+  const notChecked = [
+    ...(hasPlugin ? ['the keys of the KMS plugin'] : []),
+    ...(encryptsItself(rendered) ? ['the keys of your own EncryptionConfiguration'] : []),
+  ];
+  return { snapshot, directory, revision: contents.revision, keys: contents.values.size, notChecked };
+}

@@ -1,0 +1,107 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { factsRequest, type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { OWN_IDENTITY } from '../../pki/age/keys.ts';
+import { BUCKET_DIR } from '../../render/layout.ts';
+import { BootstrapError, errorText } from '../../util/errors.ts';
+import type { TarFile } from '../../util/tar.ts';
+import { listed, oneLine } from '../../util/text.ts';
+import { timeInName } from '../etcd/snapshot.ts';
+import { clusterIdOf } from './bucket.ts';
+import { packDirectory } from './directory.ts';
+import { fieldsOfOptions } from './directory-files.ts';
+import { instanceIn, originText } from './instances.ts';
+
+/** Uploads through a node, with the settings that it has or will get. */
+export function upload({ agent, fileSet }: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') {
+  const settings = fileSet.files.flatMap(({ path, content }) =>
+    path.startsWith(`${BUCKET_DIR}/`) ? [{ path: path.slice(BUCKET_DIR.length + 1), content }] : [],
+  );
+  return agent.upload(name, filter, [...settings, { path: 'data', content: data }]);
+}
+
+/** The facts of the reachable nodes, by name. @param known those that were read already */
+export async function recordsOn(
+  nodes: readonly ManagedNode[],
+  known: ReadonlyMap<string, { readonly facts: NodeFacts }> = new Map(),
+): Promise<ReadonlyMap<string, NodeFacts>> {
+  const read = async (node: ManagedNode) =>
+    [node.name, known.get(node.name)?.facts ?? (await node.agent.facts(factsRequest(node)))] as const;
+  return new Map((await readReachable(nodes, read)).found);
+}
+
+/**
+ * Uploads the cluster directory through a control-plane node. If that fails, it only warns: the nodes keep the encrypted copy, repeat
+ * the upload, and upload no snapshot before it.
+ * @param orFail instead, nothing is left on the nodes, and this error is thrown
+ */
+export async function uploadDirectory(
+  run: Run,
+  { space, loaded: { cluster }, rendered, connections }: RenderedCluster & Pick<ConnectedCluster, 'connections'>,
+  orFail?: (problem: string) => BootstrapError,
+): Promise<void> {
+  const nodes = connections.controlPlane;
+  const facts = [...(await recordsOn(nodes)).values()];
+  const { archive, missing } = await packDirectory(space, cluster, rendered.identities.bucket?.recipients ?? []);
+  // the newest name must be the newest copy, whatever the clock of this machine says, and some buckets accept each name only once
+  const earlier = facts.flatMap(({ directory, pendingDirectory }) => [
+    directory?.time ?? 0,
+    pendingDirectory?.time ?? 0,
+  ]);
+  const time = Math.max(Date.now(), ...earlier.map((each) => each + 1000));
+  const origin = originText({ clusterId: clusterIdOf(rendered), instance: instanceIn(facts) ?? '' });
+  const name = `directory-${origin}-${timeInName(time)}`;
+  const identity = join(space.dir, 'pki', OWN_IDENTITY);
+  const files = [
+    ...(existsSync(identity) ? [{ path: 'identity.age', content: readFileSync(identity) }] : []),
+    { path: 'tar.gz.age', content: archive },
+  ];
+  const problem = await sendFiles(run, nodes, name, files);
+  if (problem !== undefined && orFail) throw orFail(problem);
+  const copy = { time, generation: rendered.trust.generations.at(-1)?.id ?? '', missing: oneLine(missing, 1000) };
+  const pending = problem === undefined ? undefined : { name, files, problem };
+  const notes = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
+  run.signal.throwIfAborted();
+  const unrecorded = notes.flatMap((each) => (each.status === 'rejected' ? errorText(each.reason) : []));
+  if (pending)
+    run.warn(
+      [`the cluster directory was not uploaded: ${problem}`, ...unrecorded].join('\n  '),
+      unrecorded.length
+        ? '`bootstrap apply` tries it again'
+        : 'the nodes repeat it every five minutes, and upload no snapshots before it',
+    );
+  if (missing)
+    run.warn(
+      `the copy of the cluster directory for the bucket lacks ${missing}`,
+      'a recovery needs these files: copy them into the cluster directory',
+    );
+  const fields = fieldsOfOptions(cluster.spec);
+  if (fields.length)
+    run.warn(
+      `the copy of the cluster directory for the bucket lacks the options that set ${listed(fields, 5)}`,
+      'put them into the cluster file, or give them to `bootstrap recover` too',
+    );
+}
+
+/** One other node is enough to rule out a problem of the first. @returns the error, if both fail */
+async function sendFiles(run: Run, nodes: readonly ManagedNode[], name: string, files: readonly TarFile[]) {
+  let problem: string | undefined;
+  let left = files;
+  for (const node of nodes.slice(0, 2)) {
+    try {
+      for (const { path, content } of left) {
+        await upload(node, `directories/${name}.${path}`, content, 'cat');
+        left = left.slice(1);
+      }
+      return undefined;
+    } catch (error) {
+      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      problem = error.message;
+    }
+  }
+  return problem;
+}

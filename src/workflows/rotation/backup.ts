@@ -1,0 +1,24 @@
+import { s3Of } from '../../config/cluster.ts';
+import { isRollback } from '../../pki/rotation/journal.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { uploadDirectory } from '../backup/upload-directory.ts';
+import type { RotationContext } from './context.ts';
+
+/** The new keys exist only in the cluster directory. Without them, the snapshots from the next phase on could not be restored. */
+export async function uploadNewKeys({ run, journal, rendered, connections }: RotationContext): Promise<void> {
+  const { space, loaded, settings } = run;
+  if (!s3Of(loaded.cluster) || settings.force || isRollback(journal)) return;
+  const notUploaded = (problem: string) =>
+    new BootstrapError(
+      'refused',
+      `the rotation does not continue, because its new keys are not in the bucket: ${problem}`,
+      {
+        hint: 'run the same command again when the bucket works. --force continues without it: keep another copy of pki/ until the upload has succeeded',
+      },
+    );
+  const { login, recipients = [] } = rendered.identities.bucket ?? {};
+  if (!login || !recipients.length) throw notUploaded('its key or the age recipients are missing');
+  await run.step('uploading the new keys', () =>
+    uploadDirectory(run, { space, loaded, rendered, connections }, notUploaded),
+  );
+}
