@@ -25,7 +25,7 @@ export type DamagedMembers = ReadonlyMap<string, Damage>;
 
 export const damageText = ({ kind, evidence }: Damage): string => `${DAMAGE_TEXTS[kind]} (${evidence})`;
 
-/** The words with which etcd 3.4 to 3.6, bbolt and raft end because of their data (test/health/etcd-damage.test.ts causes them). */
+/** The words with which etcd 3.4 to 3.6, bbolt and raft end because of their data (test/recorded/etcd-*.txt). */
 const FATAL_WORDS: readonly (readonly [Damage['kind'], RegExp])[] = [
   ['outdated', /tocommit\(\d+\) is out of range/],
   ['different', /found data inconsistency with peers/],

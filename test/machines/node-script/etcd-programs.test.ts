@@ -16,7 +16,7 @@ const SHA = createHash('sha256').update(SNAPSHOT).digest('hex');
 const RESTORE = `for word; do case $word in --data-dir=*) mkdir -p "\${word#*=}/member/snap"; : >"\${word#*=}/member/snap/db" ;; esac; done
 echo "\${0##*/}" >>"$BOOTSTRAP_NODE_ROOT/restored"`;
 
-/** Images are the directories below /images; `pull` copies them from /registry. test/integration/images.test.ts uses the real one. */
+/** Images are the directories below /images; `pull` copies them from /registry. test/integration/opened-snapshot.test.ts uses the real one. */
 const CTR = `cd "$BOOTSTRAP_NODE_ROOT"
 for last; do :; done
 case $2 in

@@ -20,8 +20,8 @@ async function rejected(settings: string, { installed = '', hasPods = true } = {
     name: 'web',
     uid: '1',
     ready: true,
-    configSource: 'api',
-    annotations: new Map(),
+    configSource: 'api' as const,
+    annotations: {},
     containers: [running('web')],
   };
   const agent = {

@@ -1,0 +1,180 @@
+import { execFileSync } from 'node:child_process';
+import { cpSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { apiClient } from '../../world/api-client.ts';
+import { parsed, run, sharedWorld } from '../../world/commands.ts';
+import { awaitCrash, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
+import { listAt, textAt } from '../../world/json.ts';
+import { eventually, type World } from '../../world/world.ts';
+
+// @module-tag slow: 130 s
+
+const BACKUP = { etcd: { backup: {} } };
+
+/** The damaged members according to `status`, with the advice. */
+const damagedIn = ({ dir }: World) =>
+  listAt(parsed(run(dir, ['status', '-o', 'json'])), 'problems')
+    .filter((each) => textAt(each, 'code') === 'etcd-damaged')
+    .map((each) => ['node', 'what', 'hint'].map((key) => textAt(each, key)).join(': '));
+
+const movedAside = (world: World, name: string) =>
+  readdirSync(dataOf(world.node(name))).filter((each) => each.startsWith('member.')).length;
+
+const expectHealthy = ({ dir }: World) =>
+  eventually('`status` finds no problems', () => run(dir, ['status']).stdout.includes('No problems found'));
+
+describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(3);
+  const bootstrap = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
+  const nodes = (...names: readonly string[]) => names.map((name) => given().node(name));
+
+  test('`nodes replace` rebuilds a member with a damaged database, while clients write', async () => {
+    given().clusterFile(BACKUP);
+    bootstrap(0, 'apply', '--yes');
+    await mark(given(), 'a');
+    const writer = given().writer();
+    await damage(nodes('cp2'));
+    expect(damagedIn(given())).toEqual([expect.stringMatching(/^cp2: its database is damaged.*nodes replace cp2/)]);
+    bootstrap(2, 'nodes', 'replace', 'cp2', '--dry-run');
+    expect(movedAside(given(), 'cp2')).toBe(0);
+    const stopped = () =>
+      given()
+        .node('cp2')
+        .kubeletLog()
+        .match(/Stopped kubelet/g)?.length;
+    const before = stopped();
+    expect(bootstrap(0, 'nodes', 'replace', 'cp2', '--yes').stdout).toContain('/var/lib/etcd/member.damaged-');
+    expect([await marksOn(given(), 'cp2'), movedAside(given(), 'cp2'), stopped()]).toEqual([['a'], 1, before]);
+    expect(await writer.stop()).toMatchObject({ lost: 0 });
+    await expectHealthy(given());
+  });
+
+  test('`recover` rebuilds a member with a damaged log', async () => {
+    await damage(nodes('cp3'), 'log');
+    expect(damagedIn(given())).toEqual([expect.stringContaining('cp3: its write-ahead log is damaged')]);
+    bootstrap(0, 'recover', '--yes');
+    expect([await marksOn(given(), 'cp3'), movedAside(given(), 'cp3')]).toEqual([['a'], 1]);
+  });
+
+  test('a member that returns from an older snapshot of its machine is rebuilt', async () => {
+    // a new leader would not know what it had acknowledged
+    const node = given().node(
+      listAt(parsed(run(given().dir, ['status', '-o', 'json'])), 'etcd', 'members')
+        .filter((member) => JSON.stringify(member).includes('"leader":false'))
+        .map((member) => textAt(member, 'name'))[0] ?? '',
+    );
+    const [data, { pid = 0, starts = 0 } = {}] = [dataOf(node), node.pods()['etcd']];
+    execFileSync('kill', ['-STOP', String(pid)]);
+    cpSync(data, `${data}.old`, { recursive: true });
+    execFileSync('kill', ['-CONT', String(pid)]);
+    await mark(given(), 'b');
+    await marksOn(given(), node.name);
+    await node.kill();
+    rmSync(data, { recursive: true });
+    renameSync(`${data}.old`, data);
+    await node.start();
+    await awaitCrash(node, starts);
+    expect(damagedIn(given())).toEqual([expect.stringContaining('it has returned with older data')]);
+    bootstrap(0, 'nodes', 'replace', node.name, '--yes');
+    expect(await marksOn(given(), node.name)).toEqual(['a', 'b']);
+  });
+
+  test('a member with the alarm CORRUPT is rebuilt, and the cluster accepts writes again', async () => {
+    const [pki, { etcdClient }] = [join(given().node('cp1').root, 'etc/kubernetes/pki'), given().ports('cp1')];
+    const [ca = '', cert = '', key = ''] = [
+      'etcd/ca-bundle.crt',
+      'apiserver-etcd-client.crt',
+      'apiserver-etcd-client.key',
+    ].map((name) => readFileSync(join(pki, name)));
+    const etcd = (path: string, body = {}) =>
+      apiClient('127.0.0.1', etcdClient, { ca, cert, key }).request(`/v3/maintenance/${path}`, {
+        method: 'POST',
+        body,
+      });
+    const memberID = textAt((await etcd('status')).body, 'header', 'member_id');
+    await etcd('alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID });
+    expect(damagedIn(given())).toEqual([expect.stringMatching(/^cp1: its data differs.*CORRUPT/)]);
+    bootstrap(0, 'nodes', 'replace', 'cp1', '--yes');
+    await mark(given(), 'c');
+    expect(await marksOn(given(), 'cp1')).toEqual(['a', 'b', 'c']);
+  });
+
+  test('a member that hangs keeps its data, and no repair reports success', async () => {
+    const [{ pid = 0 } = {}, before] = [given().node('cp2').pods()['etcd'], movedAside(given(), 'cp2')];
+    execFileSync('kill', ['-STOP', String(pid)]);
+    try {
+      const { status, stderr } = run(given().dir, ['nodes', 'replace', 'cp2', '--yes', '--timeout', '2s']);
+      expect([status, stderr]).toEqual([1, expect.stringMatching(/the cluster is not healthy.*cp2: etcd/s)]);
+      expect(movedAside(given(), 'cp2')).toBe(before);
+    } finally {
+      execFileSync('kill', ['-CONT', String(pid)]);
+    }
+    await expectHealthy(given());
+  });
+
+  test('`recover` prefers the one undamaged member to an older snapshot, also after its restart', async () => {
+    takeScheduledSnapshot(given().node('cp1'));
+    await mark(given(), 'd');
+    await marksOn(given(), 'cp3');
+    // etcd writes its database later than its log
+    await new Promise((resolve) => setTimeout(resolve, 1500));
+    await damage(nodes('cp1', 'cp2'));
+    await given().node('cp3').kill();
+    await given().node('cp3').start();
+    await eventually('it is reachable', () => given().node('cp3').pods()['etcd']?.running === true);
+    expect(bootstrap(76, 'nodes', 'replace', 'cp1', '--yes').stderr).toContain('`bootstrap recover`');
+    bootstrap(0, 'recover', '--yes');
+    for (const name of given().names) expect(await marksOn(given(), name)).toEqual(['a', 'b', 'c', 'd']);
+  });
+
+  test('`recover` restores the newest snapshot on any node if all members are damaged', async () => {
+    await mark(given(), 'e');
+    takeScheduledSnapshot(given().node('cp3'));
+    await mark(given(), 'f');
+    const before = given().names.map((name) => movedAside(given(), name) + 1);
+    await damage(nodes(...given().names));
+    expect(damagedIn(given())).toEqual(Array(3).fill(expect.stringContaining('`bootstrap recover`')));
+    expect(bootstrap(0, 'recover', '--yes').stdout).toMatch(/restored snapshots\/cp3-/);
+    expect(await marksOn(given())).toEqual(['a', 'b', 'c', 'd', 'e']);
+    expect(given().names.map((name) => movedAside(given(), name))).toEqual(before);
+    await expectHealthy(given());
+  });
+});
+
+describe.runIf(HAS_TOOLS)('a single node', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(1);
+  const bootstrap = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
+
+  test('`recover --from` fails while etcd has its data, and names the command that restores', async () => {
+    bootstrap(0, 'apply', '--yes');
+    await mark(given(), 'a');
+    bootstrap(0, 'etcd', 'snapshot', '--out', 'one.db');
+    await mark(given(), 'b');
+    const [, advice = ''] =
+      /`bootstrap (etcd restore .*)`/.exec(bootstrap(76, 'recover', '--from', 'one.db', '--yes').stderr) ?? [];
+    expect(await marksOn(given())).toEqual(['a', 'b']);
+    bootstrap(0, ...advice.split(' '), '--yes');
+    expect(await marksOn(given())).toEqual(['a']);
+  });
+
+  test('without a snapshot, its damaged data stays where it is; with one, it is recovered', async () => {
+    rmSync(join(given().dir, 'snapshots'), { recursive: true, force: true });
+    await damage([given().node('cp1')]);
+    const before = movedAside(given(), 'cp1');
+    expect(bootstrap(76, 'recover', '--yes').stderr).toContain('no usable snapshot was found');
+    expect(movedAside(given(), 'cp1')).toBe(before);
+    expect(bootstrap(0, 'recover', '--from', 'one.db', '--dry-run').stdout).toContain('can be restored');
+    bootstrap(0, 'recover', '--from', 'one.db', '--yes');
+    expect([await marksOn(given()), movedAside(given(), 'cp1')]).toEqual([['a'], before + 1]);
+  });
+
+  test('`reset --all` takes a snapshot first; `apply` then warns, and `recover` gets the data back', async () => {
+    await mark(given(), 'c');
+    bootstrap(0, 'reset', '--all', '--yes', '--confirm', 'kubernetes');
+    expect(bootstrap(2, 'plan').stderr).toMatch(/creates a new, empty cluster.*`bootstrap recover`/s);
+    bootstrap(0, 'recover', '--yes');
+    expect(await marksOn(given())).toEqual(['a', 'c']);
+  });
+});
