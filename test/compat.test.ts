@@ -1,10 +1,13 @@
-import { spawnSync } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
 import { BOOTSTRAP } from './support/cli.ts';
 import { needTool } from './support/tools.ts';
+import { run as runIn } from './world/commands.ts';
+import { damage, mark, marksOn, takeScheduledSnapshot } from './world/damage.ts';
 import { startWorld } from './world/world.ts';
 
 // @module-tag slow: 120 s
@@ -121,5 +124,36 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     expect(read('cp1', API_SERVER)).not.toContain('--v=5');
     run(BOOTSTRAP, 'apply', '--yes');
     run(BOOTSTRAP, 'encryption', 'status');
+  });
+});
+
+describe.runIf(hasTools && hasBucketTools())(`the backups of commit ${COMMIT}`, { timeout: 1_800_000 }, () => {
+  const bucket = sharedBucket();
+
+  test('are restored from a node, and from the bucket also after an interrupted removal of a node', async ({
+    skip,
+  }) => {
+    const { earlier, world, attempt, run } = await started(3);
+    skip(!attempt(earlier, 'etcd', '--help').stdout.includes('login'), 'that version has no bucket');
+    const etcd = bucket.connect(world, 'earlier', { program: earlier, isCreateOnly: false });
+    world.clusterFile({ etcd });
+    run(earlier, 'apply', '--yes');
+    await mark(world, 'a');
+    takeScheduledSnapshot(world.node('cp2'));
+    await mark(world, 'lost');
+    await damage(world.names.map(world.node));
+    run(BOOTSTRAP, 'recover', '--yes');
+    expect(await marksOn(world)).toEqual(['a']);
+
+    run(earlier, 'apply', '--yes');
+    await mark(world, 'b');
+    world.clusterFile({ etcd, profiles: [], nodes: { cp2: null, cp3: null } });
+    const removal = spawn(process.execPath, [earlier, 'apply', '--yes'], { cwd: world.dir });
+    for await (const text of removal.stderr) if (String(text).includes('snapshot of etcd: ')) removal.kill('SIGKILL');
+    takeScheduledSnapshot(world.node('cp1'));
+    await loseSite(world);
+    for (const flag of ['--dry-run', '--yes'])
+      runIn(world.dir, ['recover', '--from', 's3://backups/earlier', flag], { env: bucket.env(), status: 0 });
+    expect(await marksOn(world)).toEqual(['a', 'b']);
   });
 });
