@@ -100,7 +100,7 @@ function owned(object: JsonMap, owners: readonly Owner[]): JsonMap {
           here = here[`f:${key}`] as Record<string, Json>;
         }
       }
-      return { manager, operation, fieldsType: 'FieldsV1', fieldsV1 };
+      return { manager, operation, apiVersion: textAt(object, 'apiVersion'), fieldsType: 'FieldsV1', fieldsV1 };
     });
   return { ...object, metadata: { ...mapAt(object, 'metadata'), managedFields } };
 }
