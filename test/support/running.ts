@@ -6,7 +6,7 @@ export interface Running {
   /** Everything that was said until now, stdout and stderr together. */
   said(): string;
   /** Waits until it has said this many lines, or this; false where it has ended before. */
-  says(what: RegExp | number): Promise<boolean>;
+  says(what: Pick<RegExp, 'test'> | number): Promise<boolean>;
   signal(signal: NodeJS.Signals): void;
   /** Closes the pipes into which it speaks. */
   turnAway(): void;

@@ -38,8 +38,8 @@ export interface Sshd {
   readonly home: string;
   /** The log of sshd so far. */
   log(): string;
-  /** Terminates all connections, like a cut cable after a while; new ones are accepted. */
-  cut(): void;
+  /** Terminates all connections, like a cut cable after a while; new ones are accepted. @returns the number of processes */
+  cut(): number;
   /** Freezes all connections, like a cut cable at first; call `cut` or `stop` later. */
   freeze(): void;
   /** Stops it with all its child processes. */
@@ -97,7 +97,12 @@ export async function startSshd(options: SshdOptions = {}): Promise<Sshd> {
     configFile: at('ssh_config'),
     home: at('home'),
     log,
-    cut: () => kill(descendants(pid)),
+    cut() {
+      // a node of a world restarts it
+      const all = descendants(Number(readFileSync(at('pid'), 'utf8')));
+      kill(all);
+      return all.length;
+    },
     freeze: () => kill(descendants(pid), 'SIGSTOP'),
     async stop() {
       const all = descendants(pid);

@@ -4,6 +4,7 @@ import { expect } from 'vitest';
 import { parse } from 'yaml';
 import { done } from '../../support/rollout-faults.ts';
 import { running } from '../../support/running.ts';
+import { mark, marksOn, reinstall } from '../damage.ts';
 import { at, type JsonMap, mapAt } from '../json.ts';
 import type { World } from '../world.ts';
 import type { Command } from './sequence.ts';
@@ -18,15 +19,13 @@ export interface TestCluster {
   flags: JsonMap;
   /** CA certificates that a finished rotation has removed. */
   readonly distrusted: string[];
-  /** Whether the CAs or the members have changed since the first boot. */
-  hasNewGeneration: boolean;
 }
 
 /** A command that is ready to run. */
 export interface Prepared {
   readonly args: readonly string[];
   /** Checks and records its result, after it has finished. */
-  readonly verify: () => void;
+  readonly verify: () => unknown;
 }
 
 export const membersOf = ({ world, spare }: TestCluster) => world.names.filter((name) => name !== spare);
@@ -91,33 +90,33 @@ export const PREPARE: Readonly<Record<Command, (cluster: TestCluster, variant: n
   async rotation(cluster, variant) {
     const [name, file] = AUTHORITIES[variant] ?? AUTHORITIES[0];
     const old = readFileSync(join(cluster.world.dir, 'pki', file), 'utf8');
-    const verify = () => {
-      cluster.distrusted.push(old);
-      cluster.hasNewGeneration = true;
-    };
+    const verify = () => cluster.distrusted.push(old);
     return { args: ['certs', 'rotate-ca', name, '--apply', '--yes', '--settle', '3s'], verify };
   },
 
   /** The spare machine, with an empty disk, replaces a node. */
   async members(cluster, variant) {
     const added = cluster.world.node(cluster.spare);
-    await added.kill();
-    for (const path of ['var/lib/etcd', 'var/lib/bootstrap', 'etc/kubernetes', 'var/lib/kubelet'])
-      rmSync(join(added.root, path), { recursive: true, force: true });
-    await added.start();
+    await reinstall(added);
     cluster.spare = membersOf(cluster)[variant] ?? '';
     writeClusterFile(cluster);
-    const verify = () => {
-      expect(added.pods()['etcd']?.running).toBe(true);
-      cluster.hasNewGeneration = true;
-    };
+    const verify = () => expect(added.pods()['etcd']?.running).toBe(true);
     return { args: ['apply', '--yes'], verify };
   },
 
-  /** Afterwards, all writes from before the snapshot must exist. */
-  async restore({ world }) {
-    const file = join(world.dir, `${Date.now()}.db`);
+  /** Afterwards, all writes from before the snapshot must exist, and a later one must not. */
+  async restore(cluster) {
+    const [{ world }, name] = [cluster, String(Date.now())];
+    const file = join(world.dir, `${name}.db`);
     await done(running(world.dir, 'etcd', 'snapshot', '--out', file));
-    return { args: ['etcd', 'restore', file, '--yes'], verify: () => rmSync(file) };
+    await mark(world, name);
+    const verify = async () => {
+      rmSync(file);
+      for (const node of membersOf(cluster))
+        await expect
+          .poll(() => marksOn(world, node), { timeout: 20_000, message: `later writes on ${node}` })
+          .toEqual([]);
+    };
+    return { args: ['etcd', 'restore', file, '--yes'], verify };
   },
 };

@@ -1,12 +1,13 @@
 import { expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { play } from './play.ts';
-import { seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
+import { FAULTS, seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
 
 // @module-tag slow: 150 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
+const DEFAULT_SEEDS = '8,21';
 /** `npm run faults -- 1-200` sets them. */
-const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || '1,2');
+const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || DEFAULT_SEEDS);
 const STEPS = Number(process.env['FAULT_STEPS'] ?? 3);
 
 test.runIf(HAS_TOOLS).each(SEEDS)(
@@ -25,7 +26,7 @@ test.runIf(HAS_TOOLS)(
   'a second rollback, killed half way, returns all nodes to the files from before the last change',
   { timeout: 15 * 60_000 },
   async () => {
-    const rollback = { command: 'rollback', variant: 2, call: 220, node: 0 } as const;
+    const rollback = { command: 'rollback', variant: 2, call: 3, node: 0 } as const;
     const failure = await play([
       { ...rollback, fault: undefined },
       { ...rollback, fault: 'killed' },
@@ -38,7 +39,7 @@ test.runIf(HAS_TOOLS)(
   '`upgrade --undo`, killed half way, finishes when it is run again',
   { timeout: 15 * 60_000 },
   async () => {
-    const upgrade = { command: 'upgrade', variant: 1, call: 448, node: 0 } as const;
+    const upgrade = { command: 'upgrade', variant: 1, call: 5, node: 0 } as const;
     const failure = await play([
       { ...upgrade, fault: undefined },
       { ...upgrade, fault: 'killed' },
@@ -46,6 +47,12 @@ test.runIf(HAS_TOOLS)(
     expect(failure?.error).toBeUndefined();
   },
 );
+
+test('the default seeds have every fault, and a restore', () => {
+  const steps = seedsIn(DEFAULT_SEEDS).flatMap((seed) => sequenceOf(seed, 3));
+  expect(steps.map(({ fault }) => fault).sort()).toEqual([...FAULTS].sort());
+  expect(steps.map(({ command }) => command)).toContain('restore');
+});
 
 test('a failing sequence is shortened to the steps and faults that it needs', async () => {
   const steps = sequenceOf(1, 5).map((step, call) => ({ ...step, call }));

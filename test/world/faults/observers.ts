@@ -47,12 +47,39 @@ export function ledger(world: World) {
   };
 }
 
-/** Watches the members of these nodes. @returns the function that stops, and reports the members that were down together */
-export function watchMembers(world: World, nodes: () => readonly string[]): () => Promise<readonly string[]> {
-  const together = new Set<string>();
-  const stop = repeat(40, () => {
-    const down = nodes().filter((name) => world.node(name).pods()['etcd']?.running === false);
-    if (down.length > 1) together.add(down.join(' and '));
-  });
-  return () => stop().then(() => [...together]);
+export type MemberWatch = ReturnType<typeof watchMembers>;
+
+/** Finds members of these nodes that are stopped while another one is down. */
+export function watchMembers(world: World, nodes: () => readonly string[]) {
+  const found: string[] = [];
+  const etcdOn = (name: string) => world.node(name).pods()['etcd'];
+  /** Members that a fault has stopped, and their starts until then. */
+  const failed = new Map<string, number>();
+  let [before, mayStop] = [new Map<string, number>(), false];
+  const look = () => {
+    for (const [name, starts] of failed) if ((etcdOn(name)?.starts ?? 0) > starts) failed.delete(name);
+    const up = new Map(
+      nodes().flatMap((name) => {
+        const etcd = etcdOn(name);
+        return etcd?.running && !failed.has(name) ? [[name, etcd.starts] as const] : [];
+      }),
+    );
+    for (const [name, starts] of before) {
+      if (up.get(name) === starts || failed.has(name)) continue;
+      const down = nodes().filter((other) => other !== name && !up.has(other));
+      if (down.length && !mayStop) found.push(`${name}, while ${down.join(' and ')} was down`);
+      mayStop = false;
+    }
+    before = up;
+  };
+  const stop = repeat(40, look);
+  return {
+    /** Call it before a fault stops a member. @param isSudden the next member may have passed its checks already */
+    fail(name: string, isSudden: boolean): void {
+      look();
+      failed.set(name, etcdOn(name)?.starts ?? 0);
+      mayStop = isSudden;
+    },
+    stop: () => stop().then((): readonly string[] => found),
+  };
 }

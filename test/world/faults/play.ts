@@ -6,7 +6,8 @@ import { filesWith } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
 import { startWorld } from '../world.ts';
 import { membersOf, PREPARE, type TestCluster } from './commands.ts';
-import { ledger, watchMembers } from './observers.ts';
+import { outdatedCopy, rebuildDamaged, runWithFault } from './inject.ts';
+import { ledger, type MemberWatch, watchMembers } from './observers.ts';
 import type { Step } from './sequence.ts';
 
 export interface Failure {
@@ -18,12 +19,13 @@ export interface Failure {
 /** Runs the steps on a new cluster. @returns undefined if all checks pass */
 export async function play(steps: readonly Step[]): Promise<Failure | undefined> {
   const world = await startWorld({ nodes: 4 });
-  const cluster: TestCluster = { world, spare: 'cp4', changes: 0, flags: {}, distrusted: [], hasNewGeneration: false };
+  const cluster: TestCluster = { world, spare: 'cp4', changes: 0, flags: {}, distrusted: [] };
   try {
-    world.clusterFile({ nodes: { cp4: null } });
+    world.clusterFile({ nodes: { cp3: null } });
     await done(running(world.dir, 'init'));
+    cpSync(world.dir, outdatedCopy(cluster), { recursive: true });
+    world.clusterFile({ nodes: { cp4: null } });
     await done(running(world.dir, 'apply', '--yes'));
-    cpSync(world.dir, copyOf(cluster), { recursive: true });
     const writes = ledger(world);
     for (const [index, step] of steps.entries()) {
       try {
@@ -39,27 +41,20 @@ export async function play(steps: readonly Step[]): Promise<Failure | undefined>
   }
 }
 
-/** A copy of the cluster directory from the first boot. */
-const copyOf = ({ world }: TestCluster) => `${world.dir}-copy`;
-
 async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>, step: Step): Promise<void> {
   const { world } = cluster;
   await writes.write();
+  if (step.fault === 'damaged member')
+    await watched(cluster, writes, membersOf(cluster), (watch) => rebuildDamaged(cluster, step, watch));
   const before = membersOf(cluster);
   const { args, verify } = await PREPARE[step.command](cluster, step.variant);
-  const victim = membersOf(cluster)[step.node] ?? '';
+  const work = async (watch: MemberWatch) => {
+    if (!(await runWithFault(cluster, args, step, watch))) await runAgain(world.dir, args);
+  };
   // a restore stops all members, and discards the writes since its snapshot
-  const isRolling = step.command !== 'restore';
-  const isWatched = (name: string) => before.includes(name) && !(step.fault === 'power failure' && name === victim);
-  const stopWatching = watchMembers(world, () => (isRolling ? membersOf(cluster).filter(isWatched) : []));
-  const stopWriting = isRolling ? writes.start() : undefined;
-  try {
-    if (!(await runWithFault(cluster, args, step, victim))) await runAgain(world.dir, args);
-  } finally {
-    await stopWriting?.();
-    expect(await stopWatching(), 'members that were stopped together').toEqual([]);
-  }
-  verify();
+  if (step.command === 'restore') await watched(cluster, undefined, [], work);
+  else await watched(cluster, writes, before, work);
+  await verify();
   for (const name of membersOf(cluster)) {
     const directory = join(world.node(name).root, 'etc/kubernetes');
     expect(
@@ -70,42 +65,27 @@ async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>,
   }
 }
 
+/** Runs some work while a client writes, and while the members of these nodes are watched unless they leave. */
+async function watched(
+  cluster: TestCluster,
+  writes: ReturnType<typeof ledger> | undefined,
+  nodes: readonly string[],
+  work: (watch: MemberWatch) => Promise<void>,
+): Promise<void> {
+  const watch = watchMembers(cluster.world, () => membersOf(cluster).filter((name) => nodes.includes(name)));
+  const stopWriting = writes?.start();
+  try {
+    await work(watch);
+  } finally {
+    await stopWriting?.();
+    expect(await watch.stop(), 'members that were stopped').toEqual([]);
+  }
+}
+
 /** `upgrade --undo` finds its interrupted run in the history. If it has just begun or already ended, the error names `apply`. */
 async function runAgain(dir: string, args: readonly string[]): Promise<void> {
   const run = running(dir, ...args);
   if ((await run.ended).status !== 64 || !args.includes('--undo')) return void (await done(run));
   expect(await done(running(dir, 'history'))).not.toMatch(/upgrade --undo.*(not finished|failed)/);
   await done(running(dir, 'apply', '--yes'));
-}
-
-/** @returns whether the command has finished anyway */
-async function runWithFault(cluster: TestCluster, args: readonly string[], step: Step, victim: string) {
-  const { world } = cluster;
-  const { fault, call } = step;
-  if (fault === 'outdated directory' && cluster.hasNewGeneration) await expectRejected(cluster, args);
-  if (fault === undefined || fault === 'outdated directory') return false;
-  // the log has a line for each remote call
-  const run = running(world.dir, ...args, '--verbose');
-  if (!(await run.says(call))) {
-    await done(run);
-    return true;
-  }
-  if (fault === 'killed') await run.kill();
-  else if (fault === 'lost connection') world.node(victim).sshd.cut();
-  else {
-    await world.node(victim).kill();
-    await world.node(victim).start();
-  }
-  const { status } = await run.ended;
-  expect(status, run.said()).not.toBe(70);
-  return status === 0;
-}
-
-async function expectRejected(cluster: TestCluster, args: readonly string[]): Promise<void> {
-  const files = () => membersOf(cluster).map((name) => cluster.world.node(name).manifests());
-  const before = files();
-  // the copy has no upgrade to undo
-  const run = running(copyOf(cluster), ...(args.includes('--undo') ? ['apply', '--yes'] : args));
-  expect((await run.ended).status, run.said()).toBe(76);
-  expect(files()).toEqual(before);
 }

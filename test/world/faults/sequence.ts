@@ -1,17 +1,29 @@
 import { seededRandom } from '../../support/random.ts';
 
-/** The commands, and about how many remote calls each makes on three nodes. */
-const CALLS = { apply: 500, rollback: 330, upgrade: 950, rotation: 1200, members: 1200, restore: 200 } as const;
-export type Command = keyof typeof CALLS;
+/** In the log of `--verbose`, the remote calls that change a node or the members. Unlike checks, their number does not depend on the load. */
+export const CHANGE =
+  /node\.sh (?:stage|activate|commit|claim|forget|discard-member|manifests|\w+-restored?)\b|\/cluster\/member\/(?:add|promote|remove)/g;
 
-const FAULTS = ['killed', 'killed', 'power failure', 'lost connection', 'outdated directory'] as const;
+/** The commands, and how many changes each makes on three nodes. */
+const CHANGES = { apply: 9, rollback: 6, upgrade: 9, rotation: 36, members: 9, restore: 21 } as const;
+export type Command = keyof typeof CHANGES;
+const REBUILD_CHANGES = 7;
+
+export const FAULTS = [
+  'killed',
+  'power failure',
+  'lost connection',
+  'outdated directory',
+  'stopped member',
+  'damaged member',
+] as const;
 
 export interface Step {
   readonly command: Command;
   /** Selects the flag, the CA or the node that the command changes. */
   readonly variant: number;
   readonly fault: (typeof FAULTS)[number] | undefined;
-  /** The fault happens after this many remote calls. */
+  /** The fault happens after this many changes; a stopped member before this node in the order of the rollout. */
   readonly call: number;
   /** Which of the three control-plane nodes it happens to. */
   readonly node: number;
@@ -21,22 +33,22 @@ export interface Step {
 export function sequenceOf(seed: number, length: number): readonly Step[] {
   const random = seededRandom(seed);
   const below = (limit: number) => Math.floor(random() * limit);
-  const commands = Object.keys(CALLS) as Command[];
+  const commands = Object.keys(CHANGES) as Command[];
   return Array.from({ length }, () => {
     const command = commands[below(commands.length)] ?? 'apply';
-    return {
-      command,
-      variant: below(3),
-      fault: FAULTS[below(FAULTS.length)],
-      call: 1 + below(CALLS[command]),
-      node: below(3),
-    };
+    // a restore stops all members itself
+    const faults = ['killed' as const, ...FAULTS].filter((each) => command !== 'restore' || each !== 'stopped member');
+    const fault = faults[below(faults.length)];
+    // after the last change, the command could end before the fault
+    const changes = (fault === 'damaged member' ? REBUILD_CHANGES : CHANGES[command]) - 1;
+    const places = fault !== 'stopped member' ? changes : command === 'members' ? 1 : 3;
+    return { command, variant: below(3), fault, call: 1 + below(places), node: below(3) };
   });
 }
 
 export function stepText({ command, variant, fault, call, node }: Step): string {
-  const when = fault === 'outdated directory' ? '' : ` after call ${call}`;
-  const where = fault === 'power failure' || fault === 'lost connection' ? ` of node ${node + 1}` : '';
+  const when = fault === 'outdated directory' ? '' : ` at ${fault === 'stopped member' ? 'node' : 'change'} ${call}`;
+  const where = fault === 'killed' || fault === 'outdated directory' ? '' : ` (node ${node + 1})`;
   return `${command} (variant ${variant})${fault ? `: ${fault}${where}${when}` : ''}`;
 }
 
