@@ -1,14 +1,15 @@
-import { execFileSync } from 'node:child_process';
 import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import { BUCKET, s3Command, s3Curl, s3Environment, WRITER } from '../../support/s3-server.ts';
-import { bootstrap, startBootstrap } from '../support/bootstrap.ts';
-import { edit, must, NAMES, newHosts, reinstallHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { BUCKET } from '../../support/s3-server.ts';
+import { bootstrap } from '../support/bootstrap.ts';
+import { backUp, DIR, FOLDER, s3, shelveAge, startBucket } from '../support/bucket.ts';
+import { edit, must, newHosts, reinstallHosts, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
-import { CLUSTER, HOME, KUBE_BIN, PROGRAM } from '../support/places.ts';
+import { leftovers, open } from '../support/opened-snapshot.ts';
+import { CLUSTER } from '../support/places.ts';
 import { admin, inHost, rig, startRig } from '../support/rig.ts';
 import { withTestClients } from '../support/test-clients.ts';
 import { until } from '../support/until.ts';
@@ -16,16 +17,7 @@ import { ADDRESS } from '../support/virtual-ip.ts';
 import { newHost } from '../support/worker.ts';
 
 const SCENARIO = 'backups off the site';
-const DIR = join(HOME, 's3');
 const ENDPOINT = 'https://10.99.0.1:8443';
-const FOLDER = `s3://${BUCKET}/prod`;
-const SETTINGS = { endpoint: ENDPOINT, bucket: BUCKET, prefix: 'prod', caFile: 's3-ca.crt' };
-
-const s3 = (path: string, ...args: readonly string[]) =>
-  admin(...s3Curl(DIR), ...args, `https://10.99.0.1:8333/${BUCKET}${path}`);
-const uploadState = async (node: string) =>
-  (await inHost(node, 'cat /var/lib/bootstrap/upload || true')).trimEnd().split('\t');
-
 async function inBucket(): Promise<readonly string[]> {
   const { snapshots } = JSON.parse(must(await bootstrap('etcd', 'snapshots', '-o', 'json')).stdout);
   return snapshots.flatMap(({ place, source }: { place: string; source: string }) =>
@@ -33,43 +25,8 @@ async function inBucket(): Promise<readonly string[]> {
   );
 }
 
-/** Takes a snapshot like the timer. @returns the error of its upload */
-async function backUp(node = 'cp1'): Promise<string | undefined> {
-  await inHost(
-    node,
-    'systemctl stop bootstrap-upload; rm -f /var/lib/bootstrap/upload; systemctl start bootstrap-backup',
-  );
-  return (
-    await until('the upload ends', async () => ((await uploadState(node))[0] ? uploadState(node) : undefined))
-  )[1];
-}
-
-/** Gives the host a package source with Debian's age. */
-async function shelveAge(host: string): Promise<void> {
-  await inHost(host, 'mkdir -p /srv/age; rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*');
-  for (const name of ['age.deb', 'Packages']) await rig('push', host, join(DIR, name), `/srv/age/${name}`);
-  await inHost(host, 'chmod -R a+rX /srv/age; echo "deb [trusted=yes] file:/srv/age ./" >/etc/apt/sources.list');
-}
-
-/** What is left of an opened snapshot on a node. */
-const leftovers = (node: string) =>
-  inHost(
-    node,
-    `ls -d /var/lib/bootstrap/snapshots/open* /var/lib/bootstrap/open*; ctr -n k8s.io leases ls -q | grep bootstrap; ss -Hltn sport 6449
-    systemctl list-units --all --no-legend 'bootstrap-open*'; pgrep -af '^(/bin/sh |sh )?/var/lib/bootstrap/(open|snapshots)'; true`,
-  );
-
-async function open(...args: readonly string[]) {
-  const running = startBootstrap('etcd', 'open', ...args, '-o', 'json');
-  await running.line(/The snapshot is open/);
-  const { kubeconfig, node } = await until('it prints the kubeconfig', async () => JSON.parse(running.stdout()));
-  const inSnapshot = (...words: readonly string[]) =>
-    admin(join(KUBE_BIN, 'kubectl'), '--kubeconfig', kubeconfig, ...words);
-  return { running, kubeconfig, node, inSnapshot };
-}
-
 describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => {
-  let server: ReturnType<typeof startRig>;
+  let bucket: Awaited<ReturnType<typeof startBucket>>;
   let line: ReturnType<typeof startRig> | undefined;
   /** The connection to the bucket. @param options of socat; undefined for none */
   const connect = async (options?: string) => {
@@ -86,36 +43,20 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
   };
 
   beforeAll(async () => {
-    needNetworkImages(['kube-vip']);
-    await newHosts('--endpoint', ADDRESS, '--load-balancer', 'kube-vip');
-    rmSync(DIR, { recursive: true, force: true });
-    server = startRig(['admin', ...s3Command(DIR, '10.99.0.1', [8333, 18333, 9333, 19333, 8080, 18080, 8888, 18888])]);
-    server.stderr?.resume();
-    const index = `apt-get -q download age && mv age_*.deb age.deb && age-keygen -o identity &&
-      { dpkg-deb -f age.deb; echo Filename: ./age.deb; echo "Size: $(stat -c %s age.deb)"; echo "SHA256: $(sha256sum age.deb | cut -c -64)"; } >Packages`;
-    execFileSync('sh', ['-c', index], { cwd: DIR, stdio: 'pipe' });
-    for (const [name, value] of Object.entries(s3Environment(DIR, ENDPOINT))) vi.stubEnv(name, value);
-    vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', join(DIR, 'identity'));
-    for (const node of NAMES) await shelveAge(node);
-    await until('the bucket is created', async () => `${await s3('', '-X', 'PUT')}done`);
+    needNetworkImages(['haproxy', 'keepalived']);
+    await newHosts('--endpoint', ADDRESS, '--load-balancer', 'haproxy-keepalived');
+    bucket = await startBucket(ENDPOINT);
     await connect('');
-    const [node = '', ...program] = PROGRAM;
-    execFileSync(node, [...program, 'etcd', 'login', '--access-key-id', WRITER.id], {
-      cwd: CLUSTER,
-      input: WRITER.secret,
-    });
     edit({ 'spec.encryption': { provider: 'secretbox' }, 'spec.etcd.backup': {}, 'spec.packages': {} });
     must(await bootstrap('apply', '--yes'));
   });
   afterAll(() => {
-    vi.unstubAllEnvs();
     line?.kill();
-    server?.kill('SIGKILL');
+    bucket?.stop();
   });
 
   test('rejects a wrong CA, then uploads snapshots and the directory with a key that can only write', async () => {
-    const recipients = [String(execFileSync('age-keygen', ['-y', join(DIR, 'identity')])).trim()];
-    edit({ 'spec.etcd.backup': { s3: SETTINGS, recipients } });
+    edit({ 'spec.etcd.backup': bucket.settings });
     copyFileSync(join(CLUSTER, 'pki/ca.crt'), join(CLUSTER, 's3-ca.crt'));
     expect(await bootstrap('apply', '--yes')).toMatchObject({
       status: 76,
@@ -171,7 +112,7 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
       expect(
         await inHost(node, `curl -sk -H 'Authorization: Bearer ${token.trim()}' https://127.0.0.1:6449/api/v1/secrets`),
       ).toMatch(/"code": 40[13]/);
-      const inside = 'nsenter -n -t $(pgrep -f "^/var/lib/bootstrap/open-kube-apiserver")';
+      const inside = 'nsenter -n -t $(pgrep -f "^/var/lib/bootstrap/images/.*/kube-apiserver")';
       expect(
         await inHost(node, `${inside} ls /proc/net/dev_snmp6; ${inside} curl -sk https://10.99.0.11:6443; echo $?`),
       ).toMatch(/^(lo\n)?7\n$/);

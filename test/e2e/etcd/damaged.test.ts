@@ -1,0 +1,164 @@
+import { mkdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { backUp, FOLDER, shelveAge, startBucket } from '../support/bucket.ts';
+import {
+  addRigSettings,
+  edit,
+  must,
+  NAMES,
+  NO_SHUTDOWN_DELAY,
+  newHosts,
+  reinstallHosts,
+  waitUntilHealthy,
+} from '../support/cluster.ts';
+import { figure } from '../support/figures.ts';
+import { kubectl, kubeJson } from '../support/kube.ts';
+import { leftovers, open } from '../support/opened-snapshot.ts';
+import { CLUSTER, OLDER, OLDER_BIN, VERSION } from '../support/places.ts';
+import { inHost, rig } from '../support/rig.ts';
+import { withTestClients } from '../support/test-clients.ts';
+import { until } from '../support/until.ts';
+
+/** Overwrites the first two pages of the databases, like a power failure can, and waits until `status` has found it. @returns its advice */
+async function damage(...nodes: readonly string[]): Promise<string> {
+  for (const node of nodes) await inHost(node, 'kill -STOP $(pidof etcd)');
+  const zeros = 'dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4k count=2 conv=notrunc status=none';
+  for (const node of nodes) await inHost(node, `${zeros} && kill -KILL $(pidof etcd)`);
+  return until('`status` names the damage', async () => {
+    const { problems } = JSON.parse((await bootstrap('status', '-o', 'json')).stdout);
+    const found = problems.filter(({ code }: { code: string }) => code === 'etcd-damaged');
+    return found.length === nodes.length ? found[0].hint : undefined;
+  });
+}
+
+const write = (name: string) => kubectl('create', 'secret', 'generic', name, '--from-literal=a=kept');
+const secrets = () => until('the API responds', () => kubectl('get', 'secrets', '-o', 'name'));
+const movedAside = (node: string) => inHost(node, 'ls /var/lib/etcd/member.*/snap/db');
+const workloadOn = (node: string) => inHost(node, 'crictl ps -q --name workload');
+
+async function startWorkload(node: string): Promise<string> {
+  const overrides = JSON.stringify({ spec: { nodeName: node } });
+  await kubectl('run', 'workload', '--image=registry.k8s.io/pause:3.10.2', `--overrides=${overrides}`);
+  return until('the workload runs', async () => (await workloadOn(node)) || undefined);
+}
+
+describe.each(['2.2.1', '2.3.4'])('three nodes with containerd %s', { timeout: 20 * 60_000 }, (version) => {
+  const scenario = `damaged data, containerd ${version}`;
+  let bucket: Awaited<ReturnType<typeof startBucket>>;
+  let workload = '';
+  const prepareHosts = async () => {
+    for (const node of NAMES) await rig('push', node, join(OLDER_BIN, 'kubelet'), '/usr/bin/kubelet');
+    expect(await inHost('cp1', 'ctr version')).toContain(version);
+  };
+
+  beforeAll(async () => {
+    vi.stubEnv('RIG_CONTAINERD', version);
+    await newHosts();
+    await prepareHosts();
+    bucket = await startBucket();
+    edit({
+      ...NO_SHUTDOWN_DELAY,
+      'spec.kubernetesVersion': OLDER,
+      'spec.encryption': { provider: 'secretbox' },
+      'spec.etcd.backup': bucket.settings,
+      'spec.packages': {},
+    });
+    must(await bootstrap('apply', '--yes'));
+    workload = await startWorkload('cp2');
+    await write('first');
+    expect(await backUp()).toBeUndefined();
+  });
+  afterAll(() => bucket?.stop());
+
+  test('`etcd open` and `upgrade --rehearse` work, and leave nothing behind', async () => {
+    const { running, inSnapshot } = await open(FOLDER);
+    expect(await inSnapshot('get', 'secrets')).toContain('first');
+    running.interrupt();
+    must(await running.ended);
+    expect(must(await bootstrap('upgrade', '--to', VERSION, '--rehearse')).stdout).toContain('objects can be listed');
+    for (const node of NAMES) expect(await leftovers(node)).toBe('');
+  });
+
+  if (version === '2.3.4')
+    test('one damaged member is rebuilt while clients write and its workloads run', async () => {
+      const { did, written } = await withTestClients(async () => {
+        expect(await damage('cp2')).toContain('`bootstrap nodes replace cp2`');
+        return must(await bootstrap('nodes', 'replace', 'cp2', '--yes'));
+      });
+      figure(scenario, '`nodes replace` of a damaged member', did.seconds, 's');
+      figure(
+        scenario,
+        'writes: sent, retried once, failed',
+        `${written.writes}, ${written.retried}, ${written.failed}`,
+      );
+      expect(written.kept).toBe(written.acknowledged);
+      expect(await workloadOn('cp2')).toBe(workload);
+      await movedAside('cp2');
+      await waitUntilHealthy();
+    });
+
+  test('`recover` restores the newest snapshot if all databases are damaged', async () => {
+    await write('second');
+    await backUp('cp3');
+    await write('later');
+    expect(await damage(...NAMES)).toContain('`bootstrap recover`');
+    figure(scenario, '`recover` of three damaged members', must(await bootstrap('recover', '--yes')).seconds, 's');
+    expect(await secrets()).toBe('secret/first\nsecret/second\n');
+    expect(await workloadOn('cp2')).toBe(workload);
+    for (const node of NAMES)
+      expect([await leftovers(node), await movedAside(node)]).toEqual(['', expect.stringContaining('db')]);
+    await waitUntilHealthy();
+  });
+
+  test('`recover --from s3://…` proves the backup, and restores it on new machines', async () => {
+    await reinstallHosts(...NAMES);
+    await prepareHosts();
+    for (const node of NAMES) await shelveAge(node);
+    rmSync(CLUSTER, { recursive: true });
+    mkdirSync(CLUSTER);
+    figure(
+      scenario,
+      '`recover --dry-run`',
+      must(await bootstrap('recover', '--from', FOLDER, '--dry-run')).seconds,
+      's',
+    );
+    figure(
+      scenario,
+      '`recover --from s3://…`',
+      must(await bootstrap('recover', '--from', FOLDER, '--yes')).seconds,
+      's',
+    );
+    expect((await kubeJson('get', 'secret', 'second')).data.a).toBe(btoa('kept'));
+    await waitUntilHealthy();
+  });
+});
+
+describe('a single node', { timeout: 20 * 60_000 }, () => {
+  afterAll(() => void vi.unstubAllEnvs());
+
+  test.each(['1.7', '2.1', '2.3.4'])(
+    'with containerd %s is recovered from its own scheduled snapshot',
+    async (version) => {
+      vi.stubEnv('RIG_CONTAINERD', version);
+      await rig('down');
+      await rig('up', '1');
+      rmSync(CLUSTER, { recursive: true, force: true });
+      mkdirSync(CLUSTER, { recursive: true });
+      must(await bootstrap('init', '--profile', 'single', '--node', 'cp1=10.99.0.11'));
+      addRigSettings();
+      edit({ 'spec.networking.serviceSubnet': '10.32.0.0/16', 'spec.etcd.backup': {} });
+      must(await bootstrap('apply', '--yes'));
+      await write('first');
+      await inHost('cp1', 'systemctl start bootstrap-backup');
+      expect((await bootstrap('status')).stdout).not.toMatch(/restored/);
+      await write('later');
+      await damage('cp1');
+      const { seconds } = must(await bootstrap('recover', '--yes'));
+      figure(`damaged data, containerd ${version}`, '`recover` of a single node', seconds, 's');
+      expect(await secrets()).toBe('secret/first\n');
+      expect([await leftovers('cp1'), await movedAside('cp1')]).toEqual(['', expect.stringContaining('db')]);
+    },
+  );
+});
