@@ -9,7 +9,7 @@ import { eventually, type World } from './world.ts';
 export const dataOf = ({ root }: WorldNode): string => join(root, 'var/lib/etcd');
 
 /** Overwrites a part of a file. */
-export function overwrite(path: string, offset: number, bytes: Buffer): void {
+function overwrite(path: string, offset: number, bytes: Buffer): void {
   const file = openSync(path, 'r+');
   writeSync(file, bytes, 0, bytes.length, offset);
   closeSync(file);

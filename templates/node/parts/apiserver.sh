@@ -23,6 +23,26 @@ stop_pod() {
 
 stop_apiserver() { stop_pod "$KUBE_VIP" && stop_pod "$API_SERVER"; }
 
+# MANIFEST…: like stop_pod for each, but also removes their pods from the runtime. A kubelet that has not reached an API server since its
+# start, as after a power failure, terminates no pod (pkg/kubelet, deletePod), and forgets it only by a restart. And as long as a crashed
+# container is left, the kubelet waits up to five minutes before it starts the same pod again.
+remove_pods() {
+  uids='' is_stuck=''
+  for manifest; do
+    stop_pod "$manifest" || return 1
+    [ -n "$pod" ] || pod_of "$hidden"
+    [ -n "$pod" ] && is_kubelet_active || continue
+    uids="$uids $pod"
+    pod_cgroups "$pod"
+    [ -z "$groups" ] || is_stuck=yes ENDING=0
+  done
+  [ -z "$is_stuck" ] || systemd restart kubelet.service || { say "$said"; return 1; }
+  find_crictl || return 0
+  for uid in $uids; do
+    for id in $(crictl pods -q --label "io.kubernetes.pod.uid=$uid"); do crictl rmp -f "$id" || :; done
+  done >/dev/null 2>&1
+}
+
 # Restores both manifests, if they are hidden.
 start_apiserver() {
   for front in "$API_SERVER" "$KUBE_VIP"; do

@@ -27,15 +27,15 @@ do_idle_database() {
   printf '%s\n' "${sum%% *}"
 }
 
-# TOKEN DATA_DIR TIME DAMAGE: stops the etcd member, and moves its data aside. Prints its new place. As after a boot without data, etcd has
-# no manifest until `apply` adds a new member. The kubelet deletes the log of a stopped pod, so the damage is recorded until then.
+# TOKEN DATA_DIR TIME DAMAGE: stops the API server and the etcd member, and moves its data aside. Prints its new place. As after a boot
+# without data, etcd has no manifest until `apply` adds a new member. The log of a stopped pod is deleted, so the damage is recorded until then.
 do_discard_member() {
   [ $# = 4 ] || usage
   begin_change "$1"
   data=$root$2 suffix=damaged-$3
   put "$state/damaged" "$4" || : # the disk may be full
   roll_back_uncommitted 'the etcd data is damaged'
-  try stop_pod "$ETCD" || fail "etcd cannot be stopped: $said"
+  try remove_pods "$KUBE_VIP" "$API_SERVER" "$ETCD" || fail "etcd cannot be stopped: $said"
   set_hidden "$ETCD"
   pod_of "$hidden"
   ! find_process etcd || fail 'etcd still runs: check that the kubelet is running there, then run the same command again'

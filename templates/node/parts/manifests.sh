@@ -130,15 +130,19 @@ do_manifests() {
   begin_change "$1"
   which=$2
   shift 2
-  case $which:$* in hide:*/kube-apiserver.yaml*) try stop_apiserver || fail "kube-apiserver cannot be stopped: $said" ;; esac
+  case $which in
+    hide)
+      case $* in */kube-apiserver.yaml*) set -- "${KUBE_VIP#"$root"}" "${API_SERVER#"$root"}" "$@" ;; esac
+      for manifest; do shift; set -- "$@" "$root$manifest"; done
+      try remove_pods "$@" || fail "the pods cannot be stopped: $said"
+      return ;;
+    show) ;;
+    *) usage ;;
+  esac
   for manifest; do
     set_hidden "$root$manifest"
-    [ "$which:$root$manifest" != "show:$API_SERVER" ] || [ ! -f "$hidden" ] || [ ! -f "$ETCD" ] || await_etcd
-    case $which in
-      hide) try stop_pod "$root$manifest" ;;
-      show) restore_manifest "$manifest" ;;
-      *) usage ;;
-    esac || fail "$manifest cannot be moved: $said"
+    [ "$root$manifest" != "$API_SERVER" ] || [ ! -f "$hidden" ] || [ ! -f "$ETCD" ] || await_etcd
+    restore_manifest "$manifest" || fail "$manifest cannot be moved: $said"
   done
-  case $which:$* in show:*/kube-apiserver.yaml*) try start_apiserver || fail "kube-vip cannot be started: $said" ;; esac
+  case $* in */kube-apiserver.yaml*) try start_apiserver || fail "kube-vip cannot be started: $said" ;; esac
 }

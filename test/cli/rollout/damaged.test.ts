@@ -9,7 +9,7 @@ import { awaitCrash, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 130 s
+// @module-tag slow: 180 s
 
 const BACKUP = { etcd: { backup: {} } };
 
@@ -173,7 +173,7 @@ describe.runIf(HAS_TOOLS)('a single node', { timeout: TIMEOUT_MS }, () => {
   test('`reset --all` takes a snapshot first; `apply` then warns, and `recover` gets the data back', async () => {
     await mark(given(), 'c');
     bootstrap(0, 'reset', '--all', '--yes', '--confirm', 'kubernetes');
-    expect(bootstrap(2, 'plan').stderr).toMatch(/creates a new, empty cluster.*`bootstrap recover`/s);
+    expect(bootstrap(2, 'plan').stdout).toMatch(/creates a new, empty cluster.*`bootstrap\s+recover`/s);
     bootstrap(0, 'recover', '--yes');
     expect(await marksOn(given())).toEqual(['a', 'c']);
   });

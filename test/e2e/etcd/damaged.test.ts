@@ -33,6 +33,13 @@ async function damage(...nodes: readonly string[]): Promise<string> {
   });
 }
 
+/** Afterwards, the kubelet has never reached an API server, so it terminates no pod. */
+async function powerCycle(node: string): Promise<void> {
+  await rig('kill', node);
+  await rig('start', node);
+  await until('its pods run', async () => (await inHost(node, 'pidof kube-scheduler')) || undefined);
+}
+
 const write = (name: string) => kubectl('create', 'secret', 'generic', name, '--from-literal=a=kept');
 const secrets = () => until('the API responds', () => kubectl('get', 'secrets', '-o', 'name'));
 const movedAside = (node: string) => inHost(node, 'ls /var/lib/etcd/member.*/snap/db');
@@ -112,6 +119,15 @@ describe.each(['2.2.1', '2.3.4'])('three nodes with containerd %s', { timeout: 2
     await waitUntilHealthy();
   });
 
+  if (version === '2.3.4')
+    test('a member is rebuilt after a power failure has damaged it', async () => {
+      await damage('cp1');
+      await powerCycle('cp1');
+      const { seconds } = must(await bootstrap('nodes', 'replace', 'cp1', '--yes'));
+      figure(scenario, '`nodes replace` after a power failure', seconds, 's');
+      await waitUntilHealthy();
+    });
+
   test('`recover --from s3://…` proves the backup, and restores it on new machines', async () => {
     await reinstallHosts(...NAMES);
     await prepareHosts();
@@ -139,7 +155,7 @@ describe('a single node', { timeout: 20 * 60_000 }, () => {
   afterAll(() => void vi.unstubAllEnvs());
 
   test.each(['1.7', '2.1', '2.3.4'])(
-    'with containerd %s is recovered from its own scheduled snapshot',
+    'with containerd %s is recovered from its own scheduled snapshot after a power failure',
     async (version) => {
       vi.stubEnv('RIG_CONTAINERD', version);
       await rig('down');
@@ -155,6 +171,7 @@ describe('a single node', { timeout: 20 * 60_000 }, () => {
       expect((await bootstrap('status')).stdout).not.toMatch(/restored/);
       await write('later');
       await damage('cp1');
+      await powerCycle('cp1');
       const { seconds } = must(await bootstrap('recover', '--yes'));
       figure(`damaged data, containerd ${version}`, '`recover` of a single node', seconds, 's');
       expect(await secrets()).toBe('secret/first\n');
