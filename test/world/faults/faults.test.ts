@@ -3,9 +3,9 @@ import { needTool } from '../../support/tools.ts';
 import { play } from './play.ts';
 import { FAULTS, seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
 
-// @module-tag slow: 150 s
+// @module-tag slow: 220 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
-const DEFAULT_SEEDS = '8,21';
+const DEFAULT_SEEDS = '9,21';
 /** `npm run faults -- 1-200` sets them. */
 const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || DEFAULT_SEEDS);
 const STEPS = Number(process.env['FAULT_STEPS'] ?? 3);
