@@ -109,7 +109,8 @@ do_reset() {
     all | keep-data)
       [ -z "$own_kubelet" ] || end_kubelet
       case $own_kubelet,$2 in yes,*+flannel) remove_flannel ;; esac
-      remove_installed manifest && remove_installed && remove_units && remove_generated ||
+      # systemctl fails for a unit whose file is gone
+      remove_installed manifest && remove_units && remove_installed && reload_units && remove_generated ||
         fail "$(describe_error 'the installed files cannot be removed' "$root/etc")"
       case $nl$installed in *"${nl}runtime$tab"*) restart_runtime || say "containerd could not be restarted: $said" ;; esac
       [ "${2%+flannel}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
@@ -164,15 +165,15 @@ remove_flannel() {
 }
 
 remove_units() {
-  [ -n "$own_units$own_kubelet" ] || return 0
   set --
   lines
   for line in $own_units; do set -- "$@" "$line"; done
   words
   if [ $# -gt 0 ] && find_tool systemctl; then systemd disable --now "$@" || return 1; fi
   for line; do try rm -f -- "$units/$line" || return 1; done
-  ! find_tool systemctl || systemd daemon-reload
 }
+
+reload_units() { [ -z "$own_units$own_kubelet" ] || ! find_tool systemctl || systemd daemon-reload; }
 
 remove_generated() {
   lines

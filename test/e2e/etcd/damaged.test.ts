@@ -175,6 +175,11 @@ describe('a single node', { timeout: 20 * 60_000 }, () => {
       const { seconds } = must(await bootstrap('recover', '--yes'));
       figure(`damaged data, containerd ${version}`, '`recover` of a single node', seconds, 's');
       expect(await secrets()).toBe('secret/first\n');
+      if (version === '2.3.4') {
+        must(await bootstrap('reset', '--all', '--yes', '--confirm', 'kubernetes'));
+        must(await bootstrap('recover', '--yes'));
+        expect(await secrets()).toBe('secret/first\n');
+      }
       expect([await leftovers('cp1'), await movedAside('cp1')]).toEqual(['', expect.stringContaining('db')]);
     },
   );
