@@ -2,6 +2,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { hasSettingsDigest } from '../src/workflows/rotation/phase-files.ts';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
 import { BOOTSTRAP } from './support/cli.ts';
@@ -37,6 +38,10 @@ const NO_WAIT = [...APPLY, '--settle', '2s'];
 /** A change that only `apply` may install, in addition to the files that this version renders differently. */
 const PENDING = { apiServer: { extraArgs: { v: '5' } } };
 
+/** Versions that record the settings of a rotation do not begin its first phase while a change is pending. */
+const pendingBeforeTrust = (dir: string) =>
+  hasSettingsDigest(JSON.parse(readFileSync(join(dir, 'pki/rotation.json'), 'utf8'))) ? {} : PENDING;
+
 const hasTools = needTool('etcd') && needTool('sshd') && needTool('openssl');
 
 describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeout: 1_800_000 }, () => {
@@ -62,7 +67,7 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
       const command = ['certs', 'rotate-ca', subject, ...NO_WAIT];
       world.clusterFile({});
       run(earlier, ...command, '--pause-before', phase);
-      world.clusterFile(PENDING);
+      world.clusterFile(phase === 'trust' ? pendingBeforeTrust(world.dir) : PENDING);
       work(command);
       expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
       expect(settings()).toEqual(before);
@@ -118,7 +123,7 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     run(earlier, 'apply', '--yes');
     world.clusterFile({ encryption: { provider: 'secretbox' } });
     run(earlier, ...command, '--pause-before', 'trust');
-    world.clusterFile({ encryption: { provider: 'secretbox' }, ...PENDING });
+    world.clusterFile({ encryption: { provider: 'secretbox' }, ...pendingBeforeTrust(world.dir) });
     run(BOOTSTRAP, ...command);
     expect(read('cp1', API_SERVER)).toContain('--encryption-provider-config=');
     expect(read('cp1', API_SERVER)).not.toContain('--v=5');
