@@ -2,7 +2,6 @@ import { spawn, spawnSync } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { hasSettingsDigest } from '../src/workflows/rotation/phase-files.ts';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
 import { BOOTSTRAP } from './support/cli.ts';
@@ -40,7 +39,7 @@ const PENDING = { apiServer: { extraArgs: { v: '5' } } };
 
 /** Versions that record the settings of a rotation do not begin its first phase while a change is pending. */
 const pendingBeforeTrust = (dir: string) =>
-  hasSettingsDigest(JSON.parse(readFileSync(join(dir, 'pki/rotation.json'), 'utf8'))) ? {} : PENDING;
+  JSON.parse(readFileSync(join(dir, 'pki/rotation.json'), 'utf8')).settings?.startsWith('cluster-file:') ? {} : PENDING;
 
 const hasTools = needTool('etcd') && needTool('sshd') && needTool('openssl');
 

@@ -41,7 +41,7 @@ test('there is a second sample value for each field', () => {
 test('every change that is documented as rejected is tested', () => {
   const all: Readonly<Record<string, FieldChange>> = FIELD_CHANGES;
   const isTried = (field: string) =>
-    // depends on the machine: test/machines/node-script/runtime-places.test.ts
+    // depends on the machine: test/workflows/runtime-places.test.ts
     field === 'spec.containerd' ||
     DANGERS.some(([, , , named]) => named === field) ||
     (!all[field]?.refused?.when && samples.some(({ path }) => fieldOf(parsePath(path)) === field));

@@ -1,8 +1,8 @@
 import { expect, onTestFinished, test } from 'vitest';
-import { movedPlaces } from '../../../src/workflows/apply/runtime-places.ts';
-import { fakeContainerd } from '../../support/containerd.ts';
-import { file, makeBox, nodeFiles } from '../../support/node-box.ts';
-import { running } from '../../support/worker-fixtures.ts';
+import { movedPlaces } from '../../src/workflows/apply/runtime-places.ts';
+import { fakeContainerd } from '../support/containerd.ts';
+import { file, makeBox, nodeFiles } from '../support/node-box.ts';
+import { running } from '../support/worker-fixtures.ts';
 
 const SETTINGS = '/etc/containerd/bootstrap/20-user.toml';
 
