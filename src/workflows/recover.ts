@@ -20,7 +20,7 @@ import { missingPackages, newPackages, upgradedPackages } from './apply/packages
 import { podNetwork } from './apply/pod-network.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
-import { isS3Url, listBackups, snapshotsAt } from './backup/bucket.ts';
+import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
 import { availableSnapshots, fetchChecked, firstUsable, newestSnapshot } from './backup/choose-snapshot.ts';
 import { byInstance, choiceLines, type Instance, instanceIn } from './backup/instances.ts';
 import { bucketTest, createdInstance, earlierCluster, instanceTask, planBucketTest } from './backup/tasks.ts';
@@ -130,6 +130,7 @@ async function restoresNothing(
 ): Promise<BootstrapError> {
   const command = (source: string) => `\`bootstrap etcd restore ${shellQuoted(source)}\``;
   const groups = isS3Url(from) ? snapshotsAt(await listBackups(run, request, from), instance) : [];
+  if (isS3Url(from) && !groups.length) return noSnapshotAt(from);
   const commands = groups.length ? choiceLines(groups, ({ url }) => command(url)) : [command(from)];
   const [why, first] =
     state.kind === 'quorum'
