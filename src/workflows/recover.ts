@@ -83,7 +83,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   if (state.kind === 'none') {
     // the undamaged members may only need to be started; the damaged ones fail
     if (state.damaged.size && !state.hasQuorum) await applyCluster(run, request).catch(ignoreFailure(run));
-    const kept = await discardIfNeeded(run, request, state.hasQuorum || state.damaged.size > 0);
+    const kept = state.hasQuorum || state.damaged.size ? await discardDamaged(run, request) : new Map();
     const applied = await finish();
     await removeFiles([markOf(space)]);
     return { ...applied, kept };
@@ -101,9 +101,6 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
 const ignoreFailure = (run: Run) => (error: unknown) => {
   if (run.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
 };
-
-const discardIfNeeded = async (run: Run, request: RecoverRequest, isNeeded: boolean): Promise<Kept> =>
-  isNeeded ? discardDamaged(run, request) : new Map();
 
 /** Between the restore and the end of `recover --from`, this file has the snapshot: the same command must resume, and not fail. */
 const markOf = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { eventually } from '../world/world.ts';
 import { pathOf } from './bucket.ts';
 
-/** Starts the real containerd without the CRI, in a directory of its own. Needs root. */
+/** Starts the real containerd without the CRI, in a temporary directory. Needs root. */
 export async function startContainerd() {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-containerd-'));
   const [socket, config] = [join(dir, 'sock'), join(dir, 'config.toml')];

@@ -145,7 +145,7 @@ function severalClusters(address: string, groups: ReturnType<typeof snapshotsAt>
   });
 }
 
-/** Like `snapshotsAt`. @returns undefined if there is none. @throws BootstrapError `refused` if the user must choose */
+/** Like `snapshotsAt`. @returns undefined if no snapshot exists. @throws BootstrapError `refused` if the user must choose */
 export function snapshotAt(listing: Listing, own?: Instance): Backup | undefined {
   const groups = snapshotsAt(listing, own);
   if (groups.length > 1) throw severalClusters(listing.address, groups);

@@ -32,7 +32,7 @@ export async function firstUsable(
     try {
       return await fetchChecked(run, own, source);
     } catch (error) {
-      // a missing identity or key is no reason to lose more data
+      // a missing identity or key must not cause a restore of older data
       if (run.signal.aborted || !(error instanceof UnusableSnapshot)) throw error;
       run.warn(`${source} is skipped: ${error.message}`);
     }
@@ -43,7 +43,7 @@ export async function firstUsable(
 /**
  * The newest snapshot that can be restored.
  * @param instance that has run on the nodes; undefined if they are new
- * @throws BootstrapError `refused` if there is none, or the user must choose between clusters
+ * @throws BootstrapError `refused` if no usable snapshot exists, or the user must choose between clusters
  */
 export async function newestSnapshot(
   run: Run,

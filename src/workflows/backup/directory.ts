@@ -35,7 +35,7 @@ export async function packDirectory(space: Workspace, cluster: Cluster, recipien
 /**
  * The newest copy of the cluster directory for a snapshot: of its instance, or else of the one that it was restored from.
  * @param snapshot undefined if the bucket has none
- * @throws BootstrapError `refused` if there is no copy
+ * @throws BootstrapError `refused` if the bucket has no copy
  */
 export function directoryFor({ address, backups }: Listing, snapshot: Backup | undefined): Backup {
   const all = backups.filter(({ kind }) => kind === 'directories');

@@ -84,7 +84,7 @@ export function byInstance<T extends Dated>(
   // an earlier instance has outlived a drill
   const left = groups.filter(([newest], i) => !groups.slice(0, i).some(([other]) => other.time > newest.time));
   const last = left.at(-1);
-  // a drill has a cluster directory of its own
+  // a drill uses a separate cluster directory
   return last && !beganEmpty(last[0].instance) && last.some(({ isLocal }) => isLocal) ? [last] : left;
 }
 

@@ -69,7 +69,7 @@ export async function startLateMembers(run: Run, connections: Connections): Prom
       const seen = await Promise.all(names.map((name) => nodeClients.get(name)?.etcd('answers')));
       return checkResult(seen.some((each) => each?.serves) ? [] : ['etcd has no quorum yet']);
     };
-    // if there is no quorum, the next check finds out why
+    // without a quorum, the next check finds out why
     await waitFor(look, { seconds: WAKE_SECONDS, pauseMs: 500, signal: run.signal });
   });
 }

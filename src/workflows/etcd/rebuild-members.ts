@@ -73,7 +73,7 @@ function rejectIfNeeded(
   if (!haveQuorumWithout(damaged, members))
     throw new BootstrapError(
       'refused',
-      `the etcd data of ${names} is damaged, and there is no quorum without it; nothing was changed`,
+      `the etcd data of ${names} is damaged, and the other members have no quorum; nothing was changed`,
       {
         hint:
           only === undefined

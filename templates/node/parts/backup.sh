@@ -113,7 +113,7 @@ end_backup() {
   [ ! -f "$BUCKET/url" ] || [ -z "${own:-}" ] || start_upload bootstrap-upload "$0" upload-backups "$(shown "$own")"
 }
 
-# UNIT SCRIPT VERB ARGUMENT…: a service of its own repeats a failed upload without taking new snapshots. Statuses 2 and 127: the script has been
+# UNIT SCRIPT VERB ARGUMENT…: a separate service repeats a failed upload without taking new snapshots. Statuses 2 and 127: the script has been
 # deleted.
 start_upload() {
   unit=$1
