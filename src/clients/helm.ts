@@ -1,22 +1,22 @@
-import { randomBytes } from 'node:crypto';
-import { once } from 'node:events';
-import { createServer, request } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { pipeline } from 'node:stream';
 import { gunzipSync } from 'node:zlib';
 import { decodeBase64, PATHS, type Secret } from '../kubernetes/objects.ts';
 import { MEBIBYTE, makeRunDir, removeRunDir, runProgram } from '../machines/run-program.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { type JsonMap, jsonText } from '../util/json.ts';
+import type { JsonMap } from '../util/json.ts';
+import { withoutSecrets } from '../util/secret.ts';
 import { oneLine } from '../util/text.ts';
+import { flowValue } from '../util/yaml-emit.ts';
 import type { ApiClient } from './api-client.ts';
+import { type HelmGuard, startProxy } from './helm-proxy.ts';
 
 interface HelmOptions {
   /** What is done, for messages. */
   readonly what: string;
   /** Without it, Helm has no cluster. */
   readonly api?: ApiClient;
+  /** Without it, Helm can only read the cluster. */
+  readonly guard?: HelmGuard | undefined;
   /** Passed on stdin, because they may contain secrets. */
   readonly values?: JsonMap;
   /** Texts that must not appear in an error. */
@@ -31,10 +31,10 @@ interface HelmOptions {
  */
 export async function runHelm(
   args: readonly string[],
-  { what, api, values, secrets = [], signal }: HelmOptions,
+  { what, api, guard, values, secrets = [], signal }: HelmOptions,
 ): Promise<string> {
   const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
-  const proxy = api && (await startProxy(api));
+  const proxy = api && (await startProxy(api, guard));
   const inherited = Object.keys(process.env).filter((name) => /^HELM_(?:KUBE|DRIVER|DEBUG)/.test(name));
   const env = {
     ...Object.fromEntries(inherited.map((name) => [name, undefined])),
@@ -44,16 +44,14 @@ export async function runHelm(
     KUBECONFIG: join(dir, 'none'),
   };
   try {
-    const input = values && Buffer.from(jsonText(values));
+    // without the line break, Helm 4 drops values whose length is a multiple of 4096 (helm/helm#32506)
+    const input = values && Buffer.from(`${flowValue(values)}\n`);
     const words = ['helm', ...args, ...(input ? ['--values=-'] : [])];
     const options = { env, maxBytes: 256 * MEBIBYTE, ...(input && { input }), ...(signal && { signal }) };
     const { status, stdout, stderr } = await runProgram(words, options);
     if (status === 0) return stdout.toString();
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
-    if (status === 127)
-      throw new BootstrapError('failed', 'helm is not installed, which the charts of the cluster file need', {
-        hint: 'install Helm 3.17 or later on this machine, and run the command again',
-      });
+    if (status === 127) throw new HelmMissing();
     throw new BootstrapError('failed', `${what}: ${errorIn(stderr.toString(), proxy?.url, secrets)}`);
   } finally {
     proxy?.close();
@@ -61,50 +59,34 @@ export async function runHelm(
   }
 }
 
-let helmVersion: Promise<string> | undefined;
+export const INSTALL_HELM = 'install Helm 3.17 or later on this machine, and run the command again';
+
+export class HelmMissing extends BootstrapError {
+  constructor() {
+    super('failed', 'helm is not installed, which the charts of the cluster file need', { hint: INSTALL_HELM });
+  }
+}
+
+let version: Promise<string> | undefined;
+const helmVersion = () => (version ??= runHelm(['version', '--short'], { what: 'helm version' }));
+
+export const hasHelm = (): Promise<boolean> =>
+  helmVersion().then(
+    () => true,
+    (error: unknown) => !(error instanceof HelmMissing),
+  );
 
 /** Options that make Helm 4 update objects like Helm 3, so that fields of operators cause no conflicts. */
 export async function clientSide(): Promise<readonly string[]> {
-  helmVersion ??= runHelm(['version', '--short'], { what: 'helm version' });
-  return /^v?3\./.test(await helmVersion) ? [] : ['--server-side=false'];
+  return /^v?3\./.test(await helmVersion()) ? [] : ['--server-side=false'];
 }
-
-/** Shorter texts are words such as `true`, which would make a message unreadable if they were hidden. */
-const MIN_SECRET_LENGTH = 6;
 
 /** Helm's error without its warnings, and without the objects that the API server quotes if it rejects a patch. */
 function errorIn(stderr: string, url: string | undefined, secrets: readonly string[]): string {
-  const hidden = secrets
-    .filter(({ length }) => length >= MIN_SECRET_LENGTH)
-    .flatMap((text) => [text, Buffer.from(text).toString('base64')]);
-  const text = hidden
-    .reduce((left, secret) => left.replaceAll(secret, '[secret]'), url ? stderr.replaceAll(url, '') : stderr)
+  const text = (url ? stderr.replaceAll(url, '') : stderr)
     .replace(/^(?:.*?\n)??Error: (?:[A-Z]+ FAILED: )?|Use --debug flag[^\n]*/gs, '')
     .replace(/Invalid value: "(?:\{|map\[)(?:[^"\\]|\\.)*"/g, 'Invalid value');
-  return oneLine(text, 1000);
-}
-
-/**
- * Lets Helm use the connection and the credentials of `api`, so that no key is written to disk. Other users of this machine do not
- * know the path of the URL, and Helm loses its access when this process is killed.
- */
-async function startProxy(api: ApiClient) {
-  const prefix = `/${randomBytes(24).toString('hex')}`;
-  const server = createServer((incoming, outgoing) => {
-    const { url = '', method, headers } = incoming;
-    if (!url.startsWith(`${prefix}/`)) return void outgoing.writeHead(403).end();
-    const forwarded = request({ method, headers, path: url.slice(prefix.length), createConnection: api.connect });
-    forwarded.on('response', (answer) => {
-      outgoing.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders();
-      pipeline(answer, outgoing, () => undefined);
-    });
-    forwarded.on('error', () => outgoing.destroy());
-    outgoing.on('close', () => forwarded.destroy());
-    incoming.pipe(forwarded);
-  });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const { port } = server.address() as AddressInfo;
-  return { url: `http://127.0.0.1:${port}${prefix}`, close: () => server.close().closeAllConnections() };
+  return oneLine(withoutSecrets(text, secrets), 1000);
 }
 
 /** A revision of a release, as Helm 3 and 4 store and print it. */
@@ -112,6 +94,8 @@ export interface Release {
   /** The number of the revision. */
   readonly version: number;
   readonly manifest?: string;
+  /** The values that were given to Helm. */
+  readonly config?: JsonMap;
   readonly hooks?: readonly { readonly manifest: string; readonly events?: readonly string[] }[];
   readonly info: { readonly status: string; readonly description?: string };
   readonly chart: { readonly metadata: { readonly version: string } };

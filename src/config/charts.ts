@@ -1,8 +1,23 @@
 import { basename } from 'node:path';
 import { isDnsLabel } from '../kubernetes/names.ts';
-import { type Diagnostic, errorAt } from '../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
-import { asList, asObject, asText, at, fromJson, locate, mergeTrees, type Tree } from './tree.ts';
+import {
+  asBoolean,
+  asList,
+  asObject,
+  asText,
+  at,
+  fromJson,
+  itemsOf,
+  locate,
+  type MapTree,
+  mapValues,
+  mergeTrees,
+  type ScalarTree,
+  setAt,
+  type Tree,
+} from './tree.ts';
 
 /** An entry of `spec.charts`, or Cilium as the network plugin. */
 export interface Chart {
@@ -19,6 +34,8 @@ export interface Chart {
   readonly valuesFiles: readonly Tree[];
   /** `updates: never` */
   readonly isInstalledOnce: boolean;
+  /** Its `crds/` is not applied. */
+  readonly skipsDefinitions: boolean;
   /** It is installed before the workers are updated, with values from the cluster file. */
   readonly isCilium: boolean;
   readonly at: Tree;
@@ -53,10 +70,37 @@ export function buildCharts(spec: Tree): readonly Chart[] {
       values: asObject(at(entry, ['values'])),
       valuesFiles: asList(at(entry, ['valuesFiles'])),
       isInstalledOnce: text('updates') === 'never',
+      skipsDefinitions: asBoolean(at(entry, ['skipCRDs'])) === true,
       isCilium: entry === plugin,
       at: entry,
     };
   });
+}
+
+/** Gives the plain scalars below `values` the meaning that they have in a values file. */
+export function withHelmValues(spec: MapTree): MapTree {
+  const converted = (tree: Tree): Tree =>
+    tree.kind === 'scalar' ? { ...tree, value: helmValue(tree) } : mapValues(tree, converted);
+  const entries = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
+  return entries.reduce((tree, entry) => {
+    const values = at(tree, [...entry, 'values']);
+    return values ? (setAt(tree, [...entry, 'values'], converted(values)) as MapTree) : tree;
+  }, spec);
+}
+
+/** JSON has no `.inf` and `.nan`. */
+const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
+  typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
+
+/** Numbers are not quoted in the message, because they may be passwords. */
+function* checkValues(tree: Tree): Generator<Diagnostic> {
+  for (const item of itemsOf(tree)) yield* checkValues(item);
+  if (tree.kind !== 'scalar' || tree.inYaml11 === undefined) return;
+  const { source, inYaml11: value } = tree;
+  const number = /^[-+]?0\d/.test(source) ? 'an octal number' : 'a number';
+  yield typeof value === 'boolean'
+    ? warningAt(tree, `Helm reads ${source} as ${value}`, `write ${value}, or "${source}" for the text`)
+    : warningAt(tree, `Helm reads this as ${number}`, 'write a decimal number, or put a text in quotes');
 }
 
 /** The longest name of a Helm release. */
@@ -78,6 +122,8 @@ export function* checkCharts(spec: Tree): Generator<Diagnostic> {
       yield errorAt(field('name'), `is longer than the ${MAX_RELEASE_LENGTH} characters that Helm allows`);
     const first = charts.find((other) => other.release === release && other.namespace === namespace);
     if (first !== each) yield errorAt(field('name'), `${first?.at.path} is also the release ${namespace}/${release}`);
+    const values = at(each.at, ['values']);
+    if (values) yield* checkValues(values);
     for (const file of each.valuesFiles)
       if (/^(?!charts\/).*\.age$/.test(asText(file) ?? ''))
         yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');

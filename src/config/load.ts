@@ -9,7 +9,7 @@ import {
 } from '../util/errors.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkCertificateLinks } from './ca-directories.ts';
-import { checkCharts } from './charts.ts';
+import { checkCharts, withHelmValues } from './charts.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
@@ -189,5 +189,5 @@ function mergedSpec(profiles: readonly Profile[], document: Tree): MapTree {
   const empty = fromJson({}, 'spec', document.origin);
   const layers = [...profiles.map((p) => p.spec), own ?? empty];
   const merged = pruneNulls(layers.reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty));
-  return merged.kind === 'map' ? withGroups(merged) : (empty as MapTree);
+  return merged.kind === 'map' ? withGroups(withHelmValues(merged)) : (empty as MapTree);
 }

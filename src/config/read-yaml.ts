@@ -13,6 +13,7 @@ import {
   type YAMLMap,
   YAMLParseError,
 } from 'yaml';
+import { parseYamlScalar } from '../kubernetes/go-values.ts';
 import { linesOf } from '../kubernetes/yaml/data.ts';
 import { parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
 import {
@@ -289,7 +290,10 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
     }
     if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') {
       const stands = range && { range: [range[0], range[1]] as const };
-      return { kind: 'scalar', path, origin, value, source: scalarSource(node), ...stands };
+      const source = scalarSource(node);
+      const other = node.type === 'PLAIN' && !node.tag ? parseYamlScalar(source) : value;
+      const differs = typeof other !== 'bigint' && !Object.is(other, value) && { inYaml11: other };
+      return { kind: 'scalar', path, origin, value, source, ...differs, ...stands };
     }
     throw placedError({ path, origin }, 'is not a text, number, boolean or null');
   }

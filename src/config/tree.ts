@@ -9,6 +9,8 @@ export interface ScalarTree extends Located {
   readonly value: string | number | boolean | null;
   /** The text as written, so that `1.10` or `0x1F` does not change when it is used in a flag. */
   readonly source: string;
+  /** What the YAML 1.1 of Kubernetes and Helm reads, if that differs: false for `no`, 256 for `0400`. */
+  readonly inYaml11?: ScalarTree['value'];
   /** Start and end offset in the source text. */
   readonly range?: readonly [number, number];
 }

@@ -39,9 +39,13 @@ export interface AddonRecord {
   readonly helm?: ReleaseRef;
   /** The `publicDigest` of the installed chart. */
   readonly digest?: string | undefined;
+  /** Its version. Records of earlier versions of bootstrap lack this field and `crds`. */
+  readonly version?: string | undefined;
+  /** The objects in `crds/` that belong to this chart, as `objectName` writes them. */
+  readonly crds?: readonly string[] | undefined;
   /** Helm was started, and has not succeeded. */
   readonly isUnfinished?: boolean | undefined;
-  /** The last revision that was ready, while a later one is not. */
+  /** The revision before an upgrade that has not been seen ready. Later runs only conclude that the release has worked before. */
   readonly fallback?: { readonly revision: number; readonly digest: string | undefined } | undefined;
   /** The `sourceDigest` of the last upgrade, if that was rolled back. */
   readonly rolledBack?: string | undefined;

@@ -31,6 +31,7 @@ export type DaemonSet = Wire<models.V1DaemonSet>;
 export type Deployment = Wire<models.V1Deployment>;
 export type ReplicaSet = Wire<models.V1ReplicaSet>;
 export type StatefulSet = Wire<models.V1StatefulSet>;
+export type Lease = Wire<models.V1Lease>;
 export type Namespace = Wire<models.V1Namespace>;
 export type NetworkPolicy = Wire<models.V1NetworkPolicy>;
 export type Service = Wire<models.V1Service>;
@@ -97,7 +98,7 @@ export const PATHS = {
   tokenReviews: clusterScoped<TokenReview>('/apis/authentication.k8s.io/v1', 'tokenreviews'),
   endpointSlices: namespaced<Wire<models.V1EndpointSlice>>('/apis/discovery.k8s.io/v1', 'endpointslices'),
   roleBindings: namespaced<Wire<models.V1RoleBinding>>('/apis/rbac.authorization.k8s.io/v1', 'rolebindings'),
-  leases: namespaced<Wire<models.V1Lease>>('/apis/coordination.k8s.io/v1', 'leases'),
+  leases: namespaced<Lease>('/apis/coordination.k8s.io/v1', 'leases'),
   networkPolicies: namespaced<NetworkPolicy>('/apis/networking.k8s.io/v1', 'networkpolicies'),
 } as const;
 

@@ -1,18 +1,24 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
+import satisfies from 'semver/functions/satisfies.js';
+import validRange from 'semver/ranges/valid.js';
 import { runHelm } from '../clients/helm.ts';
 import { type Chart, isArchive } from '../config/charts.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { readBytes } from '../config/read-file.ts';
+import type { Registries } from '../config/registries.ts';
 import { locate } from '../config/tree.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
 import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
-import { MAX_ADDON_BYTES, readAddon } from '../render/cluster/addons.ts';
-import { type LoadedChart, type RenderedChart, releaseName } from '../render/cluster/charts.ts';
+import { MAX_ADDON_BYTES } from '../render/cluster/addons.ts';
+import type { LoadedChart } from '../render/cluster/charts.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
-import { BootstrapError, placedError } from '../util/errors.ts';
+import { mapConcurrent } from '../util/concurrency.ts';
+import { BootstrapError, type Diagnostic, errorAt, placedError, warningAt } from '../util/errors.ts';
 import { textAt } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
+import { unpackFiles } from '../util/tar.ts';
 
 /** Next to a downloaded archive: its source, and its digest in the format of `sha256sum`. */
 const digestFile = (archive: string): string => `${archive}.sha256`;
@@ -35,7 +41,11 @@ export function storedDigest(chart: Chart, archive: string): string {
  * @param frozen nothing may be downloaded
  * @throws BootstrapError if a download fails, or an archive does not have its digest
  */
-export async function storeCharts(charts: readonly LoadedChart[], frozen: boolean): Promise<void> {
+export async function storeCharts(
+  charts: readonly LoadedChart[],
+  { registries }: Cluster,
+  frozen: boolean,
+): Promise<void> {
   for (const chart of charts.filter((each) => !isArchive(each.chart))) {
     const { archive } = chart;
     const name = `charts/${basename(archive)}`;
@@ -47,7 +57,7 @@ export async function storeCharts(charts: readonly LoadedChart[], frozen: boolea
       throw new BootstrapError('refused', `--frozen: ${name} must be downloaded first`, {
         hint: 'run `bootstrap render`, and commit charts/',
       });
-    const content = isStored ? readBytes(archive, name, MAX_ADDON_BYTES) : await download(chart);
+    const content = isStored ? readBytes(archive, name, MAX_ADDON_BYTES) : await download(chart, registries);
     if (expected && sha256(content) !== expected) throw digestMismatch(name, isStored);
     if (isStored) continue;
     await makeDirectory(dirname(archive), 0o755);
@@ -64,38 +74,64 @@ function digestMismatch(name: string, isStored: boolean): BootstrapError {
   return new BootstrapError('refused', `${what} does not match ${digestFile(name)}`, { hint });
 }
 
-async function download({ chart, repository, version }: Chart): Promise<Buffer> {
+async function download({ chart, repository, version }: Chart, { hosts }: Registries): Promise<Buffer> {
+  const host = (repository || chart).split('/')[2] ?? '';
+  const { ca, isPlain = false } = hosts.get(host) ?? {};
   const dir = makeRunDir(undefined);
+  const [caFile, destination] = [join(dir, 'ca.crt'), join(dir, 'chart')];
   try {
-    const from = repository ? [`--repo=${repository}`] : [];
+    mkdirSync(destination);
+    if (ca) writeFileSync(caFile, ca);
+    const from = [
+      ...(repository ? [`--repo=${repository}`] : isPlain ? ['--plain-http'] : []),
+      ...(ca ? [`--ca-file=${caFile}`] : []),
+    ];
     const what = `cannot download the chart ${chart} ${version}`;
-    await runHelm(['pull', chart, `--version=${version}`, `--destination=${dir}`, ...from], { what });
-    return readFileSync(join(dir, readdirSync(dir)[0] ?? ''));
+    await runHelm(['pull', chart, `--version=${version}`, `--destination=${destination}`, ...from], { what });
+    return readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || !NEEDS_LOGIN.test(error.message)) throw error;
+    const pull = `helm repo add private ${repository} --username USER && helm pull private/${chart} --version ${version} --destination charts`;
+    const hint = repository
+      ? `if it needs a password, run \`${pull}\` in the cluster directory. Then remove "repository", and set \`chart: charts/${chart}-${version}.tgz\``
+      : `if it needs a password, run \`helm registry login ${host}${isPlain ? ' --plain-http' : ''}\``;
+    throw new BootstrapError('failed', error.message, { hint });
   } finally {
     removeRunDir(dir);
   }
 }
 
-/** Helm starts the output of each file with this comment. */
-const SOURCE = /^(?=---\n# Source: )/m;
-const FROM_CRDS = /^---\n# Source: [^/\n]+(?:\/charts\/[^/\n]+)*\/crds\//;
+const NEEDS_LOGIN = /\b40[13]\b(?![.\d])|unauthorized|credential/i;
 
-/** Renders a chart without a cluster. @throws BootstrapError if Helm is missing, or the archive is not this version of a chart */
-export async function renderChart(chart: LoadedChart, { version }: Cluster): Promise<RenderedChart> {
-  const { archive, release, namespace, values, secrets } = chart;
-  const about = await runHelm(['show', 'chart', archive], { what: `${chart.at.path}: ${basename(archive)}` });
-  const found = textAt(readManifest(about), 'version');
+/** The files of an archive, by their paths in the chart. @throws BootstrapError `cluster-file` if it is not this version of a chart */
+export async function openChart(chart: LoadedChart) {
+  const name = basename(chart.archive);
+  const content = readBytes(chart.archive, name, MAX_ADDON_BYTES);
+  const unpack = async () => unpackFiles(gunzipSync(content, { maxOutputLength: MAX_UNPACKED_BYTES }));
+  const entries = await unpack().catch(() => new Map<string, Buffer>());
+  const files = new Map([...entries].map(([path, file]) => [path.replace(/^[^/]*\//, ''), file]));
+  const about = readManifest(files.get('Chart.yaml') ?? '');
+  const found = textAt(about, 'version');
+  if (!about) throw placedError(locate(chart.at, ['chart']), `${name} is not a chart`, 'create it with `helm package`');
   if (found.replace(/^v/, '') !== chart.version.replace(/^v/, ''))
-    throw placedError(locate(chart.at, ['version']), `${basename(archive)} contains version ${found}`);
-  const options = [`--namespace=${namespace}`, `--kube-version=${version.text}`, '--include-crds', '--skip-tests'];
-  const what = `${releaseName(chart)} cannot be rendered`;
-  try {
-    const parts = (await runHelm(['template', release, archive, ...options], { what, values, secrets })).split(SOURCE);
-    const objectsOf = (some: readonly string[]) => readAddon(chart.name, what, Buffer.from(some.join(''))).objects;
-    const definitions = objectsOf(parts.filter((part) => FROM_CRDS.test(part)));
-    return { ...chart, definitions, objects: objectsOf(parts.filter((part) => !FROM_CRDS.test(part))) };
-  } catch (failure) {
-    if (!(failure instanceof BootstrapError)) throw failure;
-    return { ...chart, definitions: [], objects: [], failure };
-  }
+    throw placedError(locate(chart.at, ['version']), `${name} contains version ${found}`);
+  return { files, kubeVersion: textAt(about, 'kubeVersion') };
+}
+
+/** Helm's own limit. */
+const MAX_UNPACKED_BYTES = 100 << 20;
+
+/** Checks the archives that are in the cluster directory, without Helm. @throws as `openChart` */
+export async function checkArchives(charts: readonly LoadedChart[], { version }: Cluster) {
+  const stored = charts.filter(({ archive }) => existsSync(archive));
+  const found = await mapConcurrent(stored, async (chart): Promise<readonly Diagnostic[]> => {
+    const { kubeVersion } = await openChart(chart);
+    // Helm also separates conditions by commas. Those that only Helm understands, such as !=, are left to it
+    const range = validRange(kubeVersion.replaceAll(',', ' ').replace(/\s+/g, ' '));
+    if (!range || satisfies(version.text, range, { includePrerelease: true })) return [];
+    const message = `${basename(chart.archive)} requires Kubernetes ${kubeVersion}, but the cluster has ${version.text}`;
+    const report = chart.isInstalledOnce ? warningAt : errorAt;
+    return [report(locate(chart.at, ['version']), message, 'choose another version of the chart')];
+  });
+  return found.flat();
 }

@@ -89,12 +89,14 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
       : join(space.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
     const isSealed = ({ name }: (typeof files)[number]) => name.endsWith(SEALED);
     const ofArchive = storedDigest(chart, archive);
-    const digestOf = (values: JsonMap) => sha256(`${ofArchive}${jsonText(values)}`);
+    const digestOf = (values: JsonMap) =>
+      sha256(`${ofArchive}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
     const publicDigest = digestOf(merged(files.filter((each) => !isSealed(each))));
     const sealed = chart.valuesFiles.map(pathOf).filter((path) => path.endsWith(SEALED) && existsSync(path));
     return {
       ...chart,
       archive,
+      isStored: ofArchive !== '',
       values: merged(files),
       digest: digestOf(merged(files)),
       publicDigest,
@@ -116,12 +118,12 @@ function readValuesFile(place: Tree, path: string): { readonly name: string; rea
     throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
   }
   const content = found.endsWith(SEALED) ? openedAddonFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
-  return { name, values: content && readValues(name, content) };
+  return { name, values: content && readValues(name, content).reduce(mergeValues, {}) };
 }
 
 function textsIn(value: Json): readonly string[] {
   if (isMap(value) || isList(value)) return Object.values(value).flatMap(textsIn);
-  return typeof value === 'string' ? [value] : [];
+  return value === null || typeof value === 'boolean' ? [] : [String(value)];
 }
 
 /** @throws BootstrapError if an encrypted file was not decrypted */
@@ -137,7 +139,12 @@ export function rejectLocked(loaded: OwnAddons): void {
 export async function allAddons(loaded: OwnAddons) {
   rejectLocked(loaded);
   const charts = await loaded.renderCharts();
-  for (const { failure } of charts) if (failure) throw failure;
+  for (const { failure, needsCluster } of charts) {
+    if (!failure) continue;
+    const hint =
+      'its images are found without a cluster. If it checks for a kind, add the CustomResourceDefinition to addons/';
+    throw needsCluster ? new BootstrapError(failure.code, failure.message, { hint }) : failure;
+  }
   return [...(loaded.addons() ?? []), ...charts];
 }
 

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { HelmMissing, hasHelm } from '../clients/helm.ts';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
 import { commonDir, type GivenSources } from '../config/contents.ts';
 import {
@@ -24,14 +25,14 @@ import { checkUserTemplates } from '../render/template/omissions.ts';
 import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
-import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
-import { renderChart, storeCharts } from './chart-archives.ts';
+import { checkArchives, storeCharts } from './chart-archives.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
 import { filesIn, rejectOutsidePaths } from './own-files.ts';
+import { renderCharts } from './render-charts.ts';
 
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
@@ -148,9 +149,18 @@ export async function loadUnchecked(
   };
   const charts = () => loadCharts(space, cluster, options.retry);
   let rendered: Promise<readonly RenderedChart[]> | undefined;
-  const renderCharts = async () => {
-    await storeCharts(charts(), options.frozen === true);
-    return mapConcurrent(charts(), (chart) => renderChart(chart, cluster));
+  const render = async (): Promise<readonly RenderedChart[]> => {
+    if (!cluster.charts.length) return [];
+    if (!(await hasHelm()))
+      return charts().map((each) => ({
+        ...each,
+        objects: [],
+        definitions: [],
+        failure: new HelmMissing(),
+        lacksHelm: true,
+      }));
+    await storeCharts(charts(), cluster, options.frozen === true);
+    return renderCharts(charts(), readOnce() ?? [], cluster);
   };
   return {
     cluster: { ...cluster, packages },
@@ -160,7 +170,7 @@ export async function loadUnchecked(
     broken,
     addons: readOnce,
     charts,
-    renderCharts: () => (rendered ??= renderCharts()),
+    renderCharts: () => (rendered ??= render()),
     prunes: () => options.prune === true,
   };
 }
@@ -251,11 +261,17 @@ export async function renderContext(cluster: Cluster, space: Workspace): Promise
   return { catalogue: await loadCatalogue(cluster.version.minor), templates };
 }
 
-/** Also reads `addons/`, for commands that do not apply them. @throws BootstrapError `cluster-file` with the errors in all files */
-export function withAddonWarnings(loaded: CheckedCluster): CheckedCluster {
+/** Also reads `addons/` and `charts/`, for commands that do not apply them. @throws BootstrapError `cluster-file` with their errors */
+export async function withAddonWarnings(loaded: CheckedCluster): Promise<CheckedCluster> {
+  const ofCharts = await checkArchives(loaded.charts(), loaded.cluster);
+  if (ofCharts.some(({ severity }) => severity === 'error'))
+    throw new BootstrapError('cluster-file', 'a chart cannot be installed', { diagnostics: ofCharts });
   const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
   const proxy = missingProxy(loaded.cluster, loaded.addons() ?? []);
-  return { ...loaded, warnings: [...loaded.warnings, ...addonWarnings(loaded.addons()), ...locked, ...proxy] };
+  return {
+    ...loaded,
+    warnings: [...loaded.warnings, ...addonWarnings(loaded.addons()), ...locked, ...proxy, ...ofCharts],
+  };
 }
 
 /** The built-in templates, replaced by those in `common/`, and these by the templates of the cluster. */

@@ -33,6 +33,7 @@ import {
   withConnections,
 } from './connections.ts';
 import { type RecordOptions, recordInHistory } from './history.ts';
+import { type ObjectLock, withObjectLock } from './object-lock.ts';
 import type { Run } from './run.ts';
 
 /** Runs the part of a command that changes the cluster, and adds it to the history. */
@@ -54,6 +55,7 @@ export interface Generations {
 export interface Change {
   readonly record: RecordChange;
   readonly generations: Generations;
+  readonly objectLock: ObjectLock;
 }
 
 export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'needed' | 'machines'> {
@@ -162,14 +164,15 @@ export function withApi<T>(
 export async function withDirectApiChange<T>(
   run: Run,
   request: DirectApiRequest,
-  work: (api: ApiClient, record: RecordChange) => Promise<T>,
+  work: (api: ApiClient, record: RecordChange, objectLock: ObjectLock) => Promise<T>,
 ): Promise<T> {
   const { loaded, rendered, seconds = 0, waitingForApi = () => {} } = request;
   const api = await run.step('looking for an API', () =>
     findApi(loaded.cluster, rendered.identities, retryFor(seconds, run.signal), waitingForApi),
   );
   try {
-    return await work(api, await beginApiChange(api, request));
+    const record = await beginApiChange(api, request);
+    return await withObjectLock(run, [], (objectLock) => work(api, record, objectLock));
   } finally {
     api.close();
   }
@@ -188,7 +191,8 @@ export function beginChange<T>(
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     const apis = apisOf(connections);
-    return work({ generations, record: (change, details) => recordInHistory({ space, apis, ...details }, change) });
+    const record: RecordChange = (change, details) => recordInHistory({ space, apis, ...details }, change);
+    return withObjectLock(run, apis, (objectLock) => work({ generations, record, objectLock }));
   });
 }
 

@@ -28,11 +28,15 @@ const RENEWAL_MS = 15_000;
 /** Temporary files that are older belong to killed commands. */
 const STALE_TEMP_SECONDS = 60;
 
-interface Holder extends Partial<Pick<ReturnType<typeof thisMachine>, 'boot' | 'namespace'>> {
+/** Identifies a process. */
+export interface ProcessId extends Partial<Pick<ReturnType<typeof thisMachine>, 'boot' | 'namespace'>> {
   readonly pid: number;
   /** Start time of the process in clock ticks (field 22 of /proc/PID/stat), to detect a reused PID. */
   readonly started: string;
   readonly host: string;
+}
+
+interface Holder extends ProcessId {
   readonly command: string;
   readonly since: string;
 }
@@ -53,13 +57,23 @@ export function thisMachine() {
   };
 }
 
-/** @returns how long a lock remains valid if its holder does not renew it, in milliseconds; 0 if it has expired */
-function remainingMs({ pid, started, host, boot, namespace }: Holder, age: number): number {
+export const thisProcess = (): ProcessId => ({ ...thisMachine(), pid: process.pid, started: startTime(process.pid) });
+
+/** `unknown` for a process on another machine or in another container. */
+export function processState({ pid, started, host, boot, namespace }: ProcessId): 'running' | 'exited' | 'unknown' {
   const here = thisMachine();
-  // earlier versions recorded only the host name, and do not renew their lock
+  // earlier versions recorded only the host name
   const isVisible = boot ? boot === here.boot && namespace === here.namespace : host === here.host;
-  if (isVisible) return isRunning(pid, started) ? Number.POSITIVE_INFINITY : 0;
-  return boot === undefined ? Number.POSITIVE_INFINITY : Math.max(0, LEASE_MS - age);
+  if (!isVisible) return 'unknown';
+  return isRunning(pid, started) ? 'running' : 'exited';
+}
+
+/** @returns how long a lock remains valid if its holder does not renew it, in milliseconds; 0 if it has expired */
+function remainingMs(holder: Holder, age: number): number {
+  const state = processState(holder);
+  if (state === 'exited') return 0;
+  // earlier versions do not renew their lock
+  return state === 'running' || holder.boot === undefined ? Number.POSITIVE_INFINITY : Math.max(0, LEASE_MS - age);
 }
 
 /** Undefined if the lock does not exist or has invalid content. */
@@ -101,9 +115,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
   const path = join(dir, LOCK);
   const own = temporaryPath(path);
   const holder: Holder = {
-    ...thisMachine(),
-    pid: process.pid,
-    started: startTime(process.pid),
+    ...thisProcess(),
     command,
     since: now.toISOString(),
   };

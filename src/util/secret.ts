@@ -48,3 +48,35 @@ export type Pem = string & { readonly __brand: 'Pem' };
 export class SecretPem extends Secret {
   declare readonly kind: 'pem';
 }
+
+/** Shorter texts are words such as `true`, which would make a message unreadable if they were hidden. */
+const MIN_SECRET_LENGTH = 6;
+/** Programs also print parts of a value, such as one line or its beginning. */
+const MIN_PART_LENGTH = 8;
+
+/** Replaces secrets in the output of another program, also if they are escaped, in base64, or incomplete. */
+export function withoutSecrets(text: string, secrets: readonly string[]): string {
+  const isHidden = new Array<boolean>(text.length).fill(false);
+  const parts = new Set<string>();
+  for (const secret of secrets.filter(({ length }) => length >= MIN_SECRET_LENGTH)) {
+    for (const form of [secret, Buffer.from(secret).toString('base64')])
+      for (let i = 0; i + MIN_PART_LENGTH <= form.length; i++) parts.add(form.slice(i, i + MIN_PART_LENGTH));
+    for (const line of secret.split('\n').filter(({ length }) => length >= MIN_SECRET_LENGTH))
+      for (const { index, 0: found } of text.matchAll(anyEscaping(line)))
+        isHidden.fill(true, index, index + found.length);
+  }
+  for (let i = 0; i < text.length; i++)
+    if (parts.has(text.slice(i, i + MIN_PART_LENGTH))) isHidden.fill(true, i, i + MIN_PART_LENGTH);
+  return isHidden.map((hidden, i) => (hidden ? (isHidden[i - 1] ? '' : '[secret]') : text[i])).join('');
+}
+
+/** Matches the beginning of a text as Go, JSON, YAML, URLs and HTML write it, also if it was escaped more than once. */
+function anyEscaping(text: string): RegExp {
+  const escaped = String.raw`\\+(?:u[\da-f]{4}|U[\da-f]{8}|x[\da-f]{2}|[abfrtv])|(?:%[\da-f]{2}){1,4}|&#?\w{2,6};`;
+  const patterns = [...text].slice(0, 200).map((character) => {
+    const own = `\\u{${character.codePointAt(0)?.toString(16)}}`;
+    if (/[a-z\d]/i.test(character)) return own;
+    return `(?:${escaped}|${character === "'" ? "''|" : ''}\\\\{0,7}${own})`;
+  });
+  return new RegExp(patterns.join(''), 'giu');
+}

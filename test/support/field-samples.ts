@@ -329,7 +329,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
   balanced: { 'spec.loadBalancer.keepalivedImage': 'mirror.example.com/keepalived:2' },
 };
 
-const CHART_FIELDS = ['chart', 'repository', 'version', 'values', 'valuesFiles', 'updates'];
+const CHART_FIELDS = ['chart', 'repository', 'version', 'values', 'valuesFiles', 'skipCRDs', 'updates'];
 
 /** Fields with only one valid value, or whose value can only change together with another field. */
 export const ALONE: readonly string[] = [

@@ -26,7 +26,7 @@ import { plan, planOpened, readPlanFile, tasksFor } from './plan.ts';
 
 /** `apply`: applies the cluster file, or a saved plan if nothing has changed since. */
 export async function apply(options: ApplyOptions & SshOptions, planFile?: string): Promise<number> {
-  if (options.objects) return objectsAlone(options, planFile);
+  if (options.objects) return objectsAlone(options, tasksFor(options), planFile);
   // check the options before reading any files
   rolloutTimes(options);
   checkSshOptions(options);

@@ -27,7 +27,7 @@ export async function render(options: CommonOptions & { readonly renewBefore?: s
     if (!dryRun) noteRendered(io, rendered);
     throw rejection;
   }
-  if (!dryRun) await storeCharts(loaded.charts(), false);
+  if (!dryRun) await storeCharts(loaded.charts(), cluster, false);
   reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
   const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
   io.result(renderedData(rendered), () => {

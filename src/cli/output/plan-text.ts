@@ -159,9 +159,22 @@ function summary(plan: Plan): string {
       kind === 'moves' ? `${name} gets a new etcd peer URL` : `${name} ${kind} etcd`,
     ),
     ...others.flatMap((part) => part.summary),
-    ...(objects?.length ? [`${count(objects.length, 'API object')} to apply`] : []),
+    ...objectSummaries(objects ?? []),
   ];
   return parts.join('; ');
+}
+
+/** `3 API objects to apply`, `2 API objects to delete`, `1 chart to downgrade`. */
+export function objectSummaries(objects: readonly ObjectChange[]): readonly string[] {
+  const counted = (noun: string, verb: string, is: (change: ObjectChange) => unknown) => {
+    const { length } = objects.filter(is);
+    return length ? [`${count(length, noun)} to ${verb}`] : [];
+  };
+  return [
+    ...counted('API object', 'apply', ({ kind }) => kind !== 'delete'),
+    ...counted('API object', 'delete', ({ kind }) => kind === 'delete'),
+    ...counted('chart', 'downgrade', ({ isDowngrade }) => isDowngrade),
+  ];
 }
 
 function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {

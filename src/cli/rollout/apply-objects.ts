@@ -4,26 +4,28 @@ import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
 import { applyOnlyObjects, objectsChange, type PlannedObjects } from '../../workflows/apply/objects-only.ts';
+import type { TasksFor } from '../../workflows/apply/task.ts';
 import type { TextOptions } from '../io.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
-import { objectLines } from '../output/plan-text.ts';
+import { objectLines, objectSummaries } from '../output/plan-text.ts';
 import { waitingLine, withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
-export async function objectsAlone(options: ApplyOptions, planFile?: string): Promise<number> {
+export async function objectsAlone(options: ApplyOptions, tasks: TasksFor, planFile?: string): Promise<number> {
   rejectCombination(options, planFile);
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
   const { io, space, loaded, cluster } = await openCluster(options);
   const [sayOfApi, sayOfNodes] = [waitingLine(io), waitingLine(io)];
-  const locked = dryRun ? undefined : space;
+  const locked = dryRun || options.frozen ? undefined : space;
   const { planned, ...applied } = await withRun(io, { command: 'bootstrap apply --objects', locked }, (run) =>
     applyOnlyObjects(run, {
       space,
       loaded,
+      tasks,
       dryRun,
       seconds,
       showRendered: ({ pki, warnings }) => {
@@ -75,7 +77,7 @@ export function plannedText({ changes, unregistered }: PlannedObjects, io: TextO
     ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : []),
   ];
   const parts = [
-    ...(changes.length ? [`${count(changes.length, 'API object')} to apply`] : []),
+    ...objectSummaries(changes),
     ...(unregistered.length ? [`${count(unregistered.length, 'control-plane node')} to wait for`] : []),
   ];
   const last = parts.join('; ') || 'nothing to do: the API objects match the cluster file';

@@ -25,6 +25,8 @@ export const isDefinition = ({ kind }: { readonly kind: string | undefined }): b
 
 const HOOK = 'helm.sh/hook';
 
+export const isHook = ({ data }: AddonObject): boolean => textAt(data, 'metadata', 'annotations', HOOK) !== '';
+
 /** Excludes Helm hooks, except those for installation: the others test the chart or clean up after it. */
 function isMeant({ data }: AddonObject): boolean {
   const hook = textAt(data, 'metadata', 'annotations', HOOK);
@@ -49,13 +51,13 @@ export function readAddon(name: string, file: string, bytes: Buffer): Addon {
   return { name, objects, warnings };
 }
 
-/** Reads a values file of a chart. @throws BootstrapError `cluster-file` if it is not one map */
-export function readValues(file: string, bytes: Buffer): JsonMap {
+/** Reads the documents of a values file. @throws BootstrapError `cluster-file` if one is not a map */
+export function readValues(file: string, bytes: Buffer): readonly JsonMap[] {
   const { documents, at } = documentsIn(file, bytes);
-  const [first, second] = documents.filter(({ data }) => data !== null);
-  if (second) throw unfit(errorAt(at(second.offset), 'a values file contains only one document'));
-  if (first && !isMap(first.data)) throw unfit(errorAt(at(first.offset), 'is not a map of values'));
-  return isMap(first?.data) ? first.data : {};
+  return documents.flatMap(({ data, offset }) => {
+    if (data !== null && !isMap(data)) throw unfit(errorAt(at(offset), 'is not a map of values'));
+    return isMap(data) ? [data] : [];
+  });
 }
 
 function documentsIn(file: string, bytes: Buffer) {

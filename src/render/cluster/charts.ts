@@ -9,6 +9,8 @@ import type { AddonObject } from './addons.ts';
 export interface LoadedChart extends Chart {
   /** Absolute path. The file may not be downloaded yet. */
   readonly archive: string;
+  /** False if the archive was never downloaded: then the digests do not identify it. */
+  readonly isStored: boolean;
   /** SHA-256 of the archive and the values. */
   readonly digest: string;
   /** The same without encrypted values, for users who cannot decrypt them. */
@@ -28,8 +30,12 @@ export interface RenderedChart extends LoadedChart {
   readonly objects: readonly AddonObject[];
   /** Those of its directories `crds/`, which are not part of the release. */
   readonly definitions: readonly AddonObject[];
-  /** Why it has no objects. It may still work with a cluster, where it can look up kinds and objects. */
+  /** Why it has no objects. If it needs a cluster, it may still work there. */
   readonly failure?: BootstrapError;
+  /** Its templates look up kinds or objects. */
+  readonly needsCluster?: boolean;
+  /** Helm is not installed, so neither its objects nor its definitions are known. */
+  readonly lacksHelm?: boolean;
 }
 
 /** Such as `Helm release kube-system/cilium`. */
@@ -49,11 +55,15 @@ export function mergeValues(base: JsonMap, over: JsonMap): JsonMap {
 export function ciliumValues(cluster: Cluster): JsonMap {
   const { host, port } = machinesPlace(cluster);
   const { podSubnets } = cluster.networking;
+  const hasIPv6 = podSubnets.some((range) => range.includes(':'));
+  const lacksIPv4 = allNodes(cluster).some(({ addresses }) => addresses.every((address) => address.includes(':')));
   return {
     // the chart's own pool is 10.0.0.0/8, which contains the nodes of most clusters
     ipam: { mode: 'kubernetes' },
     ipv4: { enabled: podSubnets.some((range) => !range.includes(':')) },
-    ipv6: { enabled: podSubnets.some((range) => range.includes(':')) },
+    ipv6: { enabled: hasIPv6 },
+    // before 1.20, the tunnels between nodes use IPv4 by default
+    ...(hasIPv6 && lacksIPv4 && { underlayProtocol: 'ipv6' }),
     k8sServiceHost: host,
     k8sServicePort: port,
     kubeProxyReplacement: cluster.proxy.disabled,

@@ -1,6 +1,6 @@
 import { deleteObject, readObject } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
-import { type Inventory, workloadKind } from '../../health/addons.ts';
+import { workloadKind } from '../../health/addons.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
@@ -10,20 +10,24 @@ import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import {
   type AddonsRun,
+  addToInventory,
   awaitReady,
+  isDone,
+  isFromRelease,
   isPlanned,
   keyOf,
-  lineOf,
+  linesOf,
   refIn,
   withoutData,
   writeInventory,
   writeRecord,
 } from './addon-run.ts';
-import { applyChart, uninstallCharts } from './apply-charts.ts';
+import { applyChart, isDue, uninstallCharts } from './apply-charts.ts';
 import { groupByRank } from './apply-objects.ts';
+import { ownDefinitions } from './chart-definitions.ts';
 import { differingFields } from './diff-objects.ts';
 import { openDiscovery, resolveNewObject, resolveObject } from './discovery.ts';
-import { releaseState } from './plan-charts.ts';
+import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
 import { applyOne } from './server-side-apply.ts';
 
 /**
@@ -40,7 +44,7 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
     else for (const key of await applyFile(run, each)) stay.add(key);
   }
   // resolving fails for objects whose API group is unavailable
-  if (!run.changes.some(({ kind }) => kind === 'delete')) return;
+  if (!run.plan?.changes.some(({ kind }) => kind === 'delete')) return;
   const find = openDiscovery(run.api);
   for (const line of [...run.inventory.objects].toReversed()) {
     const object = await resolveObject(refIn(line), find);
@@ -53,17 +57,41 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
 /** Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later. */
 export async function applyCilium(run: AddonsRun): Promise<void> {
   const cilium = run.charts.find(({ isCilium }) => isCilium);
-  if (!cilium || (await releaseState(run, cilium)).isCurrent) return;
+  if (!cilium || cilium.lacksHelm || !isDue(run, releaseName(cilium))) return;
+  if (!needsHelm((await releaseState(run, cilium)).state)) return;
   await applyDefinitions(run);
   await applyChart(run, cilium, false);
 }
 
-/** Includes those in `crds/` of charts, which Helm never upgrades. */
+/** Includes those in `crds/` of changed charts, which Helm never upgrades. */
 async function applyDefinitions(run: AddonsRun): Promise<void> {
-  for (const { name, objects } of run.files) await applyGroup(run, `addons/${name}`, objects.filter(isDefinition));
-  for (const chart of run.charts)
-    if (chart.definitions.length && !(await releaseState(run, chart)).isCurrent)
-      await applyGroup(run, releaseName(chart), chart.definitions);
+  for (const { name, objects } of run.files) {
+    await recordOwner(run, undefined, objects);
+    await applyGroup(run, `addons/${name}`, objects.filter(isDefinition));
+  }
+  for (const chart of run.charts.filter((each) => !each.lacksHelm && isDue(run, releaseName(each)))) {
+    const found = await releaseState(run, chart);
+    if (!runsHelm(found.state)) continue;
+    const objects = await ownDefinitions(run, chart, isUpgrade(found, chart));
+    await recordOwner(run, chart, objects);
+    await applyGroup(run, releaseName(chart), objects, false);
+  }
+}
+
+/** Records that objects belong to `crds/` of a chart, and to no other one. @param chart undefined for a file */
+async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, objects: readonly AddonObject[]) {
+  const { records, objects: lines } = run.inventory;
+  const names = objects.map(objectName);
+  for (const [name, record] of records) {
+    const crds = record.crds?.filter((each) => !names.includes(each));
+    if (!chart || name !== releaseName(chart)) await writeRecord(run, name, { ...record, crds });
+  }
+  if (!chart) return;
+  const { namespace, release } = chart;
+  const record = records.get(releaseName(chart));
+  for (const line of objects.flatMap(linesOf)) lines.delete(line);
+  const crds = [...new Set([...(record?.crds ?? []), ...names])];
+  await writeRecord(run, releaseName(chart), { helm: { namespace, release }, ...record, crds });
 }
 
 /** Applies all objects except CustomResourceDefinitions. @returns their keys */
@@ -81,7 +109,7 @@ async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<strin
 }
 
 /** Applies objects that do not depend on each other. @returns them as stored in the API */
-async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonObject[]) {
+async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonObject[], isFile = true) {
   const { api, retry, inventory, signal } = run;
   const find = openDiscovery(api);
   const found = await mapConcurrent(group, async (object) => {
@@ -91,7 +119,7 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   });
   const due = found.filter(({ object }) => !isDone(object, inventory));
   // objects that existed before the addon are kept when its file is deleted
-  const fresh = due.filter(({ before }) => !before).map(({ object }) => object);
+  const fresh = due.filter(({ before }) => isFile && !before).map(({ object }) => object);
   // record them first, so that an interrupted run leaves nothing that is never awaited or deleted; a recorded Job counts as done
   const withoutJobs = fresh.filter(({ kind }) => kind !== 'Job');
   await addToInventory(run, withoutJobs);
@@ -100,7 +128,13 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   );
   await addToAwaited(run, addon, expected);
   const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
-    const { object: after, kept } = await applyOne(api, target, false, retry);
+    const { object: after, kept } = await applyOne(
+      api,
+      target,
+      false,
+      retry,
+      before && isFromRelease(run, target, before),
+    );
     run.onKept(kept);
     if (before && !differingFields(before, after).length) return [];
     run.onObject(objectName(target), before ? 'changed' : 'created');
@@ -113,16 +147,14 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   return found.map(({ target }) => target);
 }
 
-async function addToInventory(run: AddonsRun, objects: readonly AddonObject[]): Promise<void> {
-  const lines = objects.map(lineOf).filter((line) => !run.inventory.objects.has(line));
-  for (const line of lines) run.inventory.objects.add(line);
-  if (lines.length) await writeInventory(run);
-}
-
 async function addToAwaited(run: AddonsRun, addon: string, objects: readonly ClusterObject[]): Promise<void> {
   const before = run.inventory.records.get(addon)?.awaited ?? [];
   const added = objects.filter((each) => workloadKind(each) && !before.map(keyOf).includes(keyOf(each)));
-  if (added.length) await writeRecord(run, addon, { awaited: [...before, ...added.map(withoutData)] });
+  if (added.length)
+    await writeRecord(run, addon, {
+      ...run.inventory.records.get(addon),
+      awaited: [...before, ...added.map(withoutData)],
+    });
 }
 
 /** Timeout in seconds for an object to be deleted. */
@@ -140,10 +172,6 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
   await writeInventory(run);
   run.onObject(name, 'deleted');
 }
-
-/** A Job runs only once. It cannot be changed and may already have been deleted automatically. */
-export const isDone = (object: AddonObject, { objects }: Inventory): boolean =>
-  object.kind === 'Job' && objects.has(lineOf(object));
 
 /** Namespaces come first, and unknown kinds last. */
 function dependencyRank(object: AddonObject): number {

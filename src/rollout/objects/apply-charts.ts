@@ -1,102 +1,207 @@
-import { deleteObject } from '../../clients/api-retry.ts';
-import { clientSide, listRevisions, runHelm, type StoredRevision } from '../../clients/helm.ts';
+import { hasHelm, listRevisions, type Release } from '../../clients/helm.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/addons.ts';
-import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
-import { type AddonsRun, awaitReady, isPlanned, linesOf, withoutData, writeRecord } from './addon-run.ts';
-import { formerReleases, previewRelease, RETRY_HINT, releaseState, upgradeRelease } from './plan-charts.ts';
+import { withoutSecrets } from '../../util/secret.ts';
+import { listed } from '../../util/text.ts';
+import {
+  type AddonsRun,
+  addToInventory,
+  awaitReady,
+  isInInventory,
+  isPlanned,
+  linesOf,
+  releaseOf,
+  withoutData,
+  writeRecord,
+} from './addon-run.ts';
+import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
+import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
+import { failedBefore, formerReleases, RETRY_HINT, warnOfKept } from './plan-charts.ts';
+import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
+
+/** One chart in one run. */
+interface ChartRun {
+  readonly run: AddonsRun;
+  readonly chart: RenderedChart;
+  readonly name: string;
+  /** Before the first step. */
+  readonly found: ReleaseState;
+  /** Whether to wait for a release that has no revision to roll back to. */
+  readonly awaitsNew: boolean;
+  /** Set when this run starts Helm: the objects that existed before outside of the release, and those of them that files created. */
+  started?: { readonly adopted: readonly ClusterObject[]; readonly ofFiles: readonly ClusterObject[] };
+}
+
+/** @throws BootstrapError if the chart cannot continue */
+type Step = (chart: ChartRun) => Promise<void>;
+
+interface StateSteps {
+  /** Each step records its result in the cluster, so that the next run finds the state that follows from it. */
+  readonly steps: readonly Step[];
+  /** Whether a failure after Helm has started is rolled back. The target is always the revision that this run found deployed. */
+  readonly rollback: 'never' | 'always' | 'if-announced';
+}
+
+const STATES: Readonly<Record<ChartState, StateSteps>> = {
+  ready: { steps: [recordReady], rollback: 'never' },
+  // it may have worked for weeks
+  unready: { steps: [awaitWorkloads], rollback: 'never' },
+  // uninstalling it could remove the network plugin
+  new: { steps: [upgrade, awaitWorkloads], rollback: 'never' },
+  changed: { steps: [upgrade, awaitWorkloads], rollback: 'always' },
+  interrupted: { steps: [removeUnfinished, upgrade, awaitWorkloads], rollback: 'if-announced' },
+  'rolled-back': { steps: [rejectRepeat], rollback: 'never' },
+  busy: { steps: [rejectBusy], rollback: 'never' },
+};
+
+/** Whether this run works on a release: the plan lists it, or there was no API to compare it with. */
+export const isDue = (run: AddonsRun, release: string): boolean =>
+  !run.plan || isPlanned(run, 'create', release) || isPlanned(run, 'change', release);
 
 /**
- * Installs or upgrades a chart and waits until it is ready. Each step is recorded in the cluster first, so that the next run resumes.
- * @param awaitsNew whether to wait if there is no revision to roll back to
- * @throws BootstrapError `failed`; an upgrade has been rolled back then, and a new release is kept
+ * Takes a chart from its state to `ready`.
+ * @throws BootstrapError `failed`, after a rollback if its state has one
  */
-export async function applyChart(run: AddonsRun, chart: LoadedChart, awaitsNew: boolean): Promise<void> {
+export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew: boolean): Promise<void> {
   const name = releaseName(chart);
-  const { namespace, release, isInstalledOnce } = chart;
-  const record = () => run.inventory.records.get(name);
-  const update = (fields: AddonRecord) =>
-    writeRecord(run, name, { ...record(), helm: { namespace, release }, isInstalledOnce, ...fields });
-  const awaitRecorded = () => awaitReady(run, name, record()?.awaited ?? []);
-  const { record: before, revisions, deployed, wasReady, isCurrent, rejection } = await releaseState(run, chart);
-  const fallback = wasReady && deployed ? { revision: deployed.version, digest: before?.digest } : before?.fallback;
-  if (rejection) throw new BootstrapError('refused', rejection, { hint: RETRY_HINT });
-  if (!isCurrent) await removeUnfinished(run, chart, revisions);
-  const preview = isCurrent ? undefined : await previewRelease(run, chart, deployed);
+  const found = await releaseState(run, chart);
+  if (found.state !== 'ready' && !isDue(run, name)) return;
+  if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
+  const { steps, rollback } = STATES[found.state];
+  const current: ChartRun = { run, chart, name, found, awaitsNew };
   try {
-    if (preview) {
-      const awaited = preview.objects.filter(workloadKind).map(withoutData);
-      await update({ isUnfinished: true, fallback, awaited, rolledBack: undefined });
-      run.onPending(name, ['Helm is running']);
-      await upgradeRelease(run.api, chart, [timeoutOf(run)], run.signal).catch(async (error: unknown) => {
-        const lines = [errorText(error), ...(await warningEvents(run.api, preview.hooks))];
-        throw new BootstrapError('failed', lines.join('\n'), { hint: 'fix this, and run the same command again' });
-      });
-      // objects from addons/ now belong to the release, and must never be pruned
-      for (const line of preview.objects.flatMap(linesOf)) run.inventory.objects.delete(line);
-      await update({ isUnfinished: undefined });
-      run.onObject(name, deployed ? 'changed' : 'created');
-    }
-    await update({ digest: chart.publicDigest });
-    if (!fallback && !awaitsNew) return;
-    await awaitRecorded();
-  } catch (error) {
+    for (const step of steps) await step(current);
+  } catch (thrown) {
+    if (!(thrown instanceof BootstrapError)) throw thrown;
+    // events of pods can quote values
+    const message = withoutSecrets(thrown.message, chart.secrets);
+    const error =
+      message === thrown.message
+        ? thrown
+        : new BootstrapError(thrown.code, message, { ...(thrown.hint && { hint: thrown.hint }) });
+    const isAllowed = rollback === 'always' || (rollback === 'if-announced' && run.plan?.rollbacks.has(name));
     // with --timeout 0, the pods have had no time to fail
-    if (!fallback || run.signal.aborted || !run.seconds || !(error instanceof BootstrapError)) throw error;
-    await update({ isUnfinished: true });
-    // nothing has changed then, and Helm cannot roll back from a revision that lacks one of the current objects
-    const isUntouched = wasReady && error.message.includes('pre-upgrade hooks failed');
-    if (!isUntouched) await rollBack(run, chart, fallback.revision, error);
-    const { digest } = fallback;
-    await update({ isUnfinished: undefined, fallback: undefined, digest, rolledBack: chart.sourceDigest });
-    const isReady = await awaitRecorded().then(
-      () => true,
-      () => false,
-    );
-    await update(isReady ? { awaited: undefined } : {});
-    const outcome = isUntouched ? 'is unchanged' : `was rolled back to revision ${fallback.revision}`;
-    const message = `${error.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
-    throw new BootstrapError('failed', message, { hint: RETRY_HINT });
+    const hasFailed = current.started && !run.signal.aborted && run.seconds > 0;
+    throw isAllowed && hasFailed && found.fallback ? await rollBack(current, found.fallback, error) : error;
   }
-  await update({ awaited: undefined, fallback: undefined });
 }
 
-const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(seconds) || 300}s`;
-
-/**
- * Deletes Helm's records of a killed operation, which block all others, and of a failed installation, so that its hooks run again. No
- * object of the release is deleted.
- */
-async function removeUnfinished(run: AddonsRun, chart: LoadedChart, revisions: readonly StoredRevision[]) {
-  const name = releaseName(chart);
-  const isPending = ({ status }: StoredRevision) => status.startsWith('pending-');
-  if (!run.inventory.records.get(name)?.isUnfinished) {
-    if (!revisions.slice(0, 1).some(isPending)) return;
-    throw new BootstrapError('failed', `${name} is ${revisions[0]?.status}, which bootstrap did not start`, {
-      hint: `wait until that ends. If it was killed, run \`helm rollback --namespace ${chart.namespace} ${chart.release}\``,
-    });
-  }
-  const wasInstalled = revisions.some(({ status }) => status === 'deployed' || status === 'superseded');
-  for (const each of wasInstalled ? revisions.filter(isPending) : revisions)
-    await deleteObject(run.api, each.path, `revision ${each.number} of ${name}`, run.retry);
+function record({ run, chart: { namespace, release, isInstalledOnce }, name }: ChartRun, fields: AddonRecord) {
+  return writeRecord(run, name, {
+    ...run.inventory.records.get(name),
+    helm: { namespace, release },
+    isInstalledOnce,
+    ...fields,
+  });
 }
 
-async function rollBack(run: AddonsRun, chart: LoadedChart, revision: number, cause: BootstrapError): Promise<void> {
-  const { api, signal } = run;
-  const { namespace, release, secrets } = chart;
-  run.onPending(releaseName(chart), [`rolling back to revision ${revision}`]);
-  await removeUnfinished(run, chart, await listRevisions(api, chart));
-  const args = ['rollback', release, String(revision), `--namespace=${namespace}`, timeoutOf(run)];
-  const what = `${cause.message}\nthe rollback to revision ${revision} failed too`;
-  await runHelm([...args, ...(await clientSide())], { what, api, secrets, signal });
+function recordReady(current: ChartRun): Promise<void> {
+  const { publicDigest: digest, version, isStored } = current.chart;
+  return record(current, { ...(isStored && { digest }), version, awaited: undefined, fallback: undefined });
+}
+
+async function awaitWorkloads(current: ChartRun): Promise<void> {
+  const { run, name, found, awaitsNew } = current;
+  if (!found.fallback && !awaitsNew) return;
+  await awaitReady(run, name, run.inventory.records.get(name)?.awaited ?? []);
+  await recordReady(current);
+}
+
+function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
+  return deleteUnfinishedRevisions(run, chart);
+}
+
+const workloadsIn = (objects: readonly ClusterObject[]) => objects.filter(workloadKind).map(withoutData);
+
+async function upgrade(current: ChartRun): Promise<void> {
+  const { run, chart, name, found } = current;
+  const { api, inventory } = run;
+  const { base, fallback, record: before } = found;
+  const { objects, hooks } = await dryRunRevision(api, chart, base);
+  const { adopted, removed, changes } = await compareRelease(run, chart, { objects, hooks }, base);
+  rejectUnplanned(
+    current,
+    changes.flatMap(({ kind, object }) => (kind === 'delete' ? object : [])),
+  );
+  warnOfKept(run, name, removed);
+  await record(current, {
+    isUnfinished: true,
+    fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
+    awaited: workloadsIn(objects),
+    rolledBack: undefined,
+  });
+  const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
+  // the others were created by an interrupted run
+  const ofOthers = adopted.filter((each) => ofFiles.includes(each) || releaseOf(each.live) !== name);
+  current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
+  run.onPending(name, ['Helm is running']);
+  await runUpgrade(run, chart, { objects, removed, adopted }).catch(async (error: unknown) => {
+    const lines = [errorText(error), ...(await warningEvents(api, hooks))];
+    throw new BootstrapError('failed', lines.join('\n'), { hint: 'fix this, and run the same command again' });
+  });
+  // objects from addons/ now belong to the release, and must never be pruned
+  for (const line of objects.flatMap(linesOf)) inventory.objects.delete(line);
+  await record(current, { isUnfinished: undefined, digest: chart.publicDigest, version: chart.version });
+  run.onObject(name, base ? 'changed' : 'created');
+}
+
+/** The plan can lack deletions if Helm's dry run needed something that only this run has created or removed. */
+function rejectUnplanned({ run, name }: ChartRun, deleted: readonly string[]): void {
+  const unplanned = run.plan ? deleted.filter((object) => !isPlanned(run, 'delete', object)) : [];
+  if (!unplanned.length) return;
+  throw new BootstrapError('refused', `${name} would delete ${listed(unplanned, 5)}, which the plan did not show`, {
+    hint: 'run the same command again: its plan is complete now',
+  });
+}
+
+async function rejectRepeat({ chart }: ChartRun): Promise<void> {
+  throw new BootstrapError('refused', failedBefore(chart), { hint: RETRY_HINT });
+}
+
+async function rejectBusy({ chart, name, found }: ChartRun): Promise<void> {
+  throw new BootstrapError('failed', `${name} is ${found.revisions[0]?.status}, which bootstrap did not start`, {
+    hint: `wait until that ends. If it was killed, run \`helm rollback --namespace ${chart.namespace} ${chart.release}\``,
+  });
+}
+
+/** Takes a chart from a failed upgrade to `rolled-back`. @returns the error of the run */
+async function rollBack(current: ChartRun, target: Release, cause: BootstrapError): Promise<BootstrapError> {
+  const { run, chart, name, found, started } = current;
+  await record(current, { isUnfinished: true });
+  await deleteUnfinishedRevisions(run, chart);
+  const [newest] = await listRevisions(run.api, chart);
+  const hasStoppedEarly = newest?.number === target.version || cause.message.includes('pre-upgrade hooks failed');
+  const isUnchanged = found.state === 'changed' && hasStoppedEarly;
+  if (!isUnchanged) {
+    run.onPending(name, [`rolling back to revision ${target.version}`]);
+    await addToInventory(run, started?.ofFiles ?? []);
+    const what = `${cause.message}\nthe rollback to revision ${target.version} failed too`;
+    await runRollback(run, chart, target, started?.adopted ?? [], what);
+  }
+  const awaited = workloadsIn(await releaseObjects(run.api, chart.namespace, target.manifest));
+  const restored = { digest: found.record?.digest, version: versionOf(target), awaited };
+  await record(current, { ...restored, isUnfinished: undefined, rolledBack: chart.sourceDigest });
+  const isReady = await awaitReady(run, name, awaited).then(
+    () => true,
+    () => false,
+  );
+  if (isReady) await record(current, { awaited: undefined, fallback: undefined });
+  const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
+  const message = `${cause.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
+  return new BootstrapError('failed', message, { hint: RETRY_HINT });
 }
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */
 export async function uninstallCharts(run: AddonsRun): Promise<void> {
-  const { api, signal, charts } = run;
-  for (const { name, namespace, release, obstacle } of (await formerReleases(run, charts)).toReversed()) {
+  for (const { name, removed, obstacle, ...release } of (await formerReleases(run)).toReversed()) {
     if (obstacle || !isPlanned(run, 'delete', name)) continue;
-    await runHelm(['uninstall', release, `--namespace=${namespace}`, timeoutOf(run)], { what: name, api, signal });
+    if (!(await hasHelm())) {
+      run.onHelmMissing(name);
+      continue;
+    }
+    await runUninstall(run, release, removed);
     await writeRecord(run, name, undefined);
     run.onObject(name, 'deleted');
   }

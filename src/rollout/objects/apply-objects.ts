@@ -83,9 +83,10 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
 }
 
 /** The warning for a field that is kept because another manager owns it. */
-export function keptWarning({ object, field, manager }: KeptField): Diagnostic {
+export function keptWarning({ object, field, manager, isProtected }: KeptField): Diagnostic {
   const message = `${object}: ${field} is managed by "${manager}" and was not changed to the value from the cluster file`;
-  return warning(message, 'to change it, delete the object and run `bootstrap apply` again');
+  const how = isProtected ? 'use `kubectl edit`' : 'delete the object and run `bootstrap apply` again';
+  return warning(message, `to change it, ${how}`);
 }
 
 /** Groups objects that can be applied in parallel. */

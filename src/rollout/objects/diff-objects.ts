@@ -63,11 +63,13 @@ export async function diffObjects(
   };
 }
 
+/** @param overridesHelm see `applyOne` */
 export async function diffObject(
   api: ObjectApi,
   object: ClusterObject,
   retry: RetryOptions,
   onHidden?: OnHidden,
+  overridesHelm?: (live: JsonMap) => boolean,
 ): Promise<{ readonly changes: readonly ObjectChange[]; readonly kept: readonly KeptField[] }> {
   const name = objectName(object);
   const live = await readLive(api, object, retry, onHidden);
@@ -77,7 +79,7 @@ export async function diffObject(
   }
   if (!live) return { changes: [creationOf(name)], kept: [] };
   if (onHidden) return { changes: changeOf(name, fieldsToChange(live, object)), kept: [] };
-  const { object: after, kept } = await applyOne(api, object, true, retry);
+  const { object: after, kept } = await applyOne(api, object, true, retry, overridesHelm?.(live));
   return { changes: changeOf(name, differingFields(live, after)), kept };
 }
 

@@ -1,25 +1,30 @@
 import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
-import { readInventory, unreadyIn } from '../../health/addons.ts';
-import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
+import { type AddonRecord, readInventory, unreadyIn } from '../../health/addons.ts';
+import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { listed, oneLine } from '../../util/text.ts';
+import { listed } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';
-import { type InstalledAddons, keyOf, NEVER_DELETED, refIn } from './addon-run.ts';
-import { isDone } from './apply-addons.ts';
+import { currentInventory } from './addon-inventory.ts';
+import {
+  type AddonsContext,
+  type AddonsPlan,
+  type DesiredAddons,
+  isDone,
+  isFromRelease,
+  keyOf,
+  refIn,
+} from './addon-run.ts';
+import { ownDefinitions } from './chart-definitions.ts';
+import { releaseObjects } from './compare-release.ts';
 import { changeOf, creationOf, deletionOf, diffObject, type OnHidden, readLive } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
-import {
-  formerReleases,
-  previewRelease,
-  RETRY_HINT,
-  releaseChange,
-  releaseObjects,
-  releaseState,
-} from './plan-charts.ts';
+import { notCompared, planByDigest, planRelease, planReleaseObjects, planUninstalls } from './plan-charts.ts';
+import { keptObjectWarning, openProtection } from './protected-objects.ts';
+import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
 
 /** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
 export interface OwnAddons {
@@ -28,11 +33,7 @@ export interface OwnAddons {
   readonly charts: () => readonly LoadedChart[];
   /** Downloads missing archives, and runs Helm. */
   readonly renderCharts: () => Promise<readonly RenderedChart[]>;
-  /**
-   * Whether to delete this object (`objectName`) or release, which is in no file. Only the user knows whether its file was
-   * deleted or is only in a newer copy of the directory.
-   */
-  readonly prunes: (object: string) => boolean;
+  readonly prunes: DesiredAddons['prunes'];
 }
 
 /**
@@ -65,61 +66,105 @@ export function rejectSharedObjects(
   }
 }
 
-interface PlanOptions {
-  readonly warn: (what: string, hint: string) => void;
-  /** With read-only access, Helm does not run, and charts are compared by their digests. */
-  readonly onHidden?: OnHidden;
+type Planning<Api = ReadingApi> = AddonsContext<Api> & { readonly onHidden?: OnHidden };
+
+/**
+ * Plans the changes of `applyAddons`, and warns about objects and releases that are in no file and are kept.
+ * @param builtin the objects that bootstrap manages itself
+ */
+export async function planAddons(
+  api: ApiClient,
+  desired: DesiredAddons,
+  builtin: readonly ClusterObject[],
+): Promise<AddonsPlan> {
+  const { inventory, isOutdated } = await currentInventory(api, desired);
+  const planning = { ...desired, api, inventory };
+  const ofFiles = await planFiles(planning);
+  const charts = await mapConcurrent(desired.charts, async (chart) => {
+    const found = await releaseState(planning, chart);
+    const isApplied = runsHelm(found.state) && !chart.lacksHelm;
+    const definitions = isApplied ? await ownDefinitions(planning, chart, isUpgrade(found, chart)) : [];
+    return { chart, found, definitions: await compareObjects(planning, definitions) };
+  });
+  const changes = [...ofFiles];
+  const ofDefinitions = charts.flatMap(({ definitions }) => definitions);
+  for (const { chart, found, definitions } of charts) {
+    if (!needsHelm(found.state)) {
+      changes.push(...unchangedChart(chart, found.record, found.state === 'unready'));
+      continue;
+    }
+    const createsBefore = [...changes, ...ofDefinitions].some(({ kind }) => kind === 'create');
+    // two charts can have the same copy
+    const isListed = ({ object }: ObjectChange) => changes.some((each) => each.object === object);
+    changes.push(planRelease(chart, found), ...definitions.filter((each) => !isListed(each)));
+    if (!chart.lacksHelm) changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
+  }
+  // without Helm, it is not known which objects a changed chart takes over, or which ones an earlier version created for a chart
+  const isKnown = charts.every(
+    ({ chart, found }) => !chart.lacksHelm || (!needsHelm(found.state) && found.record?.crds),
+  );
+  const inCharts = await mapConcurrent(charts, async ({ chart, found }) => [
+    ...(await releaseObjects(api, chart.namespace, chart.failure ? found.base?.manifest : chart.objects)),
+    ...(await releaseObjects(api, chart.namespace, chart.definitions)),
+  ]);
+  const { deleted, released } = await planPruning(
+    planning,
+    [...builtin, ...inCharts.flat()],
+    isKnown ? changes : undefined,
+  );
+  const resumed = charts.filter(({ found }) => found.state === 'interrupted' && found.fallback);
+  return {
+    changes: [...changes, ...deleted, ...(isKnown ? await planUninstalls(planning) : [])],
+    rollbacks: new Set(resumed.map(({ chart }) => releaseName(chart))),
+    released,
+    isInventoryOutdated: isOutdated || released.length > 0,
+  };
 }
 
-type Planning<Api = ReadingApi> = InstalledAddons<Api> & PlanOptions;
-
-/** Plans the changes of `applyAddons`, and warns about objects and releases that are in no file and are kept. */
-export async function planAddons(
-  api: ApiClient | ReadingApi,
-  desired: OwnAddons,
-  own: readonly ClusterObject[],
-  options: PlanOptions,
+/** Like `planAddons` with read-only access: Helm does not run, and charts are compared by their digests. */
+export async function planAddonsAsReader(
+  api: ReadingApi,
+  loaded: OwnAddons,
+  builtin: readonly ClusterObject[],
+  { warn, onHidden }: Pick<DesiredAddons, 'warn'> & { readonly onHidden: OnHidden },
 ): Promise<readonly ObjectChange[]> {
-  const { onHidden } = options;
-  const [files, charts] = [desired.addons(), desired.charts()];
-  const locked = lockedFiles(desired);
-  for (const file of locked) onHidden?.(file);
+  const locked = lockedFiles(loaded);
+  for (const file of locked) onHidden(file);
   const inventory = await readInventory(api);
-  const planning = { ...options, api, inventory };
-  const admin = 'connect' in api ? { ...planning, api } : undefined;
-  const inFiles = files?.flatMap(({ objects }) => objects) ?? [];
-  const changes = await compareObjects(planning, inFiles);
-  const awaited = async (name: string) => {
-    const why = await unreadyIn(api, inventory.records.get(name));
-    return changeOf(name, why.length ? ['is awaited, because it has not become ready'] : []);
-  };
-  for (const { name } of files ?? []) changes.push(...(await awaited(`addons/${name}`)));
-
-  const rendered = admin ? await desired.renderCharts() : [];
-  for (const chart of charts) {
-    const name = releaseName(chart);
-    const [record, full] = [inventory.records.get(name), rendered.find((each) => releaseName(each) === name)];
-    const isSame = !record?.isUnfinished && (chart.isInstalledOnce || record?.digest === chart.publicDigest);
-    const byDigest = record ? changeOf(name, isSame ? [] : ['chart or values']) : [creationOf(name)];
-    const found = admin && full ? await planChart(admin, full, changes) : byDigest;
-    const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
-    changes.push(...(found.length ? found : isHandover ? changeOf(name, ['updates']) : await awaited(name)));
-  }
-
+  const planning = { api, inventory, files: loaded.addons() ?? [], charts: [], prunes: loaded.prunes, warn, onHidden };
+  const ofFiles = await planFiles(planning);
+  const ofCharts = await mapConcurrent(loaded.charts(), async (chart) => {
+    const record = inventory.records.get(releaseName(chart));
+    const changes = planByDigest(chart, record);
+    return changes.length ? changes : unchangedChart(chart, record, (await unreadyIn(api, record)).length > 0);
+  });
   // otherwise, it is not known which objects are still desired
-  if (locked.length || (onHidden && changes.some(({ object }) => charts.map(releaseName).includes(object))))
-    return changes;
-  const inCharts = await mapConcurrent(rendered, (each) =>
-    releaseObjects(api, each.namespace, [...each.objects, ...each.definitions]),
-  );
-  const stay = new Set([...own, ...inCharts.flat()].map(keyOf));
-  const listedByHelm = new Set(changes.map(({ object }) => object));
-  const leftovers = files ? await formerObjects(planning, inFiles, stay) : [];
-  const left = leftovers.filter((object) => !listedByHelm.has(object));
-  const kept = left.filter((object) => !desired.prunes(object));
-  if (kept.length) options.warn(...keptWarning(kept));
-  const uninstalled = admin ? await planUninstalls(admin, desired) : [];
-  return [...changes, ...[...left.filter(desired.prunes), ...uninstalled].map(deletionOf)];
+  const hasOwners = loaded.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
+  const isKnown = !locked.length && !ofCharts.flat().length && hasOwners;
+  const { deleted } = await planPruning(planning, builtin, isKnown ? ofFiles : undefined);
+  return [...ofFiles, ...ofCharts.flat(), ...deleted];
+}
+
+const AWAITED = ['is awaited, because it has not become ready'];
+
+async function planFiles(planning: Planning): Promise<readonly ObjectChange[]> {
+  const { api, inventory, files } = planning;
+  const awaited = await mapConcurrent(files, async (file) => {
+    const name = `addons/${file.name}`;
+    return changeOf(name, (await unreadyIn(api, inventory.records.get(name))).length ? AWAITED : []);
+  });
+  return [
+    ...(await compareObjects(
+      planning,
+      files.flatMap(({ objects }) => objects),
+    )),
+    ...awaited.flat(),
+  ];
+}
+
+function unchangedChart(chart: LoadedChart, record: AddonRecord | undefined, isUnready: boolean) {
+  const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
+  return changeOf(releaseName(chart), isHandover ? ['updates'] : isUnready ? AWAITED : []);
 }
 
 /** Encrypted files that were not decrypted. */
@@ -131,7 +176,8 @@ export const lockedFiles = ({ addons, charts }: OwnAddons): readonly string[] =>
 /** Timeout in seconds for comparing all objects: with a broken webhook, each request would reach it. */
 const COMPARE_SECONDS = 10;
 
-async function compareObjects({ api, inventory, onHidden }: Planning, objects: readonly AddonObject[]) {
+async function compareObjects(planning: Planning, objects: readonly AddonObject[]) {
+  const { api, inventory, onHidden } = planning;
   const find = openDiscovery(api);
   const end = performance.now() + COMPARE_SECONDS * 1000;
   const due = objects.filter((object) => !isDone(object, inventory));
@@ -140,7 +186,8 @@ async function compareObjects({ api, inventory, onHidden }: Planning, objects: r
       const found = await resolveObject(object, find);
       // its CustomResourceDefinition may be in another addon
       if (!found) return [creationOf(objectName(object))];
-      return (await diffObject(api, found, retryFor(Math.max(0, (end - performance.now()) / 1000)), onHidden)).changes;
+      const retry = retryFor(Math.max(0, (end - performance.now()) / 1000));
+      return (await diffObject(api, found, retry, onHidden, (live) => isFromRelease(planning, found, live))).changes;
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       // a broken webhook, for example, must not prevent repairs of the control plane
@@ -150,45 +197,45 @@ async function compareObjects({ api, inventory, onHidden }: Planning, objects: r
   return changes.flat();
 }
 
-const notCompared = ({ message }: BootstrapError): string => `not compared: ${oneLine(message)}`;
-
-/** @param earlier the changes of files and of the charts before it */
-async function planChart(planning: Planning<ApiClient>, chart: RenderedChart, earlier: readonly ObjectChange[]) {
-  const { record, revisions, deployed, isCurrent, rejection } = await releaseState(planning, chart);
-  if (isCurrent) return [];
-  if (rejection) planning.warn(`${rejection}, so the rollout will stop at it`, RETRY_HINT);
-  const own = [releaseChange(chart, deployed, record), ...(await compareObjects(planning, chart.definitions))];
-  // Helm would reject even a dry run
-  if (revisions[0]?.status.startsWith('pending-')) return own;
-  try {
-    return [...own, ...(await previewRelease(planning, chart, deployed)).changes];
-  } catch (error) {
-    const addsKinds = earlier.some(
-      ({ kind, object }) => kind === 'create' && isDefinition({ kind: object.split(' ')[0] }),
-    );
-    if (!(error instanceof BootstrapError) || error.code === 'refused' || (chart.failure && !addsKinds)) throw error;
-    // Helm needs the kinds of all objects, which may be created by this very run
-    const objects = deployed ? [] : await releaseObjects(planning.api, chart.namespace, chart.objects);
-    const created = objects.map(objectName).map(creationOf);
-    return [...own, ...(created.length ? created : changeOf(`objects of ${releaseName(chart)}`, [notCompared(error)]))];
-  }
-}
-
-/** The names of existing objects that were created from a file, and are no longer in any. @param stay keys of other desired objects */
-async function formerObjects(
-  { api, inventory, onHidden }: Planning,
-  inFiles: readonly AddonObject[],
-  stay: Set<string>,
-): Promise<readonly string[]> {
+/**
+ * Finds the existing objects that were created from a file and are no longer in any, and warns about those that are kept.
+ * @param others the desired objects that are not in files
+ * @param planned undefined if it is unknown which objects are desired
+ */
+async function planPruning(
+  planning: Planning,
+  others: readonly ClusterObject[],
+  planned: readonly ObjectChange[] | undefined,
+) {
+  const { api, inventory, files, prunes, warn, onHidden } = planning;
+  // an empty directory may still be waiting for git or a decryption tool
+  if (!planned || !files.length) return { deleted: [], released: [] };
   const find = openDiscovery(api);
-  for (const object of inFiles) stay.add(keyOf((await resolveObject(object, find).catch(() => undefined)) ?? object));
-  const found = await mapConcurrent([...inventory.objects], async (line): Promise<readonly string[]> => {
-    const object = await resolveObject(refIn(line), find).catch(() => undefined);
-    if (!object || NEVER_DELETED.has(object.kind) || stay.has(keyOf(object))) return [];
+  const resolve = (object: AddonObject) => resolveObject(object, find).catch(() => undefined);
+  const stay = new Set(others.map(keyOf));
+  for (const object of files.flatMap(({ objects }) => objects)) stay.add(keyOf((await resolve(object)) ?? object));
+  const listedByHelm = new Set(planned.map(({ object }) => object));
+  const protection = openProtection(api, onHidden !== undefined);
+  const found = await mapConcurrent([...inventory.objects], async (line) => {
+    const object = await resolve(refIn(line));
+    if (!object || stay.has(keyOf(object)) || listedByHelm.has(objectName(object))) return [];
     // without permission to read the object, the inventory decides
-    return (await readLive(api, object, retryFor(10), onHidden)) ? [objectName(object)] : [];
+    if (!(await readLive(api, object, retryFor(10), onHidden))) return [];
+    return [{ line, object, name: objectName(object), protectedObject: await protection(object) }];
   });
-  return found.flat();
+  const left = found.flat();
+  for (const { object, name, protectedObject } of left) {
+    if (!protectedObject) continue;
+    const [what, hint] = keptObjectWarning(object, protectedObject, 'no file in addons/ contains it');
+    warn(what, prunes(name) ? hint : `${hint}. \`bootstrap apply --prune\` keeps it too, and ends this warning`);
+  }
+  const deletable = left.flatMap(({ name, protectedObject }) => (protectedObject ? [] : name));
+  const kept = deletable.filter((name) => !prunes(name));
+  if (kept.length) warn(...keptWarning(kept));
+  return {
+    deleted: deletable.filter(prunes).map(deletionOf),
+    released: left.flatMap(({ line, name, protectedObject }) => (protectedObject && prunes(name) ? line : [])),
+  };
 }
 
 function keptWarning(objects: readonly string[]): readonly [what: string, hint: string] {
@@ -197,16 +244,4 @@ function keptWarning(objects: readonly string[]): readonly [what: string, hint: 
     `${listed(objects, 5)} ${are} kept, although no file in addons/ contains ${them}`,
     `if your addons/ is up to date, \`bootstrap apply --prune\` deletes ${them}`,
   ];
-}
-
-/** @returns the names of the releases to uninstall, and of their objects */
-async function planUninstalls(planning: Planning<ApiClient>, { charts, prunes }: OwnAddons) {
-  return (await formerReleases(planning, charts())).flatMap(({ name, namespace, release, objects, obstacle }) => {
-    if (!obstacle && prunes(name)) return [name, ...objects];
-    const hint = obstacle
-      ? `${obstacle}, so only you can uninstall it: \`helm uninstall --namespace ${namespace} ${release}\``
-      : 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
-    planning.warn(`${name} is kept, although it is no longer in the cluster file`, hint);
-    return [];
-  });
 }

@@ -1,6 +1,7 @@
 import { type ApiAnswer, bodyOf, isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, requestWithRetry } from '../../clients/api-retry.ts';
 import type { Status } from '../../kubernetes/objects.ts';
+import { isProtectedKind } from '../../kubernetes/protected-kinds.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, parseJson, sameJson, withEntries } from '../../util/json.ts';
@@ -13,6 +14,8 @@ export interface KeptField {
   readonly field: string;
   /** The field manager, e.g. `kubectl-edit`. */
   readonly manager: string;
+  /** Deleting the object would delete data. */
+  readonly isProtected?: boolean;
 }
 
 /**
@@ -35,6 +38,7 @@ const MAX_ATTEMPTS = 5;
 /**
  * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields with the API
  * endpoint are overwritten.
+ * @param overridesHelm also overwrite Helm's fields
  * @returns the current object, or the result of the dry run
  * @throws BootstrapError `failed` with the kube-apiserver's error
  */
@@ -43,9 +47,11 @@ export async function applyOne(
   object: ClusterObject,
   dryRun: boolean,
   retry: RetryOptions,
+  overridesHelm = false,
 ): Promise<{ readonly object: JsonMap; readonly kept: readonly KeptField[] }> {
   const name = objectName(object);
-  const isInherited = (conflict: Omit<KeptField, 'object'>) => isLeftByKubeadm({ object: name, ...conflict });
+  const isInherited = (conflict: Omit<KeptField, 'object'>) =>
+    (overridesHelm && conflict.manager === 'helm') || isLeftByKubeadm({ object: name, ...conflict });
   const kept: KeptField[] = [];
   let body = object.data;
   let force = false;
@@ -67,7 +73,13 @@ export async function applyOne(
     for (const { field } of others) body = withoutField(body, field) ?? body;
     force = conflicts.length > 0 && !others.length;
     if ((body === before && !force) || round === MAX_ATTEMPTS) throw applyError(name, object, answer);
-    kept.push(...others.map((conflict) => ({ object: name, ...conflict })));
+    kept.push(
+      ...others.map((conflict) => ({
+        object: name,
+        ...conflict,
+        ...(isProtectedKind(object) && { isProtected: true }),
+      })),
+    );
   }
 }
 
@@ -83,7 +95,9 @@ const CONFLICT = /conflict with "((?:[^"\\]|\\.)*)"/;
 function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
   const said = kind === 'Secret' ? '' : messageOf(answer);
   const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(said);
-  const hint = 'this field is immutable: delete the object and run `bootstrap apply` again';
+  const hint = isProtectedKind({ kind })
+    ? 'this field is immutable: restore its value. Deleting the object would delete its data'
+    : 'this field is immutable: delete the object and run `bootstrap apply` again';
   const message = `the apiserver does not accept ${name} (${reasonOf(answer)})${said && `: ${said}`}`;
   return new BootstrapError('failed', message, isImmutable ? { hint } : {});
 }

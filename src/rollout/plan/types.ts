@@ -169,4 +169,6 @@ export interface ObjectChange {
   readonly fields: readonly string[];
   /** The object is a kubelet's certificate request that is approved. */
   readonly isApproval?: boolean;
+  /** The object is a Helm release that gets a lower version of its chart. */
+  readonly isDowngrade?: boolean;
 }

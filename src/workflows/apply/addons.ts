@@ -1,18 +1,28 @@
-import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
-import { readInventory } from '../../health/addons.ts';
-import { readyApi } from '../../operation/connections.ts';
+import { INSTALL_HELM } from '../../clients/helm.ts';
 import { rejectLocked } from '../../operation/load-addons.ts';
-import type { Run } from '../../operation/run.ts';
 import { addonWarnings, isDefinition } from '../../render/cluster/addons.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
-import type { PlannedAddons } from '../../rollout/objects/addon-run.ts';
+import { currentInventory } from '../../rollout/objects/addon-inventory.ts';
+import {
+  type AddonsPlan,
+  type AddonsRun,
+  type DesiredAddons,
+  writeInventory,
+} from '../../rollout/objects/addon-run.ts';
 import { applyAddons, applyCilium } from '../../rollout/objects/apply-addons.ts';
 import { keptWarning } from '../../rollout/objects/apply-objects.ts';
-import { type OwnAddons, planAddons, rejectSharedObjects } from '../../rollout/objects/plan-addons.ts';
-import { describeDiagnostic } from '../../util/errors.ts';
-import { areObjectsDue, desiredObjects } from './api-objects.ts';
-import { type PlannedTask, shared, type Task, type TaskInput } from './task.ts';
+import { rejectRivals } from '../../rollout/objects/chart-definitions.ts';
+import {
+  type OwnAddons,
+  planAddons,
+  planAddonsAsReader,
+  rejectSharedObjects,
+} from '../../rollout/objects/plan-addons.ts';
+import { BootstrapError, describeDiagnostic } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { areObjectsDue, changingApi, desiredObjects } from './api-objects.ts';
+import { type ApiContext, type ApiInput, always, apiTask, shared } from './task.ts';
 
 /** The files and charts to apply. @throws BootstrapError if one cannot be used */
 export async function desiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
@@ -22,64 +32,111 @@ export async function desiredAddons(loaded: OwnAddons, builtin: readonly Cluster
   return { files, charts };
 }
 
-const plannedAddons = shared(async (input) => {
-  const { api, loaded, warn } = input;
+interface PlannedAddons {
+  readonly desired: DesiredAddons;
+  /** Undefined without an API server that responds. */
+  readonly plan: AddonsPlan | undefined;
+  /** The releases that the run has skipped, because Helm is not installed. */
+  readonly skipped: Set<string>;
+}
+
+const plannedAddons = shared(async (input: ApiInput): Promise<PlannedAddons | undefined> => {
   const builtin = desiredObjects(input)?.objects;
-  if (!builtin) return undefined;
-  const { files, charts } = await desiredAddons(loaded, builtin);
-  for (const diagnostic of addonWarnings(files)) warn(describeDiagnostic(diagnostic));
-  if (api) return { files, charts, changes: await planAddons(api, loaded, builtin, { warn }) };
-  // a chart may fail only because it checks for a kind that another addon will create
-  const addsKinds = [...files, ...charts].some(({ objects }) => objects.some(isDefinition));
-  for (const { failure } of charts) {
-    if (failure && !addsKinds && !charts.some(({ definitions }) => definitions.length)) throw failure;
-    if (failure) warn(failure.message, 'it is tried again when the API server responds');
-  }
-  return { files, charts, changes: [] };
+  if (!builtin || input.access === 'read-only') return undefined;
+  const { api, loaded } = input;
+  const warned = new Set<string>();
+  const warn: DesiredAddons['warn'] = (what, hint) => {
+    if (!warned.has(what)) input.warn(what, hint);
+    warned.add(what);
+  };
+  const desired = { ...(await desiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
+  for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
+  const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
+  if (unchecked.length)
+    warn(
+      `not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`,
+      'install Helm 3.17 or later on this machine',
+    );
+  if (!api) checkWithoutApi(desired, input.controlPlane?.plan.mode === 'first-boot');
+  return { desired, plan: api && (await planAddons(api, desired, builtin)), skipped: new Set() };
 });
 
-export const addons: Task = async (input) => {
+/** The charts of an existing cluster must not prevent the repair of its control plane. */
+function checkWithoutApi(desired: DesiredAddons, isNewCluster: boolean): void {
+  const { charts, warn } = desired;
+  for (const chart of charts.filter(({ lacksHelm }) => !lacksHelm)) {
+    if (chart.failure && isNewCluster && !chart.needsCluster) throw chart.failure;
+    if (chart.failure) warn(chart.failure.message, 'it is tried again when the API server responds');
+    if (isNewCluster) rejectRivals(desired, chart, [...chart.definitions, ...chart.objects.filter(isDefinition)]);
+  }
+}
+
+export const addons = apiTask(async (input) => {
+  if (input.access === 'read-only') {
+    const builtin = desiredObjects(input)?.objects ?? [];
+    rejectSharedObjects(input.loaded.addons(), [], builtin);
+    return { objects: await planAddonsAsReader(input.api, input.loaded, builtin, input) };
+  }
   const planned = await plannedAddons(input);
-  return planned && { step: 'addons', objects: planned.changes, ...delivery(input, planned, applyAddons) };
-};
+  if (!planned) return undefined;
+  const { desired, plan } = planned;
+  const hasWork = desired.files.length + desired.charts.length + (plan?.changes.length ?? 0) > 0;
+  return {
+    step: 'addons',
+    objects: plan?.changes ?? [],
+    when: (whole) => plan?.isInventoryOutdated === true || (hasWork && areObjectsDue(whole)),
+    run: async (context) => {
+      const run = await startAddons(input, context, planned);
+      if (areObjectsDue(context.plan)) await applyAddons(run);
+    },
+  };
+});
 
 /** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `addons`. */
-export const cilium: Task = async (input) => {
+export const cilium = apiTask(async (input) => {
   const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await plannedAddons(input) : undefined;
-  return planned && { step: 'Cilium', ...delivery(input, planned, applyCilium) };
-};
-
-const delivery = ({ connections }: TaskInput, planned: PlannedAddons, apply: typeof applyAddons): PlannedTask => ({
-  when: areObjectsDue,
-  run: async ({ run, results, readySeconds }) => {
-    if (!planned.files.length && !planned.charts.length && !planned.changes.length) return;
-    results.objects.push(...(await deliverAddons(run, await readyApi(connections), planned, readySeconds, apply)));
-  },
+  if (!planned) return undefined;
+  return {
+    step: 'Cilium',
+    when: areObjectsDue,
+    run: async (context) => applyCilium(await startAddons(input, context, planned)),
+  };
 });
 
-/** @returns what was created, changed or deleted */
-export async function deliverAddons(
-  { onEvent, signal, waiting }: Pick<Run, 'onEvent' | 'signal' | 'waiting'>,
-  api: ApiClient,
-  planned: PlannedAddons,
-  seconds: number,
-  apply = applyAddons,
-): Promise<readonly string[]> {
-  const done: string[] = [];
-  await apply({
-    ...planned,
-    api,
-    inventory: await readInventory(api),
-    signal,
-    seconds,
+/** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
+export const skippedCharts = apiTask(async (input) => {
+  const { skipped } = (await plannedAddons(input)) ?? {};
+  const run = async () => {
+    if (!skipped?.size) return;
+    const message = `helm is not installed, so everything was applied except ${listed([...skipped], 5)}`;
+    throw new BootstrapError('failed', message, { hint: INSTALL_HELM });
+  };
+  return { when: always, run };
+});
+
+/** Locks the objects, and brings the inventory up to date. */
+async function startAddons(
+  input: ApiInput,
+  { run: { onEvent, waiting }, signal, results, readySeconds: seconds }: ApiContext,
+  { desired, plan, skipped }: PlannedAddons,
+): Promise<AddonsRun> {
+  const api = await changingApi(input);
+  const { inventory, isOutdated } = await currentInventory(api, desired);
+  const run: AddonsRun = {
+    ...desired,
+    ...{ api, inventory, plan, signal, seconds },
     // webhooks among the addons respond only when their pods run
     retry: retryFor(seconds, signal),
+    holdLock: api.holdLock,
     onObject: (object, what) => {
-      done.push(object);
+      results.objects.push(object);
       onEvent({ kind: 'object', object, what });
     },
     onPending: (addon, pending) => waiting(`${addon}: ${pending.join('; ')}`),
     onKept: (kept) => onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) }),
-  });
-  return done;
+    onHelmMissing: (release) => skipped.add(release),
+  };
+  const released = plan?.released.filter((line) => inventory.objects.delete(line)) ?? [];
+  if (isOutdated || released.length) await writeInventory(run);
+  return run;
 }

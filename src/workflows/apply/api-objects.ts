@@ -1,5 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO } from '../../health/endpoints/clients.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../health/generations.ts';
@@ -7,11 +8,14 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import { type LockedApi, lockedApi } from '../../operation/object-lock.ts';
 import type { Run } from '../../operation/run.ts';
 import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { type ClusterObject, type ClusterObjects, objectPath } from '../../render/cluster/object.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
+import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
+import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import {
   type ApplyObjectsOptions,
   applyObjects,
@@ -24,17 +28,51 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { schedulePodNetworkCheck } from './pod-network.ts';
-import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
+import { type ApiContext, type ApiInput, always, apiTask, type PlannedTask, shared, type Task } from './task.ts';
 
-/** Undefined if no control-plane node is chosen: then no API objects change. */
-export const desiredObjects = shared(
-  ({ controlPlane, loaded, rendered }) => controlPlane && objectsOf(loaded, rendered),
+/** Undefined if the run uses SSH, and no control-plane node is chosen: then no API objects change. */
+export const desiredObjects = shared(({ access, controlPlane, loaded, rendered }: ApiInput) =>
+  access !== 'ssh' || controlPlane ? objectsOf(loaded, rendered) : undefined,
 );
 
 /** Undefined without an API server that responds. */
-export const objectChanges = shared(async (input) => {
+export const objectDiff = shared(async (input: ApiInput) => {
   const desired = desiredObjects(input);
-  return desired && input.api && (await diffObjects(input.api, desired)).changes;
+  const options = {
+    ...(input.access === 'read-only' && { onHidden: input.onHidden }),
+    // the API server may just have started
+    ...(input.access === 'api' && { retry: retryFor(30, input.signal) }),
+  };
+  return desired && input.api && diffObjects(input.api, desired, options);
+});
+
+/**
+ * Locks the API objects before they are compared, so that no other run changes them between the plan and the end of this one. If the API
+ * accepts no writes, which may be what this run repairs, `changingApi` locks them later.
+ */
+export const lockObjects = apiTask(async (input) => {
+  if (input.access === 'read-only' || !input.api || !desiredObjects(input)) return undefined;
+  await input.objectLock?.hold(input.api, 0).catch(ignoreProbeError);
+  return undefined;
+});
+
+/** The API for changes of objects, with their lock. @throws BootstrapError `locked`; `unreachable` */
+export async function changingApi(input: ApiInput): Promise<LockedApi> {
+  if (input.access === 'read-only' || !input.objectLock) throw new Error('a plan changes API objects');
+  return lockedApi(input.objectLock, input.access === 'ssh' ? await readyApi(input.connections) : input.api);
+}
+
+/** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */
+export const unchangedNetworks = apiTask(async (input) => {
+  if (input.access === 'ssh') return undefined;
+  const { networking, loadBalancer } = input.loaded.cluster;
+  // no node gets an HAProxy in this run
+  const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
+  rejectAll([
+    ...(await networkRejections(input.api, networking)),
+    ...(lacksBalancers ? await balancerRejections(input.api, []) : []),
+  ]);
+  return undefined;
 });
 
 /** Not if nothing differs, or if no API server responds and no control-plane node changes. */
@@ -42,10 +80,10 @@ export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
   objects ? objects.length > 0 : nodes.some(nodeChanges);
 
 /** kube-vip needs these objects before it can take the address of the API. */
-export const kubeVipObjects: Task = (input) => {
+export const kubeVipObjects = apiTask((input) => {
   const desired = hasKubeVip(input.loaded.cluster) ? desiredObjects(input) : undefined;
   return desired && { step: 'API objects for kube-vip', ...delivery(input, kubeVipRights(desired.objects)) };
-};
+});
 
 /**
  * kube-vip handles Services as soon as it is allowed to. If that fails, it must fail while the first node can still be rolled back,
@@ -58,10 +96,11 @@ export const kubeVipServices: Task = (input) => {
 };
 
 /** Everything that the cluster needs in the API. */
-export const apiObjects: Task = async (input) => {
-  const desired = desiredObjects(input);
-  return desired && planObjects(input, desired, await objectChanges(input));
-};
+export const apiObjects = apiTask(async (input) => {
+  const [desired, diff] = [desiredObjects(input), await objectDiff(input)];
+  const awaitsNodes = input.access === 'api' && Boolean(diff?.unregistered.length);
+  return desired && { ...planObjects(input, desired, diff?.changes), ...(awaitsNodes && { when: always }) };
+});
 
 /** The API objects that publish the trusted CAs and keys. */
 export const trustObjects: Task = async (input) => {
@@ -71,16 +110,19 @@ export const trustObjects: Task = async (input) => {
   return desired && planObjects(input, desired, input.api && (await diffObjects(input.api, desired)).changes);
 };
 
-function planObjects(input: TaskInput, desired: ClusterObjects, changes?: readonly ObjectChange[]): PlannedTask {
-  const { connections } = input;
+function planObjects(
+  input: ApiInput,
+  desired: ClusterObjects,
+  changes?: readonly ObjectChange[],
+): PlannedTask<ApiContext> {
   const objects = desired.objects.filter((each) => !waitsForWorkers(input, each));
-  const run = async (context: TaskContext) => {
+  const run = async (context: ApiContext) => {
     const isNew = await isNewCluster(input);
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {
       await deliver(context, input, { objects: first, nodes: [] });
-      await schedulePodNetworkCheck(await readyApi(connections), retryFor(scaled(60), context.signal));
+      await schedulePodNetworkCheck(await changingApi(input), retryFor(scaled(60), context.signal));
     }
     await deliver(context, input, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
   };
@@ -88,23 +130,30 @@ function planObjects(input: TaskInput, desired: ClusterObjects, changes?: readon
 }
 
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
-export const formerKubeVip: Task = async ({ api, loaded: { cluster }, chosen, connections }) => {
+export const formerKubeVip = apiTask(async (input) => {
+  const {
+    api,
+    loaded: { cluster },
+    chosen,
+  } = input;
   // nodes that are not updated may still need them
   if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
   const objects = await formerRights(api);
   if (!objects.length) return undefined;
-  const run = async ({ results, signal }: TaskContext) => {
+  const run = async ({ results, signal }: ApiContext) => {
     const retry = retryFor(scaled(60), signal);
-    results.objects.push(...(await removeFormerRights(await readyApi(connections), objects, retry)));
+    results.objects.push(...(await removeFormerRights(await changingApi(input), objects, retry)));
   };
   return { objects, run };
-};
+});
 
 /** Every cluster has it, including those of kubeadm. */
 export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
 
-/** Whether this is the first `apply`, or the first one has ended before it created the API objects. */
-async function isNewCluster({ controlPlane, connections }: TaskInput): Promise<boolean> {
+/** Whether this is the first `apply` over SSH, or the first one has ended before it created the API objects. */
+async function isNewCluster(input: ApiInput): Promise<boolean> {
+  if (input.access !== 'ssh') return false;
+  const { controlPlane, connections } = input;
   if (controlPlane?.plan.mode === 'first-boot') return true;
   const retry = retryFor(scaled(60), connections.signal);
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
@@ -120,7 +169,7 @@ export const areWorkersFirst = ({ loadBalancer }: Pick<Cluster, 'loadBalancer'>)
   loadBalancer.type === 'local';
 
 /** New CoreDNS pods get the name servers of the kubelet that starts them. */
-function waitsForWorkers({ controlPlane, workers, loaded: { cluster } }: TaskInput, { kind, name }: ClusterObject) {
+function waitsForWorkers({ controlPlane, workers = [], loaded: { cluster } }: ApiInput, { kind, name }: ClusterObject) {
   const isCoreDns = kind === 'Deployment' && name === 'coredns';
   const isRolling = controlPlane?.plan.mode === 'rolling';
   return isCoreDns && isRolling && workers.length > 0 && !areWorkersFirst(cluster);
@@ -132,18 +181,21 @@ export function objectsOf(
   { identities, trust }: Pick<RenderedDirectory, 'identities' | 'trust'>,
 ): ClusterObjects {
   const desired = clusterObjects(cluster, identities, context);
-  return { ...desired, objects: [...desired.objects, generationsObject(trust)] };
+  // a reader's copy of the directory may lack `pki/generations`
+  return trust.generations.length ? { ...desired, objects: [...desired.objects, generationsObject(trust)] } : desired;
 }
 
-const delivery = (input: TaskInput, objects: readonly ClusterObject[]): PlannedTask => ({
+const delivery = (input: ApiInput, objects: readonly ClusterObject[]): PlannedTask<ApiContext> => ({
   when: areObjectsDue,
   run: (context) => deliver(context, input, { objects, nodes: [] }),
 });
 
-async function deliver({ run, results }: TaskContext, { connections }: TaskInput, desired: ClusterObjects) {
-  const { changed, unregistered } = await deliverObjects(run, await readyApi(connections), desired);
-  if (unregistered.length) throw notRegistered(unregistered, REGISTER_SECONDS);
+async function deliver({ run, results, registration }: ApiContext, input: ApiInput, desired: ClusterObjects) {
+  const { changed, unregistered } = await deliverObjects(run, await changingApi(input), desired, registration);
   results.objects.push(...changed);
+  if (!unregistered.length) return;
+  if (!registration) throw notRegistered(unregistered, REGISTER_SECONDS);
+  registration.onTimeout(unregistered);
 }
 
 export async function deliverObjects(

@@ -20,10 +20,26 @@ import {
   uploadedDirectory,
 } from '../backup/tasks.ts';
 import { preflightChecks } from '../preflight.ts';
-import { addons, cilium } from './addons.ts';
-import { apiObjects, areWorkersFirst, coreDns, formerKubeVip, kubeVipObjects, kubeVipServices } from './api-objects.ts';
+import { addons, cilium, skippedCharts } from './addons.ts';
+import {
+  apiObjects,
+  areWorkersFirst,
+  coreDns,
+  formerKubeVip,
+  kubeVipObjects,
+  kubeVipServices,
+  lockObjects,
+  unchangedNetworks,
+} from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
-import { type DesiredState, newEndpoint, resolveEndpoints, sharedAddress, withNewerCertificates } from './endpoints.ts';
+import {
+  type DesiredState,
+  newEndpoint,
+  newEndpointFromHere,
+  resolveEndpoints,
+  sharedAddress,
+  withNewerCertificates,
+} from './endpoints.ts';
 import { images } from './images.ts';
 import { issuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
@@ -41,10 +57,21 @@ import { runtimePlaces } from './runtime-places.ts';
 import { storedDirectory } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
 
-const API_OBJECTS = [kubeVipObjects, restoredTrust, newEndpoint, apiObjects, formerKubeVip, sharedAddress, cilium];
+const API_OBJECTS = [
+  kubeVipObjects,
+  restoredTrust,
+  newEndpoint,
+  newEndpointFromHere,
+  apiObjects,
+  formerKubeVip,
+  sharedAddress,
+  cilium,
+];
 
 /** What `apply` does, in this order. */
 export const APPLY: TasksFor = (cluster) => [
+  lockObjects,
+  unchangedNetworks,
   wholeFirstBoot,
   earlierCluster,
   preflightChecks,
@@ -72,6 +99,7 @@ export const APPLY: TasksFor = (cluster) => [
   addons,
   approveKubelets,
   verifyKubelets,
+  skippedCharts,
   podNetwork,
 ];
 
@@ -87,7 +115,14 @@ export function frozenTasks(allowsOlder: boolean): TasksFor {
 }
 
 /** With an outdated cluster directory, `plan` shows the differences of the nodes and of these tasks. */
-const DIFFERENCES: TaskList = [apiObjects, formerKubeVip, addons, approveKubelets, publishedPods, publishedIntoVolume];
+export const DIFFERENCES: TaskList = [
+  apiObjects,
+  formerKubeVip,
+  addons,
+  approveKubelets,
+  publishedPods,
+  publishedIntoVolume,
+];
 
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly tasks: TasksFor;

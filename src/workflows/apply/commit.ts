@@ -1,11 +1,11 @@
-import type { ApiClient } from '../../clients/api-client.ts';
+import type { ObjectApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { anyApi } from '../../operation/connections.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isoSeconds } from '../../util/text.ts';
-import { always, type PlannedTask, shared, type Task, type TaskInput } from './task.ts';
+import { type ApiContext, type ApiInput, always, apiTask, type PlannedTask, shared, type Task } from './task.ts';
 
 /** Hash and committer date in seconds, as in the output of `git log --format='%H %ct'`. */
 const COMMIT = /^([0-9a-f]{40,64}) (\d{1,12})$/;
@@ -16,14 +16,15 @@ const COMMIT = /^([0-9a-f]{40,64}) (\d{1,12})$/;
  * @returns tasks that record this commit in the API: before the first node changes, and at the end for a new cluster
  */
 export function gitCommitTasks(allowsOlder: boolean): readonly [before: Task, after: Task] {
-  const plan = shared((input) => planCommit(input, allowsOlder));
+  const plan = shared((input: ApiInput) => planCommit(input, allowsOlder));
   return [
-    async (input) => ({ ...(await plan(input)), onlyPrepares: true }),
-    async (input) => ({ ...(await plan(input)), warnings: [] }),
+    apiTask(async (input) => ({ ...(await plan(input)), onlyPrepares: true })),
+    apiTask(async (input) => ({ ...(await plan(input)), warnings: [] })),
   ];
 }
 
-async function planCommit({ space, connections }: TaskInput, allowsOlder: boolean): Promise<PlannedTask> {
+async function planCommit(input: ApiInput, allowsOlder: boolean): Promise<PlannedTask<ApiContext>> {
+  const { space } = input;
   const git = (...words: readonly string[]) => runProgram(['git', '-C', space.dir, ...words]);
   const { stdout, stderr } = await git('log', '-1', '--format=%H %ct');
   const own = COMMIT.exec(stdout.toString().trim());
@@ -32,8 +33,8 @@ async function planCommit({ space, connections }: TaskInput, allowsOlder: boolea
     return { warnings: [`the git commit is unknown, so applying an older one later is not detected: ${why}`] };
   }
   /** Undefined if the API does not work, which may be what this run fixes. */
-  const inApi = async <T>(act: (api: ApiClient) => Promise<T>) => {
-    const api = await anyApi(connections);
+  const inApi = async <T>(act: (api: ObjectApi) => Promise<T>) => {
+    const api = input.access === 'ssh' ? await anyApi(input.connections) : input.api;
     return api && act(api).catch(ignoreProbeError);
   };
   const last = COMMIT.exec((await inApi((api) => recordAnnotation(api, 'commit'))) ?? '');

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, hasKubeVip, holdsAddress } from '../../config/cluster.ts';
-import { findApiClients, type ObservedClients } from '../../health/endpoints/clients.ts';
+import { CLUSTER_INFO, findApiClients, type ObservedClients, PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { endpointFailure, hasClientsToMove, rejectUnreachableEndpoint } from '../../health/endpoints/reach.ts';
 import {
   dropEndpoint,
@@ -14,6 +14,7 @@ import {
   isFor,
   type Reachable,
 } from '../../health/endpoints/report.ts';
+import { rejectUnknownEndpoint } from '../../health/find-api.ts';
 import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
@@ -24,10 +25,13 @@ import type { Endpoints } from '../../pki/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
+import type { ObjectChange } from '../../rollout/plan/types.ts';
+import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
+import { objectDiff } from './api-objects.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';
-import type { Task } from './task.ts';
+import { apiTask, type Task } from './task.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
 const ADDRESS_SECONDS = scaled(60);
@@ -44,6 +48,28 @@ export const newEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, co
         },
       }
     : undefined;
+
+/** Milliseconds for a control-plane node to take over the virtual IP address after kube-vip has got its permissions. */
+const HOLD_MS = 15_000;
+
+/** Like `newEndpoint` without SSH: checks it from this machine. */
+export const newEndpointFromHere = apiTask(async (input) => {
+  if (input.access !== 'api') return undefined;
+  const { cluster } = input.loaded;
+  const isMoving = ({ kind, object, fields }: ObjectChange) =>
+    kind === 'change' &&
+    (object === CLUSTER_INFO ||
+      // a change to the node's own HAProxy is checked by `unchangedNetworks`
+      (object === PROXY_CONFIG &&
+        cluster.loadBalancer.type !== 'local' &&
+        fields.some((field) => field.includes('kubeconfig.conf'))));
+  if (!(await objectDiff(input))?.changes.some(isMoving)) return undefined;
+  const run = async () => {
+    if (hasKubeVip(cluster)) await pause(HOLD_MS, input.signal);
+    await rejectUnknownEndpoint(cluster, input.signal);
+  };
+  return { step: 'connecting to the new endpoint', onlyPrepares: !hasKubeVip(cluster), run };
+});
 
 /** Waits until a control-plane node holds the virtual IP address: kube-vip needs its API objects first, keepalived a few seconds. */
 export const sharedAddress: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>

@@ -20,7 +20,10 @@ export const images: Task = async (input, earlier) => {
   const addons = await addonsOnNodes(input.loaded);
   const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-  return planImages(input, imagesByNode(usedImages(cluster, context, addons), bundle), isNew, bundle);
+  const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
+  // without Helm, any image of the bundle may belong to a chart, and must stay pinned
+  const unknown = addons.some((each) => 'lacksHelm' in each) ? [...(bundle?.images.keys() ?? [])] : [];
+  return planImages(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
 };
 
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
@@ -29,12 +32,13 @@ export const podImages: Task = (input) => {
   return planImages(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
 };
 
-/** @param isNew machines that run no pods yet */
+/** @param isNew machines that run no pods yet. @param pinned images that the kubelet must not delete */
 async function planImages(
   { changing, machines, loaded }: TaskInput,
   needed: (node: string) => readonly string[],
   isNew: ReadonlySet<string>,
   bundle: OfflineBundle | undefined,
+  pinned = needed,
 ): Promise<PlannedTask> {
   const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
   const checkNode = async (node: ManagedNode) => {
@@ -64,7 +68,7 @@ async function planImages(
     run: async ({ run }) => {
       // again, because a container runtime may have been installed
       const copyTo = async ({ node }: (typeof copies)[number]) =>
-        copyImages(run, bundle, await checkNode(node), needed);
+        copyImages(run, bundle, await checkNode(node), pinned);
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
       const incomplete = new Set(looks.flatMap(({ node, look: { missing } }) => (missing.length ? node.name : [])));
       // containerd may need its new settings for that

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { allNodes, type Cluster, hasKubeVip } from '../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { loadUnifiedDiff, type UnifiedDiff } from '../../config/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/managed-node.ts';
 import { etcdDataDir } from '../../health/process.ts';
@@ -13,22 +13,19 @@ import { inventoryOf, removedNodeNames } from '../../operation/cluster-directory
 import { type ReaderContext, type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { listPki } from '../../pki/list.ts';
-import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { encryptionFlag } from '../../rollout/changes/etcd.ts';
-import { networkRejections } from '../../rollout/changes/network.ts';
 import { processRejections, rejectAll } from '../../rollout/changes/reject-changes.ts';
 import type { ProcessChange } from '../../rollout/changes/rejection.ts';
 import { runningBy, runningWith } from '../../rollout/changes/running.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
-import { diffObjects } from '../../rollout/objects/diff-objects.ts';
-import { planAddons, rejectSharedObjects } from '../../rollout/objects/plan-addons.ts';
 import { stateOf } from '../../rollout/plan/file-changes.ts';
-import { emptyPlan, planNode } from '../../rollout/plan/make-plan.ts';
+import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
-import { formerRights, objectsOf } from './api-objects.ts';
+import { APPLY, DIFFERENCES } from './apply.ts';
+import { planApiTasks } from './plan.ts';
 import { listRemovedNodes, removalPart } from './removed-nodes.ts';
 
 /** What `apply` would change, according to the API and the public parts of the cluster directory. */
@@ -37,7 +34,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
   const { cluster } = loaded;
   return withReader(run, input, (context) =>
     run.step('comparing the cluster with the cluster file', async (): Promise<Plan> => {
-      const { api, fileSets, outdated, trust } = context;
+      const { api, fileSets, outdated } = context;
       const diff = await loadUnifiedDiff();
       const reissued = certificateChanges(input, context);
       const nodesSeen = fileSets.map((fileSet) => nodeFromApi(fileSet, context));
@@ -46,28 +43,22 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
         .map((seen) => planSeen(seen, reissued, diff));
       const hidden: string[] = [];
       const onHidden = (object: string) => void hidden.push(object);
-      // without `pki/generations`, the directory cannot contain the cluster's record
-      const desired = trust.generations.length
-        ? objectsOf(loaded, context)
-        : clusterObjects(cluster, context.identities, loaded.context);
-      rejectSharedObjects(loaded.addons(), [], desired.objects);
       // missing in git if keys are not encrypted
       const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
-      const leaves = outdated ? undefined : await rejectChanges(cluster, nodesSeen, chosen, context);
+      const leaves = outdated ? undefined : await rejectChanges(nodesSeen, chosen, context);
       const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, context);
       const removed = await listRemovedNodes(api, former);
+      const tasks = APPLY(cluster).filter((task) => !outdated || DIFFERENCES.includes(task));
+      const { signal, warn } = run;
+      const access = { access: 'read-only', api, onHidden } as const;
+      const { plan } = await planApiTasks({ space, loaded, chosen, signal, warn, rendered: context, ...access }, tasks);
       const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
       return {
-        ...emptyPlan(cluster.name),
+        ...plan,
         nodes: plans.filter(isControlPlaneNode),
         workers: plans.filter((plan) => !isControlPlaneNode(plan)),
         outdated,
-        parts: removed.length ? [removalPart(removed)] : [],
-        objects: [
-          ...(await diffObjects(api, desired, { onHidden })).changes,
-          ...(await planAddons(api, loaded, desired.objects, { onHidden, warn: run.warn })),
-          ...(hasKubeVip(cluster) ? [] : await formerRights(api)),
-        ],
+        parts: [...plan.parts, ...(removed.length ? [removalPart(removed)] : [])],
         unchecked: [
           ...context.unseen,
           `${NO_POD}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
@@ -112,10 +103,9 @@ function nodeFromApi(fileSet: NodeFiles, context: ReaderContext) {
  * @throws BootstrapError `refused`
  */
 async function rejectChanges(
-  cluster: Cluster,
   nodes: readonly SeenNode[],
   chosen: ReadonlySet<string>,
-  { api, view }: ReaderContext,
+  { view }: ReaderContext,
 ): Promise<EmulationEnd | undefined> {
   const there = nodes.flatMap(({ wanted, files, isReady }) => {
     const now = runningBy(new Map(files.map(({ path, content }) => [path, content])));
@@ -136,12 +126,7 @@ async function rejectChanges(
   };
   const leaves = findEmulationEnd(change);
   // `apply` would keep the emulation, which is a different change
-  if (!leaves)
-    rejectAll([
-      ...(await processRejections(change)),
-      ...encryptionFlag(change),
-      ...(await networkRejections(api, cluster.networking)),
-    ]);
+  if (!leaves) rejectAll([...(await processRejections(change)), ...encryptionFlag(change)]);
   return leaves;
 }
 

@@ -8,7 +8,16 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
-import type { ClusterInput, NodePlans, PlannedTask, TaskInput, TaskList } from './task.ts';
+import {
+  type ApiContext,
+  type ApiInput,
+  type ClusterInput,
+  isApiTask,
+  type NodePlans,
+  type PlannedTask,
+  type TaskInput,
+  type TaskList,
+} from './task.ts';
 
 /** A plan, and the tasks that carry it out. */
 export interface PlannedTasks {
@@ -50,14 +59,10 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
     if (planned) tasks.push(planned);
   }
   const own = controlPlane?.plan ?? emptyPlan(cluster.loaded.cluster.name);
-  const objects = tasks.map(({ objects = [] }) => objects);
   const plan: Plan = {
-    ...own,
+    ...withTasks(own, tasks),
     workers: workers.map((each) => each.plan),
     outdated: cluster.generations.outdated,
-    parts: tasks.flatMap(({ part }) => part ?? []),
-    objects: objects.every((each) => each !== 'unknown') ? objects.flat() : undefined,
-    warnings: [...own.warnings, ...tasks.flatMap(({ warnings = [] }) => warnings)],
     endpoints: cluster.endpoints,
     expired: new Map([
       ...own.expired,
@@ -68,12 +73,33 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
   return { plan, input, tasks, obstacles, failedChecks: tasks.flatMap((task) => task.failedChecks ?? []) };
 }
 
+/** Like `planTasks`, for the tasks of a list that need only the API. */
+export async function planApiTasks(input: ApiInput, list: TaskList) {
+  const tasks: PlannedTask<ApiContext>[] = [];
+  for (const task of list.filter(isApiTask)) {
+    const planned = await task(input);
+    if (planned) tasks.push(planned);
+  }
+  return { tasks, plan: withTasks(emptyPlan(input.loaded.cluster.name), tasks) };
+}
+
+function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
+  const objects = tasks.map(({ objects = [] }) => objects);
+  return {
+    ...plan,
+    parts: tasks.flatMap(({ part }) => part ?? []),
+    objects: objects.every((each) => each !== 'unknown') ? objects.flat() : undefined,
+    warnings: [...plan.warnings, ...tasks.flatMap(({ warnings = [] }) => warnings)],
+  };
+}
+
 function taskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
   const planned = [...(controlPlane?.nodes ?? []), ...workers];
   const connected = [...connections.controlPlane, ...connections.workers];
   return {
     ...cluster,
+    access: 'ssh',
     ...{ controlPlane, api, workers, unreached },
     machines: connected.filter(({ name }) => chosen.has(name) && !unreached.has(name)),
     changing: planned.filter(({ plan }) => nodeChanges(plan)),

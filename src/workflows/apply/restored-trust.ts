@@ -5,7 +5,7 @@ import { authorityOf } from '../../render/kubeconfig.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { restartWorkloads } from '../rotation/restart-workloads.ts';
 import { waitForRootCas } from '../rotation/wait-for-trust.ts';
-import { CLUSTER_INFO_PATH, desiredObjects, objectChanges } from './api-objects.ts';
+import { CLUSTER_INFO_PATH, desiredObjects, objectDiff } from './api-objects.ts';
 import type { Task, TaskContext } from './task.ts';
 
 /**
@@ -14,7 +14,11 @@ import type { Task, TaskContext } from './task.ts';
  */
 export const restoredTrust: Task = async (input) => {
   const { api, changing, rendered, connections } = input;
-  if (!api || changing.length || !(await objectChanges(input))?.some(({ object }) => object.endsWith('/cluster-info')))
+  if (
+    !api ||
+    changing.length ||
+    !(await objectDiff(input))?.changes.some(({ object }) => object.endsWith('/cluster-info'))
+  )
     return undefined;
   const { bundle, certificate } = authorityOf(rendered.identities, 'kubernetes');
   const published = /certificate-authority-data: "?([^\s"]+)/.exec(

@@ -7,7 +7,7 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from './endpoints.ts';
 import { type PlannedTasks, planTasks } from './plan.ts';
-import type { NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
+import type { ApiContext, NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
 
 /** What is changed, and who decides on it. */
 export interface ApplyRequest extends PlanRequest {
@@ -41,7 +41,8 @@ export async function runTasks(
   list: TaskList,
 ): Promise<Applied> {
   const { signal } = run;
-  const planned = await planTasks(run, { ...request, ...desired, generations: change.generations }, list);
+  const { generations, objectLock } = change;
+  const planned = await planTasks(run, { ...request, ...desired, generations, objectLock }, list);
   const { plan, input } = planned;
   await confirmPlan(request, planned);
   const results: TaskResults = { revisions: new Map(), objects: [], approved: [] };
@@ -67,19 +68,6 @@ export async function runTasks(
       for (const [node, revision] of later.revisions) results.revisions.set(node, revision);
     },
   };
-  const due = planned.tasks.filter(({ when = planChanges }) => when(plan));
-  const runTask = async ({ step, run: work }: PlannedTask) =>
-    work && (step === undefined ? work(context) : run.step(step, () => work(context)));
-  for (const task of due) if (task.onlyPrepares) await runTask(task);
-  await request.onConfirmed?.();
-  const runChanges = async () => {
-    try {
-      for (const task of due) if (!task.onlyPrepares) await runTask(task);
-    } catch (error) {
-      for (const { afterFailure } of due) await afterFailure?.(context);
-      throw error;
-    }
-  };
   const changes = () => ({
     revisions: Object.fromEntries(revisions),
     restarted: restartedBy(plan),
@@ -87,8 +75,31 @@ export async function runTasks(
   });
   const { onFailure } = desired.connections;
   const details = { changes, onFailure, ...(request.command && { command: request.command }) };
-  await (planChanges(plan) ? change.record(runChanges, details) : runChanges());
+  await runPlanned(planned.tasks, context, async (runChanges) => {
+    await request.onConfirmed?.();
+    await (planChanges(plan) ? change.record(runChanges, details) : runChanges());
+  });
   return { ...results, plan, unreached: input.unreached };
+}
+
+/** Runs the tasks that are due. @param around is called after the tasks that only prepare, and runs the others */
+export async function runPlanned<Context extends ApiContext>(
+  tasks: readonly PlannedTask<Context>[],
+  context: Context,
+  around: (runChanges: () => Promise<void>) => Promise<void>,
+): Promise<void> {
+  const due = tasks.filter(({ when = planChanges }) => when(context.plan));
+  const runTask = async ({ step, run: work }: PlannedTask<Context>) =>
+    work && (step === undefined ? work(context) : context.run.step(step, () => work(context)));
+  for (const task of due) if (task.onlyPrepares) await runTask(task);
+  await around(async () => {
+    try {
+      for (const task of due) if (!task.onlyPrepares) await runTask(task);
+    } catch (error) {
+      for (const { afterFailure } of due) await afterFailure?.(context);
+      throw error;
+    }
+  });
 }
 
 function restartedBy(plan: Plan): readonly string[] {
@@ -98,15 +109,24 @@ function restartedBy(plan: Plan): readonly string[] {
 
 /** @throws BootstrapError `refused` with everything that prevents the change, and the errors of `request` */
 async function confirmPlan(request: ApplyRequest, planned: PlannedTasks): Promise<void> {
-  const { plan, input, obstacles, failedChecks } = planned;
+  const { plan, input } = planned;
   request.check?.(plan, input.rendered);
   for (const { check } of planned.tasks) check?.(plan);
   if (!planChanges(plan)) return;
   request.show(plan, input.unreached);
-  if (obstacles.length || failedChecks.length) {
-    const lines = ['these problems prevent the change, so nothing was changed:', ...obstacles, ...failedChecks];
-    const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
-    throw new BootstrapError('refused', lines.join('\n  '), hint);
-  }
+  rejectObstacles(planned.tasks);
   await request.confirm();
+}
+
+/** @throws BootstrapError `refused` with everything that prevents the change */
+export function rejectObstacles(tasks: readonly PlannedTask<never>[]): void {
+  const obstacles = tasks.flatMap((task) => task.obstacles ?? []);
+  const all = [...obstacles, ...tasks.flatMap((task) => task.failedChecks ?? [])];
+  if (!all.length) return;
+  const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
+  throw new BootstrapError(
+    'refused',
+    ['these problems prevent the change, so nothing was changed:', ...all].join('\n  '),
+    hint,
+  );
 }

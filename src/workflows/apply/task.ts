@@ -1,11 +1,16 @@
-import type { ApiClient } from '../../clients/api-client.ts';
+import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { Connections } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import type { ObjectLock } from '../../operation/object-lock.ts';
 import type { Generations } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import type { Planned } from '../../rollout/control-plane/plan.ts';
+import type { ApplyObjectsOptions } from '../../rollout/objects/apply-objects.ts';
+import type { OnHidden } from '../../rollout/objects/diff-objects.ts';
 import type { NodePlan, ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { SurveyedNode } from '../../rollout/survey.ts';
 import type { WorkerPlan } from '../../rollout/workers/plan.ts';
@@ -20,7 +25,16 @@ import type { MissingServingCertificates } from './kubelet-certificates.ts';
  */
 export type Task = (input: TaskInput, earlier: readonly PlannedTask[]) => MaybePlanned | Promise<MaybePlanned>;
 
-type MaybePlanned = PlannedTask | undefined;
+type MaybePlanned<Context = TaskContext> = PlannedTask<Context> | undefined;
+
+type ApiPlanner = (input: ApiInput) => MaybePlanned<ApiContext> | Promise<MaybePlanned<ApiContext>>;
+
+/** A task that needs no machine. `apply --objects` and `plan --kubeconfig` consist of these tasks of the list. */
+export type ApiTask = ApiPlanner & { readonly needsOnlyApi: true };
+
+export const apiTask = (plan: ApiPlanner): ApiTask => Object.assign(plan, { needsOnlyApi: true as const });
+
+export const isApiTask = (task: Task | NodesTask): task is ApiTask => 'needsOnlyApi' in task;
 
 /** A task that installs revisions. It runs at its place in the list, but is planned first: the other tasks depend on its plan. */
 export interface NodesTask {
@@ -32,7 +46,7 @@ export type TaskList = readonly (Task | NodesTask)[];
 /** The list of a command, whose order may depend on the cluster. */
 export type TasksFor = (cluster: Cluster) => TaskList;
 
-export interface PlannedTask {
+export interface PlannedTask<Context = TaskContext> {
   /** Shown while it runs. Undefined if it takes no time, or shows its own progress. */
   readonly step?: string;
   readonly part?: PlanPart;
@@ -51,9 +65,9 @@ export interface PlannedTask {
   readonly when?: (plan: Plan) => boolean;
   /** It changes nothing that runs. Such tasks come first, and the history entry begins after them. */
   readonly onlyPrepares?: boolean;
-  readonly run?: (context: TaskContext) => Promise<unknown>;
+  readonly run?: (context: Context) => Promise<unknown>;
   /** Runs if this task or another one fails. */
-  readonly afterFailure?: (context: TaskContext) => Promise<unknown>;
+  readonly afterFailure?: (context: Context) => Promise<unknown>;
 }
 
 /** For `PlannedTask.when`. */
@@ -70,6 +84,8 @@ export interface PlanRequest {
 /** The input for planning a `NodesTask`. */
 export interface ClusterInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
   readonly generations: Generations;
+  /** Undefined if the command only plans. */
+  readonly objectLock?: ObjectLock;
 }
 
 export interface NodePlans {
@@ -87,8 +103,19 @@ export interface ChangingNode {
   readonly plan: NodePlan;
 }
 
+/** The input for planning an `ApiTask`. */
+export type ApiInput = Pick<ClusterInput, 'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'> &
+  Partial<Pick<NodePlans, 'controlPlane' | 'workers'>> & {
+    readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
+  } & (
+    | { readonly access: 'ssh'; readonly api: ApiClient | undefined; readonly connections: Connections }
+    | { readonly access: 'api'; readonly api: ApiClient }
+    | { readonly access: 'read-only'; readonly api: ReadingApi; readonly onHidden: OnHidden }
+  );
+
 /** The input for planning a `Task`. */
 export interface TaskInput extends ClusterInput, NodePlans {
+  readonly access: 'ssh';
   /** Chosen machines that are connected. */
   readonly machines: readonly ManagedNode[];
   readonly changing: readonly ChangingNode[];
@@ -110,19 +137,27 @@ export interface TaskResults {
   lacksSchedulableNode?: boolean;
 }
 
-/** The context for running a task. */
-export interface TaskContext extends ApplyContext {
+/** The context for running an `ApiTask`. */
+export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds'> {
   readonly run: Run;
-  readonly times: RolloutTimes;
   readonly plan: Plan;
   readonly results: TaskResults;
+  /** How to wait for control-plane nodes to register. With it, nodes that do not are reported, and the run continues. */
+  readonly registration?: Pick<ApplyObjectsOptions, 'registerRetry' | 'onWaiting'> & {
+    readonly onTimeout: (nodes: readonly string[]) => void;
+  };
+}
+
+/** The context for running a task. */
+export interface TaskContext extends ApplyContext, ApiContext {
+  readonly times: RolloutTimes;
   /** Plans, shows and runs more tasks, which could not be planned before. The user is not asked again. */
   readonly runMore: (desired: DesiredState, tasks: TaskList) => Promise<void>;
 }
 
 /** For tasks that need the same answer: `find` is called once for each plan. */
-export function shared<T>(find: (input: TaskInput) => T): (input: TaskInput) => T {
-  const answers = new WeakMap<TaskInput, { readonly answer: T }>();
+export function shared<T, Input extends object = TaskInput>(find: (input: Input) => T): (input: Input) => T {
+  const answers = new WeakMap<Input, { readonly answer: T }>();
   return (input) => {
     const known = answers.get(input) ?? { answer: find(input) };
     answers.set(input, known);

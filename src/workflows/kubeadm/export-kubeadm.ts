@@ -6,7 +6,7 @@ import { readManifest } from '../../kubernetes/manifest.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
 import type { RenderDirectoryOptions, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { readyApi, withDesiredFiles } from '../../operation/connections.ts';
+import { withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import { withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -22,7 +22,7 @@ import { isWithin } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
-import { deliverObjects, objectsOf } from '../apply/api-objects.ts';
+import { changingApi, deliverObjects, objectsOf } from '../apply/api-objects.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
 import { podImages } from '../apply/images.ts';
 import { approveRenewals, withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
@@ -55,9 +55,10 @@ export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Appli
 const EXPORT: TaskList = [wholeFirstBoot, podImages, controlPlaneFiles, workers, approveRenewals, kubeadmObjects];
 
 /** What kubeadm reads in the API. */
-function kubeadmObjects({ loaded, rendered, connections }: TaskInput): PlannedTask {
+function kubeadmObjects(input: TaskInput): PlannedTask {
+  const { loaded, rendered } = input;
   const run = async ({ run, results }: TaskContext) => {
-    const api = await readyApi(connections);
+    const api = await changingApi(input);
     for (const { name, kubelet } of allNodes(loaded.cluster)) {
       const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
       await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));

@@ -1,0 +1,103 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { gzipSync } from 'node:zlib';
+import { runHelm } from '../clients/helm.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
+import { type Addon, type AddonObject, isDefinition, readAddon } from '../render/cluster/addons.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../render/cluster/charts.ts';
+import { mapConcurrent } from '../util/concurrency.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { below, listAt, textAt } from '../util/json.ts';
+import { packFiles } from '../util/tar.ts';
+import { openChart } from './chart-archives.ts';
+
+/**
+ * Renders charts without a cluster. In `.Capabilities`, they see the kinds that files and charts define, as they will in the cluster.
+ * @throws BootstrapError if an archive is not this version of a chart
+ */
+export async function renderCharts(
+  charts: readonly LoadedChart[],
+  addons: readonly Addon[],
+  cluster: Cluster,
+): Promise<readonly RenderedChart[]> {
+  const ofFiles = apisOf(addons.flatMap(({ objects }) => objects));
+  const first = await mapConcurrent(charts, async (chart) => {
+    const { files } = await openChart(chart);
+    const rendered = await template(chart, cluster, ofFiles, !chart.skipsDefinitions);
+    const lacksDefinitions = rendered.failure && !chart.skipsDefinitions;
+    const definitions = lacksDefinitions ? await definitionsIn(files, chart, cluster) : rendered.definitions;
+    const texts = [...files].flatMap(([path, content]) => (path.includes('crds/') ? [] : [content]));
+    const mentions = (word: string) => texts.some((text) => text.includes(word));
+    const isPacked = [...files.keys()].some((path) => path.endsWith('.tgz'));
+    const needsCluster = isPacked || ['APIVersions', 'lookup'].some(mentions);
+    return { mentions, chart: { ...chart, ...rendered, definitions, needsCluster } };
+  });
+  const ofCharts = apisOf(first.flatMap(({ chart }) => [...chart.definitions, ...chart.objects]));
+  const added = ofCharts.filter((api) => !ofFiles.includes(api));
+  const groups = [...new Set(added.map((api) => api.replace(/\/.*/, '')))];
+  return mapConcurrent(first, async ({ mentions, chart }) => {
+    if (!chart.needsCluster || !groups.some((group) => chart.failure || mentions(group))) return chart;
+    const { failure: _, ...rest } = chart;
+    return {
+      ...rest,
+      ...(await template(chart, cluster, [...ofFiles, ...added], false)),
+      definitions: chart.definitions,
+    };
+  });
+}
+
+/** `example.com/v1` and `example.com/v1/Route` for each served version of a CustomResourceDefinition. */
+function apisOf(objects: readonly AddonObject[]): readonly string[] {
+  const apis = objects.filter(isDefinition).flatMap(({ data }) =>
+    listAt(data, 'spec', 'versions').flatMap((version) => {
+      const api = `${textAt(data, 'spec', 'group')}/${textAt(version, 'name')}`;
+      return below(version, 'served') === false ? [] : [api, `${api}/${textAt(data, 'spec', 'names', 'kind')}`];
+    }),
+  );
+  return [...new Set(apis)].filter((api) => /^[\w./-]+$/.test(api));
+}
+
+/** Helm starts the output of each file with this comment. */
+const SOURCE = /^(?=---\n# Source: )/m;
+const FROM_CRDS = /^---\n# Source: [^/\n]+(?:\/charts\/[^/\n]+)*\/crds\//;
+
+async function template(
+  chart: LoadedChart,
+  { version }: Cluster,
+  apis: readonly string[],
+  includesDefinitions: boolean,
+): Promise<Pick<RenderedChart, 'definitions' | 'objects' | 'failure'>> {
+  const { archive, release, namespace, values, secrets } = chart;
+  const options = [
+    ...[`--namespace=${namespace}`, `--kube-version=${version.text}`, '--skip-tests'],
+    ...apis.map((api) => `--api-versions=${api}`),
+    ...(includesDefinitions ? ['--include-crds'] : []),
+  ];
+  const what = `${releaseName(chart)} cannot be rendered`;
+  try {
+    const parts = (await runHelm(['template', release, archive, ...options], { what, values, secrets })).split(SOURCE);
+    const objectsOf = (some: readonly string[]) => readAddon(chart.name, what, Buffer.from(some.join(''))).objects;
+    const definitions = objectsOf(parts.filter((part) => FROM_CRDS.test(part)));
+    return { definitions, objects: objectsOf(parts.filter((part) => !FROM_CRDS.test(part))) };
+  } catch (failure) {
+    if (!(failure instanceof BootstrapError)) throw failure;
+    return { definitions: [], objects: [], failure };
+  }
+}
+
+/** The `crds/` of a chart whose templates need a cluster. `helm show crds` would include those of disabled subcharts. */
+async function definitionsIn(files: ReadonlyMap<string, Buffer>, chart: LoadedChart, cluster: Cluster) {
+  const kept = [...files].filter(([path]) => !/^(?:charts\/[^/]+\/)*templates\//.test(path));
+  const dir = makeRunDir(undefined);
+  try {
+    const archive = join(dir, 'chart.tgz');
+    writeFileSync(
+      archive,
+      gzipSync(await packFiles(kept.map(([path, content]) => ({ path: `chart/${path}`, content })))),
+    );
+    return (await template({ ...chart, archive }, cluster, [], true)).definitions;
+  } finally {
+    removeRunDir(dir);
+  }
+}

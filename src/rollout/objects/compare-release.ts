@@ -1,0 +1,205 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
+import { clientSide, listRevisions, type Release, runHelm } from '../../clients/helm.ts';
+import type { HelmGuard } from '../../clients/helm-proxy.ts';
+import { type ApiObject, isTerminating } from '../../kubernetes/objects.ts';
+import { type AddonObject, isDefinition, isHook, readAddon } from '../../render/cluster/addons.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import { type AddonsContext, isInInventory, keyOf, releaseOf, releaseRefOf } from './addon-run.ts';
+import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
+import { changeOf, creationOf, deletionOf, differingFields } from './diff-objects.ts';
+import { openDiscovery, resolveObject } from './discovery.ts';
+import { openProtection } from './protected-objects.ts';
+import { descriptionOf } from './release-state.ts';
+
+/** Runs `helm upgrade --install`. @param guard without it, this is a dry run */
+export async function upgradeRelease(
+  api: ApiClient,
+  chart: LoadedChart,
+  {
+    guard,
+    timeout,
+    signal,
+  }: { readonly guard?: HelmGuard; readonly timeout?: string; readonly signal?: AbortSignal } = {},
+): Promise<Release> {
+  const { release, namespace, archive, values, secrets } = chart;
+  const what = releaseName(chart);
+  const args = [
+    ...['upgrade', release, archive, `--namespace=${namespace}`, `--description=${descriptionOf(chart)}`],
+    ...['--install', '--create-namespace', '--reset-values', '--take-ownership', '--skip-crds', '--output=json'],
+    ...(await clientSide()),
+    ...(guard ? [timeout ?? []].flat() : ['--dry-run=server']),
+  ];
+  return JSON.parse(await runHelm(args, { what, api, guard, values, secrets, signal })) as Release;
+}
+
+/** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
+export async function releaseObjects(api: ObjectApi, namespace: string, from: string | readonly AddonObject[] = '') {
+  const objects = typeof from === 'string' ? readAddon('', 'the output of Helm', Buffer.from(from)).objects : from;
+  const find = openDiscovery(api);
+  return mapConcurrent(objects, async (each): Promise<ClusterObject> => {
+    const placed = { ...each, namespace: each.namespace ?? namespace };
+    return (await resolveObject(placed, find).catch(() => undefined)) ?? each;
+  });
+}
+
+/** What a chart would install. */
+export interface NextRevision {
+  readonly objects: readonly ClusterObject[];
+  /** Those that would run. */
+  readonly hooks: readonly ClusterObject[];
+}
+
+/** The next revision according to a dry run. @throws BootstrapError `failed` with Helm's error */
+export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: Release): Promise<NextRevision> {
+  const { manifest, hooks = [] } = await upgradeRelease(api, chart);
+  const running = hooks.filter(({ events = [] }) => runsAt(events, base)).map((each) => each.manifest);
+  const objectsIn = (text: string | undefined) => releaseObjects(api, chart.namespace, text);
+  return { objects: await objectsIn(manifest), hooks: await objectsIn(running.join('\n---\n')) };
+}
+
+/** The next revision as it was rendered without a cluster. */
+export async function renderedRevision(api: ObjectApi, chart: RenderedChart, base?: Release): Promise<NextRevision> {
+  const all = await releaseObjects(api, chart.namespace, chart.objects);
+  const eventsOf = ({ data }: ClusterObject) =>
+    textAt(data, 'metadata', 'annotations', 'helm.sh/hook').split(/\s*,\s*/);
+  return { objects: all.filter((each) => !isHook(each)), hooks: all.filter((each) => runsAt(eventsOf(each), base)) };
+}
+
+const runsAt = (events: readonly string[], base: Release | undefined): boolean =>
+  events.some((event) => event.endsWith(base ? 'upgrade' : 'install'));
+
+export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>
+  object.resource && readObject<ApiObject>(api, objectPath(object), objectName(object), retryFor(10));
+
+/**
+ * Compares the next revision with the current one.
+ * @returns also `adopted`: existing objects that move into the release, and `removed`: see `removalsFrom`
+ * @throws BootstrapError `refused` if the release would take objects of others
+ */
+export async function compareRelease(context: AddonsContext, chart: RenderedChart, next: NextRevision, base?: Release) {
+  const { api } = context;
+  const before = new Map(
+    (await releaseObjects(api, chart.namespace, base?.manifest)).map((each) => [keyOf(each), each]),
+  );
+  rejectRivals(
+    context,
+    chart,
+    next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each))),
+  );
+  const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
+  const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
+    const [name, old] = [objectName(object), before.get(keyOf(object))];
+    if (old) return changeOf(name, differingFields(old.data, object.data));
+    const live = await readLiveObject(api, object);
+    if (!live) return [creationOf(name)];
+    adopted.push({ object, live });
+    return changeOf(name, ['moves into the release']);
+  });
+  const foreign = await mapConcurrent(adopted, async ({ object, live }) =>
+    (await mayAdopt(context, chart, object, live)) ? [] : [objectName(object)],
+  );
+  if (foreign.flat().length) {
+    const message = `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.flat().sort(), 5)}`;
+    throw new BootstrapError('refused', message, {
+      hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
+    });
+  }
+  const lossy = adopted.filter(({ object, live }) => isDefinition(object) && losesFields(live, object.data));
+  if (lossy.length)
+    context.warn(
+      leftAlone(
+        chart,
+        lossy.map(({ object }) => objectName(object)),
+        WOULD_LOSE_FIELDS,
+      ),
+    );
+  for (const object of next.objects) before.delete(keyOf(object));
+  const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
+  const started = next.hooks.map((each) => creationOf(`${objectName(each)} (hook)`));
+  return {
+    adopted: adopted.map((each) => ({ ...each, isLossy: lossy.includes(each) })),
+    removed,
+    changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],
+  };
+}
+
+/** Whether an existing object comes from this release, from a file, or from a chart that no longer contains it. */
+async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: ClusterObject, live: ApiObject) {
+  const { api, inventory, charts } = context;
+  if (releaseOf(live) === releaseName(chart)) return true;
+  const previous = charts.find(
+    (each) => releaseName(each) === releaseOf(live) && !each.failure && !each.isInstalledOnce,
+  );
+  if (previous) return !(await renderedRevision(api, previous)).objects.map(keyOf).includes(keyOf(object));
+  const release = releaseRefOf(live);
+  if (release && (await listRevisions(api, release)).length) return false;
+  return (
+    // Helm needs it for its records before it creates any object
+    (object.kind === 'Namespace' && object.name === chart.namespace) ||
+    // an object without fields, such as a ServiceAccount, has no managers
+    isInInventory(inventory, object) ||
+    live.metadata?.managedFields?.some(({ manager }) => manager === 'bootstrap') === true
+  );
+}
+
+/** What happens to an object that a release no longer contains. */
+export type Removal = { readonly object: ClusterObject } & (
+  | { readonly fate: 'deleted' }
+  | { readonly fate: 'moved'; readonly to: string; readonly isToFile: boolean }
+  /** @see Protection */
+  | { readonly fate: 'protected'; readonly protectedObject: string }
+  /** The chart keeps it with `helm.sh/resource-policy`, or it is protected and no longer exists. */
+  | { readonly fate: 'left' }
+);
+
+export async function removalsFrom(
+  context: AddonsContext,
+  release: string,
+  objects: readonly ClusterObject[],
+): Promise<readonly Removal[]> {
+  if (!objects.length) return [];
+  const { api, files, charts } = context;
+  const places = new Map<string, { readonly to: string; readonly isToFile: boolean }>();
+  const add = async (to: string, isToFile: boolean, namespace: string, desired: readonly AddonObject[]) => {
+    for (const each of await releaseObjects(api, namespace, desired)) places.set(keyOf(each), { to, isToFile });
+  };
+  for (const chart of charts) {
+    const name = releaseName(chart);
+    await add(`crds/ of ${name}`, false, chart.namespace, chart.definitions);
+    if (name !== release)
+      await add(
+        name,
+        false,
+        chart.namespace,
+        chart.objects.filter((each) => !isHook(each)),
+      );
+  }
+  for (const file of files) await add(`addons/${file.name}`, true, 'default', file.objects);
+  const protection = openProtection(api);
+  return mapConcurrent(objects, async (object): Promise<Removal> => {
+    const place = places.get(keyOf(object));
+    if (place) return { object, fate: 'moved', ...place };
+    const protectedObject = await protection(object);
+    if (protectedObject) {
+      const live = await readLiveObject(api, object);
+      return live && !isTerminating(live) ? { object, fate: 'protected', protectedObject } : { object, fate: 'left' };
+    }
+    return { object, fate: isKeptByHelm(object) ? 'left' : 'deleted' };
+  });
+}
+
+export const isKeptByHelm = ({ data }: ClusterObject): boolean =>
+  textAt(data, 'metadata', 'annotations', 'helm.sh/resource-policy') === 'keep';
+
+export function removalChange(removal: Removal): readonly ObjectChange[] {
+  const name = objectName(removal.object);
+  if (removal.fate === 'moved') return changeOf(name, [`moves to ${removal.to}`]);
+  return removal.fate === 'deleted' ? [deletionOf(name)] : [];
+}
