@@ -17,6 +17,10 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: npm ci && npm test
       - run: sudo apt-get update && sudo apt-get install -y mmdebstrap debian-archive-keyring
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-version: 2.9.0-0
+          init-shell: none
       # as root, because Ubuntu restricts the user namespaces that mmdebstrap would need
       - run: sudo --preserve-env env "PATH=$PATH" .ci/release "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - uses: actions/upload-artifact@v6

@@ -5,6 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { sha256 } from '../util/sha256.ts';
 import { buildExecutables, NODE_VERSIONS, nodeLicence } from './executables.ts';
+import { HELM_VERSION, helmLayer } from './helm.ts';
 import { debianLayer, ociArchive, packagesIn } from './image.ts';
 import { debianPackage, type Installed, installedLayer } from './packages.ts';
 import { billOfMaterials, manualPages } from './texts.ts';
@@ -63,6 +64,7 @@ const shared = {
 };
 const images = new Map<string, readonly Buffer[]>();
 const hasDebian = spawnSync('mmdebstrap', ['--version']).status === 0;
+let hasHelm = false;
 for (const [platform, architecture] of [
   ['linux-x64', 'amd64'],
   ['linux-arm64', 'arm64'],
@@ -82,20 +84,37 @@ for (const [platform, architecture] of [
   };
   const files: Installed = { 'usr/bin/bootstrap': readFileSync(executable), ...shared };
   write(`${name}_${version}_${architecture}.deb`, await debianPackage(control, files));
+  const helm = await helmLayer(architecture);
+  if (helm === undefined) {
+    console.warn(
+      `no image for ${architecture} can be built: it needs micromamba, and Helm ${HELM_VERSION} from conda-forge`,
+    );
+    continue;
+  }
+  hasHelm = true;
+  write(`helm-${architecture}.tar.gz`, helm);
   if (hasDebian) {
     // ssh only runs for users with an entry
     const users = {
       'etc/passwd': 'root:x:0:0:root:/root:/bin/sh\nbootstrap:x:1000:1000::/home/bootstrap:/bin/sh\n',
       'etc/group': 'root:x:0:\nbootstrap:x:1000:\n',
     };
-    images.set(architecture, [debianLayer(architecture, seconds.trim()), await installedLayer({ ...users, ...files })]);
+    images.set(architecture, [
+      debianLayer(architecture, seconds.trim()),
+      helm,
+      await installedLayer({ ...users, ...files }),
+    ]);
   }
 }
 if (images.size) write(`${name}-${version}.oci.tar`, await ociArchive(images, { version, created: date }));
-else console.warn('no image was built: install mmdebstrap, or use release/Containerfile');
+else if (hasHelm) console.warn('no image was built: install mmdebstrap, or use release/Containerfile');
 
-const [layer] = images.get('amd64') ?? [];
-write('sbom.spdx.json', billOfMaterials(root, NODE_VERSIONS, layer ? await packagesIn(layer) : [], date));
+const [layer] = [...images.values()].flat();
+const debian = layer ? await packagesIn(layer) : [];
+write(
+  'sbom.spdx.json',
+  billOfMaterials(root, { nodes: NODE_VERSIONS, debian, helm: hasHelm ? HELM_VERSION : undefined }, date),
+);
 
 const paths = readdirSync(out).sort();
 write('SHA256SUMS', paths.map((path) => `${sha256(readFileSync(join(out, path)))}  ${path}\n`).join(''));

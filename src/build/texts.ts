@@ -34,13 +34,15 @@ interface Sbom {
   readonly relationships: readonly { readonly spdxElementId: string; readonly relatedSpdxElement: string }[];
 }
 
-/** An SPDX document with the packages of the lock file that are part of the program, those inside of them, Node.js, and Debian's. */
-export function billOfMaterials(
-  root: string,
-  nodes: readonly string[],
-  debian: readonly (readonly [name: string, version: string])[],
-  created: string,
-): string {
+/** The versions of the programs that are not in the lock file. */
+interface Included {
+  readonly nodes: readonly string[];
+  readonly debian: readonly (readonly [name: string, version: string])[];
+  readonly helm: string | undefined;
+}
+
+/** An SPDX document with the packages of the lock file that are part of the program, those inside of them, Node.js, Helm, and Debian's. */
+export function billOfMaterials(root: string, { nodes, debian, helm }: Included, created: string): string {
   const type = ['--sbom-format=spdx', '--sbom-type=application'];
   const all = execFileSync('npm', ['sbom', '--package-lock-only', ...type], { cwd: root, encoding: 'utf8' });
   const sbom = JSON.parse(all) as Sbom;
@@ -73,6 +75,17 @@ export function billOfMaterials(
     ...nodes.map((version) =>
       entry('node', version, `pkg:generic/node@${version}`, 'MIT', `cpe:2.3:a:nodejs:node.js:${version}:*:*:*:*:*:*:*`),
     ),
+    ...(helm
+      ? [
+          entry(
+            'helm',
+            helm,
+            `pkg:golang/helm.sh/helm/v4@v${helm}`,
+            'Apache-2.0',
+            `cpe:2.3:a:helm:helm:${helm}:*:*:*:*:*:*:*`,
+          ),
+        ]
+      : []),
     ...debian.map(([name, version]) =>
       entry(name, version, `pkg:deb/debian/${name}@${encodeURIComponent(version)}?distro=debian-13`),
     ),

@@ -46,10 +46,14 @@ test.runIf(needTool('dpkg') && needTool('unshare'))(
     execFileSync('git', ['clone', '--quiet', ROOT, source]);
     symlinkSync(join(ROOT, 'node_modules'), join(source, 'node_modules'));
     // the image takes minutes, and has its own scenario (delivery/jobs)
-    const env = { ...process.env, PATH: `${programs({ mmdebstrap: 'exit 1' })}:${process.env['PATH']}` };
+    const env = {
+      ...process.env,
+      PATH: `${programs({ mmdebstrap: 'exit 1', micromamba: 'exit 1' })}:${process.env['PATH']}`,
+    };
     execFileSync('npm', ['run', 'release'], { cwd: source, stdio: 'pipe', env });
     const release = join(source, 'release');
     execFileSync('sha256sum', ['--check', '--quiet', 'SHA256SUMS'], { cwd: release });
+    expect(readFileSync(join(release, 'sbom.spdx.json'), 'utf8')).not.toContain('helm.sh');
 
     for (const architecture of ['arm64', 'x64'])
       expect(changedPages(readFileSync(join(release, `bootstrap-darwin-${architecture}`)))).toEqual([]);
