@@ -1,14 +1,17 @@
 import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
+import { claim, deployment, documents, hookJob, notesDefinition } from './support/charts.ts';
 import { BOOTSTRAP } from './support/cli.ts';
+import { BROKEN, ENDLESS, hasChartTools, realApi } from './support/real-api.ts';
 import { needTool } from './support/tools.ts';
 import { run as runIn } from './world/commands.ts';
 import { damage, mark, marksOn, takeScheduledSnapshot } from './world/damage.ts';
-import { startWorld } from './world/world.ts';
+import { eventually, startWorld } from './world/world.ts';
 
 // @module-tag slow: 120 s
 
@@ -159,5 +162,69 @@ describe.runIf(hasTools && hasBucketTools())(`the backups of commit ${COMMIT}`, 
     for (const flag of ['--dry-run', '--yes'])
       runIn(world.dir, ['recover', '--from', 's3://backups/earlier', flag], { env: bucket.env(), status: 0 });
     expect(await marksOn(world)).toEqual(['a', 'b']);
+  });
+});
+
+const hasCharts = spawnSync('git', ['cat-file', '-e', `${COMMIT}:src/config/charts.ts`]).status === 0;
+
+describe.runIf(hasCharts && hasChartTools())(`the charts of commit ${COMMIT}`, { timeout: 900_000 }, () => {
+  const { dir, setSpec, chart, get, apply, plan, history, uidOf, setReady } = realApi();
+  const start = (...more: string[]) =>
+    spawn(process.execPath, [buildCommit(COMMIT), 'apply', '--objects', '--yes', ...more], {
+      cwd: dir,
+      stdio: 'ignore',
+    });
+  const earlier = async (...more: string[]) => (await once(start(...more), 'exit'))[0];
+  const killedWhen = async (what: string, condition: () => Promise<boolean>) => {
+    const command = start();
+    await eventually(what, condition, 120);
+    command.kill('SIGKILL');
+    await once(command, 'exit');
+  };
+  const use = async (version: string, image: string, ...more: string[]) => {
+    const files = {
+      'crds/notes.yaml': notesDefinition([`field${version[0]}`]),
+      'templates/all.yaml': documents(deployment('web', image), ...more),
+    };
+    setSpec({ charts: [await chart('app', version, files)] });
+  };
+  const records = async () => (await get('/api/v1/namespaces/kube-system/configmaps/bootstrap-addons')).data.records;
+  const DEFINITION = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/notes.example.com';
+
+  test('are unchanged, keep their definitions, and can be upgraded by both versions', async () => {
+    await use('1.0.0', 'web:1');
+    expect(await earlier()).toBe(0);
+    await plan(0, '--prune');
+    await use('2.0.0', 'web:2');
+    await apply();
+    expect(JSON.stringify((await get(DEFINITION)).spec)).toContain('field2');
+    expect(await earlier('--dry-run')).toBe(0);
+  });
+
+  test('are not rolled back to the fallback of an upgrade that it did not await', async () => {
+    await use('3.0.0', BROKEN, claim('data'));
+    await killedWhen('it waits for the pods', async () => /^(?!.*isUnfinished).*fallback/.test(await records()));
+    expect(await apply(1, '--timeout=2s')).toContain('is awaited');
+    expect(history('default', 'app')).toHaveLength(3);
+    expect(await uidOf('/api/v1/namespaces/default/persistentvolumeclaims/data')).toBeDefined();
+    await setReady('web', true);
+    await apply();
+  });
+
+  test('are resumed after it was killed, with an announced rollback', async () => {
+    await use('4.0.0', 'web:4', hookJob('migrate', ENDLESS));
+    await killedWhen('the hook runs', async () => Boolean(await get('/apis/batch/v1/namespaces/default/jobs/migrate')));
+    expect(await apply(1, '--timeout=3s')).toMatch(
+      /resumed; rolled back to revision 3 if .* was rolled back to revision 3/,
+    );
+  });
+
+  test('are not upgraded again after its rollback', async () => {
+    await setReady('web', true);
+    await use('5.0.0', 'web:5');
+    await apply();
+    await use('6.0.0', BROKEN);
+    expect(await earlier('--timeout=3s')).toBe(1);
+    expect(await apply(76)).toContain('has failed before');
   });
 });

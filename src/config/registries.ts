@@ -17,6 +17,8 @@ export interface Registries {
 interface RegistryHost {
   /** PEM. */
   readonly ca: string | undefined;
+  /** The file with `ca`, as the cluster file names it. */
+  readonly caName?: string;
   /** The name of a login in `pki/registries`. */
   readonly credentials: Tree | undefined;
   readonly isPlain: boolean;
@@ -27,7 +29,8 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
   const targets = targetsOf(spec);
   const hosts = targets.map(({ host }): readonly [string, RegistryHost] => {
     const { first, isPlain } = settingsOf(targets, host);
-    return [host, { ca: cas.get(asText(first('caFile')) ?? ''), credentials: first('credentials'), isPlain }];
+    const caName = asText(first('caFile')) ?? '';
+    return [host, { ca: cas.get(caName), ...(caName && { caName }), credentials: first('credentials'), isPlain }];
   });
   const older = entriesOf(at(spec, ['registryMirrors']));
   const mirrors = groupByKey([

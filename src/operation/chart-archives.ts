@@ -17,6 +17,7 @@ import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, type Diagnostic, errorAt, placedError, warningAt } from '../util/errors.ts';
 import { textAt } from '../util/json.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
 import { sha256 } from '../util/sha256.ts';
 import { unpackFiles } from '../util/tar.ts';
 
@@ -76,7 +77,7 @@ function digestMismatch(name: string, isStored: boolean): BootstrapError {
 
 async function download({ chart, repository, version }: Chart, { hosts }: Registries): Promise<Buffer> {
   const host = (repository || chart).split('/')[2] ?? '';
-  const { ca, isPlain = false } = hosts.get(host) ?? {};
+  const { ca, caName = '', isPlain = false } = hosts.get(host) ?? {};
   const dir = makeRunDir(undefined);
   const [caFile, destination] = [join(dir, 'ca.crt'), join(dir, 'chart')];
   try {
@@ -91,10 +92,11 @@ async function download({ chart, repository, version }: Chart, { hosts }: Regist
     return readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
   } catch (error) {
     if (!(error instanceof BootstrapError) || !NEEDS_LOGIN.test(error.message)) throw error;
-    const pull = `helm repo add private ${repository} --username USER && helm pull private/${chart} --version ${version} --destination charts`;
+    const trust = ca ? ` --ca-file ${shellQuoted(caName)}` : '';
+    const pull = `mkdir -p charts && helm repo add private ${shellQuoted(repository)}${trust} --username USER && helm pull private/${chart} --version ${version} --destination charts`;
     const hint = repository
       ? `if it needs a password, run \`${pull}\` in the cluster directory. Then remove "repository", and set \`chart: charts/${chart}-${version}.tgz\``
-      : `if it needs a password, run \`helm registry login ${host}${isPlain ? ' --plain-http' : ''}\``;
+      : `if it needs a password, run \`helm registry login ${host}${isPlain ? ' --plain-http' : trust}\``;
     throw new BootstrapError('failed', error.message, { hint });
   } finally {
     removeRunDir(dir);

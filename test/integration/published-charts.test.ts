@@ -6,7 +6,10 @@ import { describe, expect, test } from 'vitest';
 import { EXAMPLES } from '../support/examples.ts';
 import { realApi } from '../support/real-api.ts';
 
-/** Runs only with CHARTS, a directory with the archives of docs/what-next.md, cilium-1.19.4.tgz and gateway-api.yaml. */
+/**
+ * Runs only with CHARTS, a directory with the archives of docs/what-next.md, cilium-1.19.4.tgz, traefik-39.0.9.tgz,
+ * kube-prometheus-stack-88.5.3.tgz, and the two channels of Gateway API 1.5.1 as gateway-api.yaml and gateway-api-experimental.yaml.
+ */
 const published = (name: string) => join(process.env['CHARTS'] ?? '', name);
 
 describe('published charts with the real API server and Helm', { timeout: 300_000 }, () => {
@@ -81,4 +84,51 @@ describe('published charts with the real API server and Helm', { timeout: 300_00
       expect(await plan(0)).toContain('nothing to do');
     },
   );
+});
+
+describe('Cilium, Traefik and kube-prometheus-stack with ServiceMonitors', { timeout: 600_000 }, () => {
+  const { write, setSpec, get, send, run, apply, plan } = realApi();
+  const source = (name: string, version: string, values: object) => {
+    const chart = `charts/${name}-${version}.tgz`;
+    write(chart, readFileSync(published(basename(chart))));
+    return { chart, version, values };
+  };
+  const use = (traefik: string) => {
+    const monitored = { prometheus: { enabled: true, serviceMonitor: { enabled: true } } };
+    const values = {
+      metrics: { prometheus: { service: { enabled: true }, serviceMonitor: { enabled: true } } },
+      ingressRoute: { dashboard: { enabled: true } },
+      providers: { kubernetesGateway: { enabled: true } },
+    };
+    setSpec({
+      networking: { plugin: 'cilium', cilium: source('cilium', '1.19.5', { ...monitored, operator: monitored }) },
+      charts: [
+        { name: '30-traefik', namespace: 'traefik', ...source('traefik', traefik, values) },
+        { name: '40-monitoring', namespace: 'monitoring', ...source('kube-prometheus-stack', '88.5.3', {}) },
+      ],
+    });
+  };
+  const ROUTES = '/apis/gateway.networking.k8s.io/v1/namespaces/default/httproutes';
+
+  test('are listed and installed in one run, and then have no changes', async () => {
+    write('addons/00-gateway-api.yaml', readFileSync(published('gateway-api-experimental.yaml')));
+    use('41.3.0');
+    expect(await run(0, 'images', 'list')).toMatch(/(?=.*cilium\/cilium:)(?=.*traefik:)(?=.*prometheus-operator:)/);
+    const text = await apply(0, '--timeout=120s');
+    const { items } = await get('/apis/monitoring.coreos.com/v1/servicemonitors');
+    const monitors = items.map(({ metadata }: never) => `${metadata['namespace']}/${metadata['name']}`);
+    expect(monitors).toEqual(expect.arrayContaining(['kube-system/cilium-agent', 'traefik/traefik']));
+    for (const name of monitors) expect(text).toContain(`+ ServiceMonitor ${name} `);
+    expect(await get('/apis/traefik.io/v1alpha1/namespaces/traefik/ingressroutes/traefik-dashboard')).toBeDefined();
+    expect(await plan(0)).toContain('nothing to do');
+  });
+
+  test('keep the experimental fields of routes with a Traefik chart that has the standard channel', async () => {
+    const route = { metadata: { name: 'shop' }, spec: { rules: [{ retry: { attempts: 3 } }] } };
+    await send('POST', ROUTES, { apiVersion: 'gateway.networking.k8s.io/v1', kind: 'HTTPRoute', ...route });
+    use('39.0.9');
+    expect(await apply()).toMatch(/takes precedence.*41.3.0 → 39.0.9 \(downgrade\)/);
+    expect((await get(`${ROUTES}/shop`)).spec.rules[0].retry).toEqual({ attempts: 3 });
+    expect(await plan(0)).toContain('nothing to do');
+  });
 });

@@ -57,3 +57,39 @@ metadata: {name: migrate, annotations: {helm.sh/hook: "pre-install,pre-upgrade"}
 spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: "{{ .Values.hook }}"}]}}}
 `,
   });
+
+/** A CustomResourceDefinition of `Note` objects with these text fields. */
+export const notesDefinition = (
+  fields: readonly string[],
+  group = 'example.com',
+): string => `apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: notes.${group}}
+spec:
+  group: ${group}
+  scope: Namespaced
+  names: {plural: notes, kind: Note}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema: {openAPIV3Schema: {type: object, properties: {${fields.map((field) => `${field}: {type: string}`).join(', ')}}}}
+`;
+
+/** @param more fields of its metadata */
+export const claim = (name: string, more = ''): string => `apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: ${name}, namespace: default, ${more}}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+`;
+
+export const configMap = (name: string, value = 'a'): string =>
+  `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: ${name}, namespace: default}\ndata: {value: "${value}"}\n`;
+
+export const hookJob = (name: string, image: string, events = 'pre-upgrade'): string => `apiVersion: batch/v1
+kind: Job
+metadata: {name: ${name}, namespace: default, annotations: {helm.sh/hook: "${events}"}}
+spec: {template: {spec: {restartPolicy: Never, containers: [{name: main, image: "${image}"}]}}}
+`;
+
+export const documents = (...texts: readonly string[]): string => texts.join('---\n');

@@ -10,8 +10,12 @@ import { type ApiClient, apiClient } from '../world/api-client.ts';
 import { identityIn } from '../world/identity.ts';
 import { freePorts } from '../world/ports.ts';
 import { eventually } from '../world/world.ts';
+import { chartArchive } from './charts.ts';
 import { bootstrapProcess } from './cli.ts';
 import { running } from './running.ts';
+import { needTool } from './tools.ts';
+
+export const hasChartTools = (): boolean => needTool('etcd') && needTool('kube-apiserver') && needTool('helm');
 
 /** Workloads with this text in an image never become ready, and such Jobs fail. */
 export const BROKEN = 'broken';
@@ -138,6 +142,22 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   };
   return {
     ...{ dir, write, setSpec, get, send, run },
+    /** Writes the archive of a chart. @returns its entry for `spec.charts` */
+    async chart(name: string, version: string, files: Readonly<Record<string, string>>, more = {}) {
+      write(`${name}-${version}.tgz`, await chartArchive(name, version, files));
+      return { name, version, chart: `${name}-${version}.tgz`, namespace: 'default', ...more };
+    },
+    /** The UID of an object; undefined if it is missing or being deleted. */
+    async uidOf(path: string): Promise<string | undefined> {
+      const { metadata } = (await get(path)) ?? {};
+      return metadata?.deletionTimestamp ? undefined : metadata?.uid;
+    },
+    /** Changes whether the pods of a Deployment in `default` are ready, until it is changed again. */
+    async setReady(name: string, isReady: boolean) {
+      const path = `/apis/apps/v1/namespaces/default/deployments/${name}`;
+      const status = workloadStatus(isReady ? '' : BROKEN, 1, (await get(path))?.metadata.generation);
+      await send('PATCH', `${path}/status`, { status });
+    },
     apply: (status = 0, ...more: readonly string[]) => run(status, 'apply', '--objects', '--yes', ...more),
     plan: (status: number, ...more: readonly string[]) => run(status, 'apply', '--objects', '--dry-run', ...more),
     /** The status of each revision of a release, according to Helm. */

@@ -120,7 +120,7 @@ async function upgrade(current: ChartRun): Promise<void> {
   const { api, inventory } = run;
   const { base, fallback, record: before } = found;
   const { objects, hooks } = await dryRunRevision(api, chart, base);
-  const { adopted, removed, changes } = await compareRelease(run, chart, { objects, hooks }, base);
+  const { adopted, stale, removed, changes } = await compareRelease(run, chart, { objects, hooks }, found);
   rejectUnplanned(
     current,
     changes.flatMap(({ kind, object }) => (kind === 'delete' ? object : [])),
@@ -137,7 +137,7 @@ async function upgrade(current: ChartRun): Promise<void> {
   const ofOthers = adopted.filter((each) => ofFiles.includes(each) || releaseOf(each.live) !== name);
   current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
   run.onPending(name, ['Helm is running']);
-  await runUpgrade(run, chart, { objects, removed, adopted }).catch(async (error: unknown) => {
+  await runUpgrade(run, chart, { objects, removed, adopted, stale }).catch(async (error: unknown) => {
     const lines = [errorText(error), ...(await warningEvents(api, hooks))];
     throw new BootstrapError('failed', lines.join('\n'), { hint: 'fix this, and run the same command again' });
   });

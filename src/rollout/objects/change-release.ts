@@ -52,12 +52,14 @@ const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(sec
 interface Upgrade {
   readonly objects: readonly ClusterObject[];
   readonly removed: readonly Removal[];
+  /** Objects that an interrupted upgrade has changed. */
+  readonly stale: readonly ClusterObject[];
   /** Existing objects that move into the release. */
   readonly adopted: readonly { readonly object: ClusterObject; readonly isLossy: boolean }[];
 }
 
 /** Installs or upgrades a release. */
-export async function runUpgrade(run: AddonsRun, chart: LoadedChart, { objects, removed, adopted }: Upgrade) {
+export async function runUpgrade(run: AddonsRun, chart: LoadedChart, { objects, removed, adopted, stale }: Upgrade) {
   const { api, retry, signal } = run;
   const { namespace } = chart;
   const metadata = { annotations: releaseAnnotations(chart), labels: { 'app.kubernetes.io/managed-by': 'Helm' } };
@@ -71,9 +73,9 @@ export async function runUpgrade(run: AddonsRun, chart: LoadedChart, { objects, 
   const own = objects.find(({ kind, name }) => kind === 'Namespace' && name === namespace);
   if (own && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(own), retry))) await take([own]);
 
-  // in an upgrade, Helm leaves custom resources and their definitions unchanged when it adopts them
-  const isCustom = ({ apiVersion }: ClusterObject) => apiVersion.includes('.');
-  const custom = adopted.flatMap(({ object, isLossy }) => (isCustom(object) && !isLossy ? [object] : []));
+  // for custom resources and their definitions, Helm only applies the difference between two revisions, whatever the live object is
+  const differing = [...adopted.flatMap(({ object, isLossy }) => (isLossy ? [] : [object])), ...stale];
+  const custom = differing.filter(({ apiVersion }) => apiVersion.includes('.'));
   await take(custom.filter(isDefinition));
   const hidden = adopted.flatMap(({ object, isLossy }) => (isLossy ? objectPath(object) : []));
   const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };

@@ -1,4 +1,4 @@
-import type { ApiClient } from '../../clients/api-client.ts';
+import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
 import { clientSide, listRevisions, type Release, runHelm } from '../../clients/helm.ts';
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
@@ -16,7 +16,7 @@ import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart
 import { changeOf, creationOf, deletionOf, differingFields } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
 import { openProtection } from './protected-objects.ts';
-import { descriptionOf } from './release-state.ts';
+import { descriptionOf, type ReleaseState } from './release-state.ts';
 
 /** Runs `helm upgrade --install`. @param guard without it, this is a dry run */
 export async function upgradeRelease(
@@ -80,10 +80,15 @@ export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Pro
 
 /**
  * Compares the next revision with the current one.
- * @returns also `adopted`: existing objects that move into the release, and `removed`: see `removalsFrom`
+ * @returns also `adopted`: existing objects that move into the release; `stale`: those that an interrupted upgrade has changed
  * @throws BootstrapError `refused` if the release would take objects of others
  */
-export async function compareRelease(context: AddonsContext, chart: RenderedChart, next: NextRevision, base?: Release) {
+export async function compareRelease(
+  context: AddonsContext,
+  chart: RenderedChart,
+  next: NextRevision,
+  { base, state }: ReleaseState,
+) {
   const { api } = context;
   const before = new Map(
     (await releaseObjects(api, chart.namespace, base?.manifest)).map((each) => [keyOf(each), each]),
@@ -94,11 +99,18 @@ export async function compareRelease(context: AddonsContext, chart: RenderedChar
     next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each))),
   );
   const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
+  const stale: ClusterObject[] = [];
   const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
     const [name, old] = [objectName(object), before.get(keyOf(object))];
-    if (old) return changeOf(name, differingFields(old.data, object.data));
+    const fields = old ? differingFields(old.data, object.data) : [];
+    if (old && state !== 'interrupted') return changeOf(name, fields);
     const live = await readLiveObject(api, object);
     if (!live) return [creationOf(name)];
+    if (old) {
+      const reverted = isDefinition(object) ? [] : await patchedFields(api, object, live);
+      if (reverted.length) stale.push(object);
+      return changeOf(name, [...new Set([...fields, ...reverted])]);
+    }
     adopted.push({ object, live });
     return changeOf(name, ['moves into the release']);
   });
@@ -125,9 +137,21 @@ export async function compareRelease(context: AddonsContext, chart: RenderedChar
   const started = next.hooks.map((each) => creationOf(`${objectName(each)} (hook)`));
   return {
     adopted: adopted.map((each) => ({ ...each, isLossy: lossy.includes(each) })),
+    stale,
     removed,
     changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],
   };
+}
+
+/** The fields of a live object that differ from its manifest, after the API has normalized that. */
+async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObject): Promise<readonly string[]> {
+  // custom resources reject the first type
+  for (const type of ['strategic-merge', 'merge']) {
+    const request = { body: object.data, query: { dryRun: 'All' }, contentType: `application/${type}-patch+json` };
+    const answer = await api.request('PATCH', objectPath(object), request);
+    if (isSuccess(answer)) return differingFields(live, bodyOf(answer) ?? live);
+  }
+  return [];
 }
 
 /** Whether an existing object comes from this release, from a file, or from a chart that no longer contains it. */

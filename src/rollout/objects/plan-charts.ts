@@ -68,10 +68,11 @@ export function planRelease(chart: LoadedChart, { state, base, fallback }: Relea
 export async function planReleaseObjects(
   context: AddonsContext,
   chart: RenderedChart,
-  { state, base, revisions }: ReleaseState,
+  found: ReleaseState,
   createsBefore: boolean,
 ): Promise<readonly ObjectChange[]> {
   const { api, warn } = context;
+  const { state, base, revisions } = found;
   const name = releaseName(chart);
   if (state === 'rolled-back') warn(`${failedBefore(chart)}, so the rollout will stop at it`, RETRY_HINT);
   const rendered = await renderedRevision(api, chart, base);
@@ -93,7 +94,7 @@ export async function planReleaseObjects(
     context,
     chart,
     { ...next, objects: [...next.objects, ...later] },
-    base,
+    found,
   );
   warnOfKept(context, name, removed);
   return createsBefore || !base ? changes : [...changes, ...unknown];

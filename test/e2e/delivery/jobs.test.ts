@@ -31,7 +31,7 @@ function publishImage(): void {
   const release = join(ROOT, 'release');
   const [archive] = existsSync(release) ? readdirSync(release).filter((name) => name.endsWith('.oci.tar')) : [];
   if (archive === undefined)
-    throw new Error('release/ contains no image: run `npm run release`, which needs mmdebstrap');
+    throw new Error('release/ contains no image: run `npm run release`, which needs mmdebstrap and micromamba');
   const layout = join(RIG, 'images/bootstrap');
   rmSync(layout, { recursive: true, force: true });
   mkdirSync(layout);

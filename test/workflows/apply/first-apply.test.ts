@@ -52,6 +52,8 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
   const input = {
     ...(await renderInMemory(await openCluster({ dir }, 'keep'))),
     connections: connectionsTo({ what: 'the apiserver', request }, [true]),
+    access: 'ssh',
+    objectLock: { hold: async () => {} },
     workers: [],
     controlPlane: { plan: { mode: 'rolling' } },
   } as unknown as TaskInput;
