@@ -178,6 +178,19 @@ spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: 
     expect(history('default', 'early')).toEqual(['deployed', 'failed']);
   });
 
+  test('neither a rollback nor a downgrade removes fields from a definition among the templates', async () => {
+    const files = (image: string, ...fields: string[]) => ({
+      'templates/all.yaml': documents(notesDefinition(fields, 'fields.test'), deployment('fields', image)),
+    });
+    await use('fields', '2.0.0', files('fields:2', 'a', 'b'));
+    await apply();
+    await use('fields', '3.0.0', files(BROKEN, 'a', 'b', 'c'));
+    expect(await apply(1, '--timeout=2s')).toMatch(/stored objects would lose.* was rolled back/);
+    await use('fields', '1.0.0', files('fields:1', 'a'));
+    expect(await apply()).toContain('stored objects would lose');
+    expect([await fieldsOf('fields.test'), await imageOf('fields')]).toEqual([['a', 'b', 'c'], 'fields:1']);
+  });
+
   describe('in crds/', () => {
     const crds = (group: string, ...fields: string[]) => ({ 'crds/notes.yaml': notesDefinition(fields, group) });
 

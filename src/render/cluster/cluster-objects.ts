@@ -1,5 +1,6 @@
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { API_KINDS, apiKind, apiVersionOf, applyRank } from '../../kubernetes/api-kinds.ts';
+import { isProtectedKind } from '../../kubernetes/protected-kinds.ts';
 import { kubeVipUser } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { READERS } from '../../pki/reader.ts';
@@ -66,7 +67,7 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
     ...(subjects.length ? [] : admins),
     ...monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each)),
     ...kubeVip(true).filter((each) => !objects.map(objectName).includes(objectName(each))),
-  ];
+  ].filter((each) => !isProtectedKind(each));
   return { objects: [...objects].sort((a, b) => applyRank(a) - applyRank(b)), nodes: nodeMarks(cluster), unused };
 }
 

@@ -55,7 +55,7 @@ export interface AddonsPlan {
 }
 
 export interface AddonsRun extends AddonsContext {
-  /** Undefined if no API server responded then: everything is applied, and nothing is pruned. */
+  /** Undefined if no API server responded then: everything is applied, but nothing is deleted or downgraded. */
   readonly plan: AddonsPlan | undefined;
   readonly signal: AbortSignal;
   /** Timeout for a file or chart to become ready. */

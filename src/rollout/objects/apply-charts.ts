@@ -5,6 +5,7 @@ import type { ClusterObject } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { withoutSecrets } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
+import type { ObjectChange } from '../plan/types.ts';
 import {
   type AddonsRun,
   addToInventory,
@@ -18,7 +19,7 @@ import {
 } from './addon-run.ts';
 import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
 import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
-import { failedBefore, formerReleases, RETRY_HINT, warnOfKept } from './plan-charts.ts';
+import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
 import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
 
 /** One chart in one run. */
@@ -120,11 +121,9 @@ async function upgrade(current: ChartRun): Promise<void> {
   const { api, inventory } = run;
   const { base, fallback, record: before } = found;
   const { objects, hooks } = await dryRunRevision(api, chart, base);
-  const { adopted, stale, removed, changes } = await compareRelease(run, chart, { objects, hooks }, found);
-  rejectUnplanned(
-    current,
-    changes.flatMap(({ kind, object }) => (kind === 'delete' ? object : [])),
-  );
+  const comparison = await compareRelease(run, chart, { objects, hooks }, found);
+  const { adopted, removed, changes } = comparison;
+  rejectUnplanned(current, changes);
   warnOfKept(run, name, removed);
   await record(current, {
     isUnfinished: true,
@@ -137,7 +136,7 @@ async function upgrade(current: ChartRun): Promise<void> {
   const ofOthers = adopted.filter((each) => ofFiles.includes(each) || releaseOf(each.live) !== name);
   current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
   run.onPending(name, ['Helm is running']);
-  await runUpgrade(run, chart, { objects, removed, adopted, stale }).catch(async (error: unknown) => {
+  await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {
     const lines = [errorText(error), ...(await warningEvents(api, hooks))];
     throw new BootstrapError('failed', lines.join('\n'), { hint: 'fix this, and run the same command again' });
   });
@@ -147,12 +146,16 @@ async function upgrade(current: ChartRun): Promise<void> {
   run.onObject(name, base ? 'changed' : 'created');
 }
 
-/** The plan can lack deletions if Helm's dry run needed something that only this run has created or removed. */
-function rejectUnplanned({ run, name }: ChartRun, deleted: readonly string[]): void {
-  const unplanned = run.plan ? deleted.filter((object) => !isPlanned(run, 'delete', object)) : [];
-  if (!unplanned.length) return;
-  throw new BootstrapError('refused', `${name} would delete ${listed(unplanned, 5)}, which the plan did not show`, {
-    hint: 'run the same command again: its plan is complete now',
+/** The plan lacks these if no API server responded, or if Helm's dry run needed something that only this run has created. */
+function rejectUnplanned({ run, chart, name, found }: ChartRun, changes: readonly ObjectChange[]): void {
+  const deleted = changes.flatMap(({ kind, object }) =>
+    kind === 'delete' && !isPlanned(run, kind, object) ? object : [],
+  );
+  const isDowngrade = !run.plan && found.base && planRelease(chart, found).isDowngrade;
+  if (!deleted.length && !isDowngrade) return;
+  const what = isDowngrade ? 'be downgraded' : `delete ${listed(deleted, 5)}`;
+  throw new BootstrapError('refused', `${name} would ${what}, which the plan could not show`, {
+    hint: 'run the same command again, and check its plan',
   });
 }
 

@@ -7,7 +7,14 @@ import { type LoadedChart, mergeValues, releaseName } from '../../render/cluster
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { type AddonsRun, addToInventory, keyOf, releaseAnnotations } from './addon-run.ts';
-import { type Removal, releaseObjects, upgradeRelease } from './compare-release.ts';
+import { leftAlone, losesFields, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
+import {
+  type compareRelease,
+  type NextRevision,
+  type Removal,
+  releaseObjects,
+  upgradeRelease,
+} from './compare-release.ts';
 import { noLongerContains } from './plan-charts.ts';
 import { keptObjectWarning, openProtection } from './protected-objects.ts';
 import { isPending, wasInstalled } from './release-state.ts';
@@ -49,17 +56,14 @@ async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<reado
 
 const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(seconds) || 300}s`;
 
-interface Upgrade {
-  readonly objects: readonly ClusterObject[];
-  readonly removed: readonly Removal[];
-  /** Objects that an interrupted upgrade has changed. */
-  readonly stale: readonly ClusterObject[];
-  /** Existing objects that move into the release. */
-  readonly adopted: readonly { readonly object: ClusterObject; readonly isLossy: boolean }[];
-}
+type Upgrade = Awaited<ReturnType<typeof compareRelease>> & Pick<NextRevision, 'objects'>;
 
 /** Installs or upgrades a release. */
-export async function runUpgrade(run: AddonsRun, chart: LoadedChart, { objects, removed, adopted, stale }: Upgrade) {
+export async function runUpgrade(
+  run: AddonsRun,
+  chart: LoadedChart,
+  { objects, removed, adopted, stale, frozen }: Upgrade,
+) {
   const { api, retry, signal } = run;
   const { namespace } = chart;
   const metadata = { annotations: releaseAnnotations(chart), labels: { 'app.kubernetes.io/managed-by': 'Helm' } };
@@ -74,10 +78,10 @@ export async function runUpgrade(run: AddonsRun, chart: LoadedChart, { objects, 
   if (own && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(own), retry))) await take([own]);
 
   // for custom resources and their definitions, Helm only applies the difference between two revisions, whatever the live object is
-  const differing = [...adopted.flatMap(({ object, isLossy }) => (isLossy ? [] : [object])), ...stale];
+  const differing = [...adopted.map(({ object }) => object), ...stale].filter((each) => !frozen.includes(each));
   const custom = differing.filter(({ apiVersion }) => apiVersion.includes('.'));
   await take(custom.filter(isDefinition));
-  const hidden = adopted.flatMap(({ object, isLossy }) => (isLossy ? objectPath(object) : []));
+  const hidden = frozen.map(objectPath);
   const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
   const { manifest } = await upgradeRelease(api, chart, { guard, timeout: timeoutOf(run), signal });
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
@@ -107,10 +111,15 @@ export async function runRollback(
   const { api, signal } = run;
   const { namespace, release, secrets } = chart;
   const newest = await readRelease(api, (await listRevisions(api, chart))[0]);
-  const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
+  const current = new Map((await releaseObjects(api, namespace, newest?.manifest)).map((each) => [keyOf(each), each]));
+  const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
   // Helm 3 fails if an object that it wants to create again still exists, and Helm 4 would overwrite one that has moved
-  const returning = (await releaseObjects(api, namespace, target.manifest)).filter((each) => !current.has(keyOf(each)));
-  const hidden = returning.flatMap((each) => (each.resource ? objectPath(each) : []));
+  const returning = objects.filter((each) => !current.has(keyOf(each)));
+  const frozen = objects.filter(
+    (each) => isDefinition(each) && losesFields(current.get(keyOf(each))?.data ?? {}, each.data),
+  );
+  if (frozen.length) run.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
+  const hidden = [...returning, ...frozen].map(objectPath);
   const protection = openProtection(api);
   // the guard reports the protected ones
   const spared = await mapConcurrent(adopted, async (each) => ((await protection(each)) ? [] : [each]));

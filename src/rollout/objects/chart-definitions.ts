@@ -1,7 +1,7 @@
 import { readObject, retryFor } from '../../clients/api-retry.ts';
 import type { ApiObject } from '../../kubernetes/objects.ts';
 import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
-import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import { objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -108,7 +108,7 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
   return verdicts.flatMap(({ kind, object }) => (kind === 'apply' ? [object] : []));
 }
 
-export const leftAlone = (chart: RenderedChart, objects: readonly string[], why: string): string =>
+export const leftAlone = (chart: LoadedChart, objects: readonly string[], why: string): string =>
   `${releaseName(chart)} does not change ${listed(objects, 2)}: ${why}`;
 
 /** Whether an object without an owner comes from a previous file or chart of this cluster. */

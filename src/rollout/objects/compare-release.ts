@@ -16,7 +16,7 @@ import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart
 import { changeOf, creationOf, deletionOf, differingFields } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
 import { openProtection } from './protected-objects.ts';
-import { descriptionOf, type ReleaseState } from './release-state.ts';
+import { descriptionOf, type ReleaseState, versionChange, versionOf } from './release-state.ts';
 
 /** Runs `helm upgrade --install`. @param guard without it, this is a dry run */
 export async function upgradeRelease(
@@ -75,12 +75,13 @@ export async function renderedRevision(api: ObjectApi, chart: RenderedChart, bas
 const runsAt = (events: readonly string[], base: Release | undefined): boolean =>
   events.some((event) => event.endsWith(base ? 'upgrade' : 'install'));
 
-export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>
+const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>
   object.resource && readObject<ApiObject>(api, objectPath(object), objectName(object), retryFor(10));
 
 /**
  * Compares the next revision with the current one.
- * @returns also `adopted`: existing objects that move into the release; `stale`: those that an interrupted upgrade has changed
+ * @returns also `adopted`: existing objects that move into the release; `stale`: those that an interrupted upgrade has changed;
+ * `frozen`: CustomResourceDefinitions that Helm must not change
  * @throws BootstrapError `refused` if the release would take objects of others
  */
 export async function compareRelease(
@@ -98,21 +99,24 @@ export async function compareRelease(
     chart,
     next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each))),
   );
+  const isDowngrade = base !== undefined && versionChange(versionOf(base), chart.version) === 'downgrade';
   const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
-  const stale: ClusterObject[] = [];
+  const [stale, frozen]: [ClusterObject[], ClusterObject[]] = [[], []];
   const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
     const [name, old] = [objectName(object), before.get(keyOf(object))];
     const fields = old ? differingFields(old.data, object.data) : [];
-    if (old && state !== 'interrupted') return changeOf(name, fields);
+    const mayLoseFields = isDefinition(object) && (!old || (isDowngrade && fields.length > 0));
+    if (old && state !== 'interrupted' && !mayLoseFields) return changeOf(name, fields);
     const live = await readLiveObject(api, object);
     if (!live) return [creationOf(name)];
-    if (old) {
-      const reverted = isDefinition(object) ? [] : await patchedFields(api, object, live);
-      if (reverted.length) stale.push(object);
-      return changeOf(name, [...new Set([...fields, ...reverted])]);
-    }
-    adopted.push({ object, live });
-    return changeOf(name, ['moves into the release']);
+    const isFrozen = mayLoseFields && losesFields(live, object.data);
+    if (isFrozen) frozen.push(object);
+    if (!old) adopted.push({ object, live });
+    if (!old || isDefinition(object))
+      return changeOf(name, old ? (isFrozen ? [] : fields) : ['moves into the release']);
+    const reverted = await patchedFields(api, object, live);
+    if (reverted.length) stale.push(object);
+    return changeOf(name, [...new Set([...fields, ...reverted])]);
   });
   const foreign = await mapConcurrent(adopted, async ({ object, live }) =>
     (await mayAdopt(context, chart, object, live)) ? [] : [objectName(object)],
@@ -123,20 +127,13 @@ export async function compareRelease(
       hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
     });
   }
-  const lossy = adopted.filter(({ object, live }) => isDefinition(object) && losesFields(live, object.data));
-  if (lossy.length)
-    context.warn(
-      leftAlone(
-        chart,
-        lossy.map(({ object }) => objectName(object)),
-        WOULD_LOSE_FIELDS,
-      ),
-    );
+  if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   for (const object of next.objects) before.delete(keyOf(object));
   const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
   const started = next.hooks.map((each) => creationOf(`${objectName(each)} (hook)`));
   return {
-    adopted: adopted.map((each) => ({ ...each, isLossy: lossy.includes(each) })),
+    adopted,
+    frozen,
     stale,
     removed,
     changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],

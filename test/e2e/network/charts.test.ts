@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { chartArchive } from '../../support/charts.ts';
@@ -9,7 +9,7 @@ import { edit, must, NAMES, NODE_ADDRESSES, newHosts, reinstallHosts, waitUntilH
 import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
-import { CLUSTER, HOME, RIG } from '../support/places.ts';
+import { CLUSTER, HOME, PROGRAM, RIG } from '../support/places.ts';
 import { admin, startRig } from '../support/rig.ts';
 import { until } from '../support/until.ts';
 import { ADDRESS, longestOutage } from '../support/virtual-ip.ts';
@@ -32,6 +32,21 @@ const CLAIM = `apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: data, annotations: {volume.kubernetes.io/selected-node: cp1}}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+`;
+
+/** Deleting it would delete its claim. */
+const DATABASE = `apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}
+  volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers: [{name: db, image: "busybox:1.37.0", command: [sleep, "3600"], volumeMounts: [{name: data, mountPath: /data}]}]
 `;
 
 /** Stands in for a cloud controller: like k8s.io/cloud-provider's node controller, it sets the ID and removes the taint. */
@@ -131,6 +146,56 @@ describe('a cluster with a cloud provider and charts', { timeout: 20 * 60_000 },
     await topResponds();
     must(await bootstrap('plan'));
     must(await bootstrap('plan', '--kubeconfig', 'ann.conf'));
+  });
+
+  test('keeps the volume of a StatefulSet in a downgrade, and keeps a run without SSH out meanwhile', async () => {
+    const use = async (version: string, template: string) => {
+      writeFileSync(join(CLUSTER, 'db.tgz'), await chartArchive('db', version, { 'templates/db.yaml': template }));
+      edit({ 'spec.charts': [STORAGE, METRICS, { name: '30-db', chart: 'db.tgz', version, namespace: 'default' }] });
+    };
+    await use('2.0.0', DATABASE);
+    const applying = startBootstrap('apply', '--yes');
+    await applying.line(/API objects to apply/);
+    // with --frozen, the lock of the directory plays no part
+    expect(await bootstrap('apply', '--objects', '--frozen', '--yes')).toMatchObject({
+      status: 75,
+      stderr: expect.stringContaining('the API objects of this cluster are locked'),
+    });
+    must(await applying.ended);
+    const claim = async () => (await kubeJson('get', 'pvc', 'data-db-0')).metadata;
+    const { uid } = await until(
+      'the StatefulSet owns its claim',
+      async () => (await claim()).ownerReferences && claim(),
+    );
+    await use('1.0.0', '');
+    const { stderr } = must(await bootstrap('apply', '--yes'));
+    expect([await claim()].map((each) => [each.uid, each.deletionTimestamp])).toEqual([[uid, undefined]]);
+    const [, command = ''] = /StatefulSet default\/db is kept.*?`kubectl (.*?)`/s.exec(stderr) ?? [];
+    await kubectl(...command.split(' '));
+    await kubectl('wait', 'pvc/data-db-0', '--for=delete', '--timeout=120s');
+    edit({ 'spec.charts': [STORAGE, METRICS] });
+    must(await bootstrap('apply', '--yes', '--prune'));
+  });
+
+  test('gets new certificates from a machine without Helm', async () => {
+    const served = () =>
+      admin(
+        'sh',
+        '-c',
+        `openssl s_client -connect ${NODE_ADDRESSES.cp1}:6443 </dev/null 2>/dev/null | openssl x509 -noout -text`,
+      );
+    edit({ 'spec.apiServer.certSANs': ['without-helm.example.com'] });
+    const path = (process.env['PATH'] ?? '').split(':').filter((dir) => !existsSync(join(dir, 'helm')));
+    const output = await admin(
+      'sh',
+      '-c',
+      `cd ${CLUSTER} && PATH=${path.join(':')} "$@" apply --yes 2>&1`,
+      'sh',
+      ...PROGRAM,
+    );
+    expect(output).toContain('not checked, because helm is not installed');
+    await until('the new certificate is served', async () => (await served()).includes('without-helm') || undefined);
+    must(await bootstrap('plan'));
   });
 
   test('gives a Service an address with kube-vip', async () => {
