@@ -95,7 +95,8 @@ export async function unreadyIn(api: ReadingApi, record: AddonRecord | undefined
   return (await unready(api, record?.awaited ?? [], retryFor(0)).catch(unlessRejected)) ?? [];
 }
 
-function unlessRejected(error: unknown): undefined {
+/** For `catch`: ignores the errors of the API. */
+export function unlessRejected(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }
 

@@ -188,7 +188,9 @@ spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: 
     expect(await apply(1, '--timeout=2s')).toMatch(/stored objects would lose.* was rolled back/);
     await use('fields', '1.0.0', files('fields:1', 'a'));
     expect(await apply()).toContain('stored objects would lose');
-    expect([await fieldsOf('fields.test'), await imageOf('fields')]).toEqual([['a', 'b', 'c'], 'fields:1']);
+    await use('fields', '1.0.1', files('fields:1.1', 'a'));
+    await apply();
+    expect([await fieldsOf('fields.test'), await imageOf('fields')]).toEqual([['a', 'b', 'c'], 'fields:1.1']);
   });
 
   describe('in crds/', () => {

@@ -142,7 +142,9 @@ describe.runIf(hasChartTools()).each(SEEDS)('a random sequence of changes, seed 
         /^(?:version \S+ → \S+(?: \(downgrade\))?|chart or values)(?:$| \(resumed; rolled back to)/,
       );
     const isResumed = release.includes('(resumed');
-    if (release && before.deployed) expect(release.includes('(downgrade)')).toBe(files.version < before.deployed.major);
+    const newest = before.revisions.toSorted((a: never, b: never) => b['version'] - a['version'])[0];
+    const running = Math.max(before.deployed?.major, isResumed ? newest.major : 0);
+    if (release && before.deployed) expect(release.includes('(downgrade)')).toBe(files.version < running);
     const deletions = said.match(/^ {2}- /gm)?.length;
     expect(/(\d+) API objects? to delete/.exec(said)?.[1]).toBe(deletions?.toString());
 

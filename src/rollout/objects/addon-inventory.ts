@@ -1,11 +1,10 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { listRevisions } from '../../clients/helm.ts';
-import { type Inventory, readInventory, unready } from '../../health/addons.ts';
+import { type Inventory, readInventory, unlessRejected, unready } from '../../health/addons.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
 import { type DesiredAddons, lineOf } from './addon-run.ts';
 import { fileWith, rivalsOf } from './chart-definitions.ts';
 
@@ -23,17 +22,13 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
     const { helm, awaited, isUnfinished, isInstalledOnce } = record;
     const isFormer = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
     if (isFormer && !(await listRevisions(api, helm)).length) return void records.delete(name);
-    if (!awaited || isUnfinished || (await unready(api, awaited, retryFor(0)).catch(asPending)).length) return;
+    if (!awaited || isUnfinished) return;
+    if ((await unready(api, awaited, retryFor(0)).catch(unlessRejected))?.length !== 0) return;
     if (helm) records.set(name, { ...record, awaited: undefined, fallback: undefined });
     else records.delete(name);
   });
   assignDefinitions(inventory, desired);
   return { inventory, isOutdated: text() !== stored };
-}
-
-function asPending(error: unknown): readonly string[] {
-  if (!(error instanceof BootstrapError)) throw error;
-  return [error.message];
 }
 
 /** Earlier versions listed what they created from `crds/` with the objects of files, without an owner. */

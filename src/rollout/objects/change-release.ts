@@ -12,6 +12,7 @@ import {
   type compareRelease,
   type NextRevision,
   type Removal,
+  readLiveObject,
   releaseObjects,
   upgradeRelease,
 } from './compare-release.ts';
@@ -83,7 +84,7 @@ export async function runUpgrade(
   await take(custom.filter(isDefinition));
   const hidden = frozen.map(objectPath);
   const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
-  const { manifest } = await upgradeRelease(api, chart, { guard, timeout: timeoutOf(run), signal });
+  const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
   // the dry run may have had other random values
   if (resources.size)
@@ -111,13 +112,14 @@ export async function runRollback(
   const { api, signal } = run;
   const { namespace, release, secrets } = chart;
   const newest = await readRelease(api, (await listRevisions(api, chart))[0]);
-  const current = new Map((await releaseObjects(api, namespace, newest?.manifest)).map((each) => [keyOf(each), each]));
+  const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
   const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
   // Helm 3 fails if an object that it wants to create again still exists, and Helm 4 would overwrite one that has moved
   const returning = objects.filter((each) => !current.has(keyOf(each)));
-  const frozen = objects.filter(
-    (each) => isDefinition(each) && losesFields(current.get(keyOf(each))?.data ?? {}, each.data),
+  const lossy = await mapConcurrent(objects.filter(isDefinition), async (each) =>
+    losesFields((await readLiveObject(api, each)) ?? {}, each.data) ? [each] : [],
   );
+  const frozen = lossy.flat();
   if (frozen.length) run.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   const hidden = [...returning, ...frozen].map(objectPath);
   const protection = openProtection(api);

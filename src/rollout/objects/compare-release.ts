@@ -18,15 +18,17 @@ import { openDiscovery, resolveObject } from './discovery.ts';
 import { openProtection } from './protected-objects.ts';
 import { descriptionOf, type ReleaseState, versionChange, versionOf } from './release-state.ts';
 
-/** Runs `helm upgrade --install`. @param guard without it, this is a dry run */
+interface UpgradeOptions {
+  /** Without it, this is a dry run. */
+  readonly change?: { readonly guard: HelmGuard; readonly timeoutOption: string };
+  readonly signal?: AbortSignal;
+}
+
+/** Runs `helm upgrade --install`. */
 export async function upgradeRelease(
   api: ApiClient,
   chart: LoadedChart,
-  {
-    guard,
-    timeout,
-    signal,
-  }: { readonly guard?: HelmGuard; readonly timeout?: string; readonly signal?: AbortSignal } = {},
+  { change, signal }: UpgradeOptions = {},
 ): Promise<Release> {
   const { release, namespace, archive, values, secrets } = chart;
   const what = releaseName(chart);
@@ -34,9 +36,9 @@ export async function upgradeRelease(
     ...['upgrade', release, archive, `--namespace=${namespace}`, `--description=${descriptionOf(chart)}`],
     ...['--install', '--create-namespace', '--reset-values', '--take-ownership', '--skip-crds', '--output=json'],
     ...(await clientSide()),
-    ...(guard ? [timeout ?? []].flat() : ['--dry-run=server']),
+    change?.timeoutOption ?? '--dry-run=server',
   ];
-  return JSON.parse(await runHelm(args, { what, api, guard, values, secrets, signal })) as Release;
+  return JSON.parse(await runHelm(args, { what, api, guard: change?.guard, values, secrets, signal })) as Release;
 }
 
 /** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
@@ -75,7 +77,7 @@ export async function renderedRevision(api: ObjectApi, chart: RenderedChart, bas
 const runsAt = (events: readonly string[], base: Release | undefined): boolean =>
   events.some((event) => event.endsWith(base ? 'upgrade' : 'install'));
 
-const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>
+export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>
   object.resource && readObject<ApiObject>(api, objectPath(object), objectName(object), retryFor(10));
 
 /**
@@ -105,15 +107,18 @@ export async function compareRelease(
   const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
     const [name, old] = [objectName(object), before.get(keyOf(object))];
     const fields = old ? differingFields(old.data, object.data) : [];
-    const mayLoseFields = isDefinition(object) && (!old || (isDowngrade && fields.length > 0));
+    // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
+    const mayLoseFields = isDefinition(object) && (isDowngrade || !fields.length);
     if (old && state !== 'interrupted' && !mayLoseFields) return changeOf(name, fields);
     const live = await readLiveObject(api, object);
     if (!live) return [creationOf(name)];
     const isFrozen = mayLoseFields && losesFields(live, object.data);
     if (isFrozen) frozen.push(object);
-    if (!old) adopted.push({ object, live });
-    if (!old || isDefinition(object))
-      return changeOf(name, old ? (isFrozen ? [] : fields) : ['moves into the release']);
+    if (!old) {
+      adopted.push({ object, live });
+      return changeOf(name, ['moves into the release']);
+    }
+    if (isFrozen || state !== 'interrupted') return changeOf(name, isFrozen ? [] : fields);
     const reverted = await patchedFields(api, object, live);
     if (reverted.length) stale.push(object);
     return changeOf(name, [...new Set([...fields, ...reverted])]);

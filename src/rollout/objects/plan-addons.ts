@@ -47,7 +47,16 @@ export function rejectSharedObjects(
 ): void {
   const builtin = new Set(own.map(keyOf));
   const ofCharts = charts.flatMap((chart) => chart.objects.map((each) => [releaseName(chart), each] as const));
-  const releases = new Map(ofCharts.map(([name, each]) => [keyOf(each), name]));
+  // without an API, it is unknown whether an object without a namespace gets one
+  const keysOf = (object: AddonObject, namespace: string) => [
+    keyOf(object),
+    keyOf({ ...object, namespace: object.namespace ?? namespace }),
+  ];
+  const releases = new Map(
+    charts.flatMap((chart) =>
+      chart.objects.flatMap((each) => keysOf(each, chart.namespace).map((key) => [key, releaseName(chart)] as const)),
+    ),
+  );
   const ofFiles = (files ?? []).flatMap(({ name, objects }) =>
     objects.map((each) => [`addons/${name}`, each] as const),
   );
@@ -58,8 +67,9 @@ export function rejectSharedObjects(
     });
   }
   for (const [name, object] of ofFiles) {
-    if (!releases.has(keyOf(object))) continue;
-    const message = `${name} and ${releases.get(keyOf(object))} both contain ${objectName(object)}`;
+    const [release] = keysOf(object, 'default').flatMap((key) => releases.get(key) ?? []);
+    if (!release) continue;
+    const message = `${name} and ${release} both contain ${objectName(object)}`;
     throw new BootstrapError('cluster-file', message, {
       hint: 'remove it from the file: it then moves into the release, without being deleted',
     });

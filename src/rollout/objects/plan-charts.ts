@@ -54,10 +54,11 @@ export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined
 }
 
 /** The line of a release that Helm must change. */
-export function planRelease(chart: LoadedChart, { state, base, fallback }: ReleaseState): ObjectChange {
+export function planRelease(chart: LoadedChart, { state, base, attempted, fallback }: ReleaseState): ObjectChange {
   if (!base) return creationOf(releaseName(chart));
   const rollback = fallback && `; rolled back to revision ${fallback.version} if it fails or does not become ready`;
-  return releaseChange(chart, versionOf(base), state === 'interrupted' ? ` (resumed${rollback ?? ''})` : '');
+  const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);
+  return releaseChange(chart, from, state === 'interrupted' ? ` (resumed${rollback ?? ''})` : '');
 }
 
 /**

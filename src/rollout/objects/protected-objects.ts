@@ -1,8 +1,9 @@
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { readObject, retryFor } from '../../clients/api-retry.ts';
-import type { ObjectRef } from '../../health/addons.ts';
+import { type ObjectRef, unlessRejected } from '../../health/addons.ts';
 import { type ApiObject, isTerminating } from '../../kubernetes/objects.ts';
 import { deleteCommand, isProtectedKind, PROTECTED_KINDS } from '../../kubernetes/protected-kinds.ts';
+import type { AddonObject } from '../../render/cluster/addons.ts';
 import { objectName, objectPath } from '../../render/cluster/object.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -31,17 +32,19 @@ export function openProtection(api: ReadingApi, isReader = false): Protection {
 async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise<ReadonlyMap<string, string>> {
   const find = openDiscovery(api);
   const owners = new Map<string, string>();
+  const read = async (object: AddonObject) => {
+    const found = await resolveObject(object, find);
+    return found && readObject<ApiObject>(api, objectPath(found), objectName(found), retryFor(2));
+  };
   const addOwners = async ({ metadata }: ApiObject, dependent: string): Promise<void> => {
     for (const { apiVersion = '', kind = '', name = '' } of metadata?.ownerReferences ?? []) {
       // the claim of a pod is an ephemeral volume
       if (kind === 'Pod') continue;
-      const owner = await resolveObject({ apiVersion, kind, name, namespace: metadata?.namespace, data: {} }, find);
-      if (!owner || owners.has(keyOf(owner))) continue;
-      owners.set(keyOf(owner), dependent);
-      await addOwners(
-        (await readObject<ApiObject>(api, objectPath(owner), objectName(owner), retryFor(10))) ?? {},
-        dependent,
-      );
+      const owner = { apiVersion, kind, name, namespace: metadata?.namespace, data: {} };
+      if (owners.has(keyOf(owner))) continue;
+      // a reference does not say whether the owner is in a namespace
+      for (const each of [owner, { ...owner, namespace: undefined }]) owners.set(keyOf(each), dependent);
+      await addOwners((await read(owner).catch(unlessRejected)) ?? {}, dependent);
     }
   };
   // an object in a namespace can only own objects in the same one

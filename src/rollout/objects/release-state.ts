@@ -36,6 +36,8 @@ export interface ReleaseState {
   readonly revisions: readonly StoredRevision[];
   /** The revision that Helm would upgrade from: the deployed one, or a failed one if none is deployed. */
   readonly base: Release | undefined;
+  /** The chart version of an interrupted upgrade: its objects may be running. */
+  readonly attempted: string | undefined;
   /** The deployed revision, if rolling back to it could undo a failed upgrade. */
   readonly fallback: Release | undefined;
 }
@@ -88,7 +90,9 @@ export async function releaseState({ api, inventory }: InstalledAddons, chart: L
   const remaining = isUnfinished && !wasInstalled(revisions) ? [] : revisions.filter((each) => !isPending(each));
   const base = deployed ?? (await readRelease(api, remaining[0]?.status === 'uninstalled' ? undefined : remaining[0]));
   const hasWorked = isReady || record?.fallback !== undefined;
-  return { state, record, revisions, base, fallback: hasWorked && !isDeployed ? deployed : undefined };
+  const last = state === 'interrupted' ? await readRelease(api, newest) : undefined;
+  const attempted = last && versionOf(last);
+  return { state, record, revisions, base, attempted, fallback: hasWorked && !isDeployed ? deployed : undefined };
 }
 
 export const versionOf = ({ chart }: Release): string => chart.metadata.version;
