@@ -1,5 +1,6 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
+import { rootCertificates } from 'node:tls';
 import { gunzipSync } from 'node:zlib';
 import satisfies from 'semver/functions/satisfies.js';
 import validRange from 'semver/ranges/valid.js';
@@ -82,7 +83,8 @@ async function download({ chart, repository, version }: Chart, { hosts }: Regist
   const [caFile, destination] = [join(dir, 'ca.crt'), join(dir, 'chart')];
   try {
     mkdirSync(destination);
-    if (ca) writeFileSync(caFile, ca);
+    // it replaces the CAs of the machine, and a registry may redirect to a public server
+    if (ca) writeFileSync(caFile, [ca, ...rootCertificates].join('\n'));
     const from = [
       ...(repository ? [`--repo=${repository}`] : isPlain ? ['--plain-http'] : []),
       ...(ca ? [`--ca-file=${caFile}`] : []),

@@ -14,6 +14,7 @@ import { removeFiles, writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
+import { skippedCharts } from './apply/addons.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import { controlPlaneNodes, controlPlaneTask, generation } from './apply/node-tasks.ts';
 import { missingPackages, newPackages, upgradedPackages } from './apply/packages.ts';
@@ -269,6 +270,7 @@ function emptyClusterTasks(sha256: string): TasksFor {
     [upgradedPackages],
     // the data is restored first
     [podNetwork],
+    [skippedCharts],
   );
 }
 

@@ -9,7 +9,7 @@ import { running } from '../support/running.ts';
 // @module-tag slow: 90 s
 
 /** `CHART_SEEDS=1-30`, or `4,7`. */
-const SEEDS = (process.env['CHART_SEEDS'] ?? '1,2').split(',').flatMap((range) => {
+const SEEDS = (process.env['CHART_SEEDS'] ?? '1,8').split(',').flatMap((range) => {
   const [first = 0, last = first] = range.split('-').map(Number);
   return Array.from({ length: last - first + 1 }, (_, i) => first + i);
 });

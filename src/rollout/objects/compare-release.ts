@@ -82,7 +82,7 @@ export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Pro
 
 /**
  * Compares the next revision with the current one.
- * @returns also `adopted`: existing objects that move into the release; `stale`: those that an interrupted upgrade has changed;
+ * @returns also `adopted`: existing objects that move into the release; `stale`: those that differ from their manifests;
  * `frozen`: CustomResourceDefinitions that Helm must not change
  * @throws BootstrapError `refused` if the release would take objects of others
  */
@@ -109,17 +109,17 @@ export async function compareRelease(
     const fields = old ? differingFields(old.data, object.data) : [];
     // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
     const mayLoseFields = isDefinition(object) && (isDowngrade || !fields.length);
-    if (old && state !== 'interrupted' && !mayLoseFields) return changeOf(name, fields);
     const live = await readLiveObject(api, object);
-    if (!live) return [creationOf(name)];
+    if (!live) return old && !object.resource ? changeOf(name, fields) : [creationOf(name)];
     const isFrozen = mayLoseFields && losesFields(live, object.data);
     if (isFrozen) frozen.push(object);
     if (!old) {
       adopted.push({ object, live });
       return changeOf(name, ['moves into the release']);
     }
-    if (isFrozen || state !== 'interrupted') return changeOf(name, isFrozen ? [] : fields);
-    const reverted = await patchedFields(api, object, live);
+    if (isFrozen) return [];
+    const mayDiffer = state === 'interrupted' || wasChangedOutside(live, releaseName(chart));
+    const reverted = mayDiffer ? await patchedFields(api, object, live) : [];
     if (reverted.length) stale.push(object);
     return changeOf(name, [...new Set([...fields, ...reverted])]);
   });
@@ -144,6 +144,11 @@ export async function compareRelease(
     changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],
   };
 }
+
+/** Whether a file, another chart or a user has changed an object of a release. Controllers rarely set the fields of its manifest. */
+const wasChangedOutside = (live: ApiObject, release: string): boolean =>
+  releaseOf(live) !== release ||
+  (live.metadata?.managedFields ?? []).some(({ manager = '' }) => /^(?:bootstrap$|kubectl)/.test(manager));
 
 /** The fields of a live object that differ from its manifest, after the API has normalized that. */
 async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObject): Promise<readonly string[]> {
