@@ -8,8 +8,8 @@ import { running } from '../support/running.ts';
 
 // @module-tag slow: 90 s
 
-/** `CHART_SEEDS=1-30`, or `4,7`. */
-const SEEDS = (process.env['CHART_SEEDS'] ?? '1,8').split(',').flatMap((range) => {
+/** `CHART_SEEDS=1-30`, or `4,7`. Seed 2 rolls back a protected object, and seed 8 an object that has moved to a file. */
+const SEEDS = (process.env['CHART_SEEDS'] ?? '2,8').split(',').flatMap((range) => {
   const [first = 0, last = first] = range.split('-').map(Number);
   return Array.from({ length: last - first + 1 }, (_, i) => first + i);
 });
