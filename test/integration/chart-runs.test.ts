@@ -77,7 +77,7 @@ describe.runIf(hasChartTools())('with the real API server and Helm', { timeout: 
     expect(await records()).toBeUndefined();
   });
 
-  test('a chart installs that contains its namespace', async () => {
+  test('a chart that contains its namespace is installed', async () => {
     const files = {
       'templates/own.yaml': 'apiVersion: v1\nkind: Namespace\nmetadata: {name: own, labels: {team: a}}\n',
     };
@@ -89,7 +89,7 @@ describe.runIf(hasChartTools())('with the real API server and Helm', { timeout: 
     ]);
   });
 
-  test('a chart installs that needs a kind and an object of a file, and a kind of its own crds/', async () => {
+  test('a chart can use the kinds in its crds/, and the kinds and objects in addons/', async () => {
     write('addons/00.yaml', documents(notesDefinition(['a'], 'file.test'), configMap('token', 'found')));
     const files = {
       'crds/notes.yaml': notesDefinition(['a'], 'own.test'),

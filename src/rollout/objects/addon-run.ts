@@ -105,8 +105,8 @@ export const isDone = (object: AddonObject, { objects }: Inventory): boolean =>
   object.kind === 'Job' && objects.has(lineOf(object));
 
 /** The name of the release that an object belongs to, or belonged to, according to Helm's annotations. */
-export function releaseOf(live: JsonMap): string | undefined {
-  const ref = releaseRefOf(live);
+export function owningRelease(live: JsonMap): string | undefined {
+  const ref = owningReleaseRef(live);
   return ref && releaseName(ref);
 }
 
@@ -116,7 +116,7 @@ export const releaseAnnotations = (ref?: ReleaseRef): JsonMap => ({
   'meta.helm.sh/release-namespace': ref?.namespace ?? null,
 });
 
-export function releaseRefOf(live: JsonMap): ReleaseRef | undefined {
+export function owningReleaseRef(live: JsonMap): ReleaseRef | undefined {
   const annotation = (key: string) => textAt(live, 'metadata', 'annotations', `meta.helm.sh/release-${key}`);
   return annotation('name') ? { namespace: annotation('namespace'), release: annotation('name') } : undefined;
 }
@@ -124,7 +124,7 @@ export function releaseRefOf(live: JsonMap): ReleaseRef | undefined {
 /** Whether an object of a file or of `crds/` comes from one of our releases. Then the fields that Helm has set are overwritten. */
 export function isFromRelease(context: AddonsContext<unknown>, object: ObjectRef, live: JsonMap): boolean {
   const { inventory, charts, prunes } = context;
-  const release = releaseOf(live);
+  const release = owningRelease(live);
   // it has been handed over to its file
   if (release === undefined) return isInInventory(inventory, object);
   return inventory.records.has(release) && (charts.map(releaseName).includes(release) || prunes(release));

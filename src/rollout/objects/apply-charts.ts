@@ -13,7 +13,7 @@ import {
   isInInventory,
   isPlanned,
   linesOf,
-  releaseOf,
+  owningRelease,
   withoutData,
   writeRecord,
 } from './addon-run.ts';
@@ -133,7 +133,7 @@ async function upgrade(current: ChartRun): Promise<void> {
   });
   const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
   // the others were created by an interrupted run
-  const ofOthers = adopted.filter((each) => ofFiles.includes(each) || releaseOf(each.live) !== name);
+  const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
   current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
   run.onPending(name, ['Helm is running']);
   await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {

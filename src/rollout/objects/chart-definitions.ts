@@ -7,7 +7,7 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
 import { groupByKey, listed } from '../../util/text.ts';
-import { type AddonsContext, type DesiredAddons, isInInventory, keyOf, releaseOf } from './addon-run.ts';
+import { type AddonsContext, type DesiredAddons, isInInventory, keyOf, owningRelease } from './addon-run.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
 
 /** Decides who owns each CustomResourceDefinition: replacing one with another copy removes fields from its stored objects. */
@@ -92,7 +92,7 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
     const owningChart = charts.find((each) => releaseName(each) === owner);
     if (owningChart && copyIn(owningChart.definitions, object)) return { kind: 'shared' };
     if (owner && !owningChart)
-      return { kind: 'left', why: `it belongs to ${owner}, which is no longer in the cluster file` };
+      return { kind: 'left', why: `it belongs to ${owner}, which the cluster file does not list` };
     if (!isOwner && !isOurs(context, object, live)) return { kind: 'left', why: 'it was not installed by bootstrap' };
     const isLossy = !(isOwner && isUpgrade) && losesFields(live, object.data);
     return isLossy ? { kind: 'left', why: WOULD_LOSE_FIELDS } : { kind: 'apply' };
@@ -113,7 +113,7 @@ export const leftAlone = (chart: LoadedChart, objects: readonly string[], why: s
 
 /** Whether an object without an owner comes from a previous file or chart of this cluster. */
 function isOurs({ inventory, charts }: AddonsContext, object: AddonObject, live: ApiObject): boolean {
-  const release = releaseOf(live);
+  const release = owningRelease(live);
   if (isInInventory(inventory, object)) return true;
   if (release) return charts.map(releaseName).includes(release);
   const managers = (live.metadata?.managedFields ?? []).filter(({ fieldsV1 }) => below(fieldsV1, 'f:spec'));

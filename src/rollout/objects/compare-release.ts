@@ -11,7 +11,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';
-import { type AddonsContext, isInInventory, keyOf, releaseOf, releaseRefOf } from './addon-run.ts';
+import { type AddonsContext, isInInventory, keyOf, owningRelease, owningReleaseRef } from './addon-run.ts';
 import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
 import { changeOf, creationOf, deletionOf, differingFields } from './diff-objects.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
@@ -66,7 +66,7 @@ export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: 
   return { objects: await objectsIn(manifest), hooks: await objectsIn(running.join('\n---\n')) };
 }
 
-/** The next revision as it was rendered without a cluster. */
+/** The next revision according to `helm template`. */
 export async function renderedRevision(api: ObjectApi, chart: RenderedChart, base?: Release): Promise<NextRevision> {
   const all = await releaseObjects(api, chart.namespace, chart.objects);
   const eventsOf = ({ data }: ClusterObject) =>
@@ -147,7 +147,7 @@ export async function compareRelease(
 
 /** Whether a file, another chart or a user has changed an object of a release. Controllers rarely set the fields of its manifest. */
 const wasChangedOutside = (live: ApiObject, release: string): boolean =>
-  releaseOf(live) !== release ||
+  owningRelease(live) !== release ||
   (live.metadata?.managedFields ?? []).some(({ manager = '' }) => /^(?:bootstrap$|kubectl)/.test(manager));
 
 /** The fields of a live object that differ from its manifest, after the API has normalized that. */
@@ -164,12 +164,12 @@ async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObj
 /** Whether an existing object comes from this release, from a file, or from a chart that no longer contains it. */
 async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: ClusterObject, live: ApiObject) {
   const { api, inventory, charts } = context;
-  if (releaseOf(live) === releaseName(chart)) return true;
+  if (owningRelease(live) === releaseName(chart)) return true;
   const previous = charts.find(
-    (each) => releaseName(each) === releaseOf(live) && !each.failure && !each.isInstalledOnce,
+    (each) => releaseName(each) === owningRelease(live) && !each.failure && !each.isInstalledOnce,
   );
   if (previous) return !(await renderedRevision(api, previous)).objects.map(keyOf).includes(keyOf(object));
-  const release = releaseRefOf(live);
+  const release = owningReleaseRef(live);
   if (release && (await listRevisions(api, release)).length) return false;
   return (
     // Helm needs it for its records before it creates any object

@@ -208,7 +208,7 @@ async function compareObjects(planning: Planning, objects: readonly AddonObject[
 }
 
 /**
- * Finds the existing objects that were created from a file and are no longer in any, and warns about those that are kept.
+ * Finds the existing objects that were created from a file and that no file contains now, and warns about those that are kept.
  * @param others the desired objects that are not in files
  * @param planned undefined if it is unknown which objects are desired
  */

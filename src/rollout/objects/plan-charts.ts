@@ -13,6 +13,7 @@ import {
   compareRelease,
   dryRunRevision,
   isKeptByHelm,
+  type NextRevision,
   type Removal,
   releaseObjects,
   removalChange,
@@ -77,28 +78,25 @@ export async function planReleaseObjects(
   const name = releaseName(chart);
   if (state === 'rolled-back') warn(`${failedBefore(chart)}, so the rollout will stop at it`, RETRY_HINT);
   const rendered = await renderedRevision(api, chart, base);
-  // Helm would reject even a dry run while a revision is pending
-  const dryRun = revisions.slice(0, 1).some(isPending)
-    ? (chart.failure ?? rendered)
-    : await dryRunRevision(api, chart, base).catch((error: unknown) => {
-        if (!(error instanceof BootstrapError) || (chart.failure && !(chart.needsCluster && createsBefore)))
-          throw error;
-        return error;
-      });
-  const failure = dryRun instanceof BootstrapError ? dryRun : undefined;
-  const unknown = failure ? changeOf(`objects of ${name}`, [notCompared(failure)]) : [];
-  if (failure && chart.failure) return unknown;
-  const next = dryRun instanceof BootstrapError ? rendered : dryRun;
+  const unknown = (error: BootstrapError) => changeOf(`objects of ${name}`, [notCompared(error)]);
+  const compare = async (next: NextRevision) => {
+    const { changes, removed } = await compareRelease(context, chart, next, found);
+    warnOfKept(context, name, removed);
+    return changes;
+  };
+  // Helm would reject even a dry run
+  if (revisions[0] && isPending(revisions[0])) return chart.failure ? unknown(chart.failure) : compare(rendered);
+  let next: NextRevision;
+  try {
+    next = await dryRunRevision(api, chart, base);
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || (chart.failure && !(chart.needsCluster && createsBefore))) throw error;
+    if (chart.failure) return unknown(error);
+    return [...(await compare(rendered)), ...(base && !createsBefore ? unknown(error) : [])];
+  }
   // a chart leaves out objects whose kind the API does not have yet
-  const later = next === rendered ? [] : rendered.objects.filter(({ resource }) => createsBefore && !resource);
-  const { changes, removed } = await compareRelease(
-    context,
-    chart,
-    { ...next, objects: [...next.objects, ...later] },
-    found,
-  );
-  warnOfKept(context, name, removed);
-  return createsBefore || !base ? changes : [...changes, ...unknown];
+  const later = rendered.objects.filter(({ resource }) => createsBefore && !resource);
+  return compare({ ...next, objects: [...next.objects, ...later] });
 }
 
 export const failedBefore = (chart: LoadedChart): string =>
@@ -112,7 +110,7 @@ export function warnOfKept({ warn }: AddonsContext, release: string, removed: re
       warn(...keptObjectWarning(each.object, each.protectedObject, noLongerContains(release)));
 }
 
-/** Installed releases that are no longer in the cluster file. `obstacle`: why one is not uninstalled, and what the user can do. */
+/** Installed releases that the cluster file does not list. `obstacle`: why one is not uninstalled, and what the user can do. */
 export async function formerReleases(context: AddonsContext) {
   const { api, inventory, charts } = context;
   const former = [...inventory.records].filter(
@@ -127,7 +125,7 @@ export async function formerReleases(context: AddonsContext) {
   return found.flat();
 }
 
-/** A release with data stays installed: its hooks could delete that data, and without its pods, nothing would maintain it. */
+/** A release with data is not uninstalled, because its hooks could delete that data. */
 function obstacleIn(removed: readonly Removal[], release: string): string | undefined {
   const isPlugin = ({ fate, object }: Removal) =>
     fate === 'deleted' && object.apiVersion === 'apps/v1' && networkPluginOf(object.name);

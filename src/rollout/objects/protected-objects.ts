@@ -10,7 +10,7 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { keyOf } from './addon-run.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
 
-/** @returns the name of a protected object that would be deleted with this one, or that it is itself; undefined if it may be deleted */
+/** @returns the name of the object if it is protected, or of a protected object that it owns; undefined if it may be deleted */
 export type Protection = (object: ObjectRef) => Promise<string | undefined>;
 
 /**
@@ -50,8 +50,7 @@ async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise
   // an object in a namespace can only own objects in the same one
   for (const { apiVersion, kind, plural, namespaced } of PROTECTED_KINDS) {
     if (namespace !== undefined && !namespaced) continue;
-    const inside = namespace === undefined ? '' : `/namespaces/${namespace}`;
-    const path = `${apiVersion.includes('/') ? '/apis' : '/api'}/${apiVersion}${inside}/${plural}`;
+    const path = objectPath({ apiVersion, kind, namespace, name: '', resource: { plural, namespaced } }).slice(0, -1);
     const objects = await api.list<ApiObject>(path, { metadataOnly: true });
     await mapConcurrent(objects, async (each) => {
       const { namespace, name = '' } = each.metadata ?? {};

@@ -42,7 +42,7 @@ export interface ReleaseState {
   readonly fallback: Release | undefined;
 }
 
-/** Helm stores this with the revision, and replaces it at each upgrade, also at one by hand. */
+/** Helm stores this with the revision, and replaces it at each upgrade, also at a manual one. */
 export const descriptionOf = ({ digest }: LoadedChart): string => `bootstrap ${digest.slice(0, 32)}`;
 
 export const isPending = ({ status }: StoredRevision): boolean => status.startsWith('pending-');

@@ -53,10 +53,7 @@ const plannedAddons = shared(async (input: ApiInput): Promise<PlannedAddons | un
   for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
-    warn(
-      `not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`,
-      'install Helm 3.17 or later on this machine',
-    );
+    warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
   if (!api) checkWithoutApi(desired, input.controlPlane?.plan.mode === 'first-boot');
   return { desired, plan: api && (await planAddons(api, desired, builtin)), skipped: new Set() };
 });

@@ -69,9 +69,13 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
       ...expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired }))),
     ]),
   };
-  const obstacles = tasks.flatMap((task) => task.obstacles ?? []);
-  return { plan, input, tasks, obstacles, failedChecks: tasks.flatMap((task) => task.failedChecks ?? []) };
+  return { plan, input, tasks, ...problemsOf(tasks) };
 }
+
+export const problemsOf = (tasks: readonly PlannedTask<never>[]) => ({
+  obstacles: tasks.flatMap((task) => task.obstacles ?? []),
+  failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),
+});
 
 /** Like `planTasks`, for the tasks of a list that need only the API. */
 export async function planApiTasks(input: ApiInput, list: TaskList) {

@@ -6,7 +6,7 @@ import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-ch
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from './endpoints.ts';
-import { type PlannedTasks, planTasks } from './plan.ts';
+import { type PlannedTasks, planTasks, problemsOf } from './plan.ts';
 import type { ApiContext, NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
 
 /** What is changed, and who decides on it. */
@@ -120,8 +120,8 @@ async function confirmPlan(request: ApplyRequest, planned: PlannedTasks): Promis
 
 /** @throws BootstrapError `refused` with everything that prevents the change */
 export function rejectObstacles(tasks: readonly PlannedTask<never>[]): void {
-  const obstacles = tasks.flatMap((task) => task.obstacles ?? []);
-  const all = [...obstacles, ...tasks.flatMap((task) => task.failedChecks ?? [])];
+  const { obstacles, failedChecks } = problemsOf(tasks);
+  const all = [...obstacles, ...failedChecks];
   if (!all.length) return;
   const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
   throw new BootstrapError(
