@@ -134,7 +134,7 @@ function obstacleIn(removed: readonly Removal[], release: string): string | unde
   const data = removed.flatMap(({ fate, object }) => (fate === 'protected' && !isKeptByHelm(object) ? [object] : []));
   if (!data.length) return undefined;
   const commands = data.map((each) => `\n    ${deleteCommand(each)}`).join('');
-  return `it contains ${listed(data.map(objectName), 2)}. To delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
+  return `it contains ${listed(data.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
 }
 
 /** Plans `uninstallCharts`, and warns about the releases that are kept. */
