@@ -124,8 +124,17 @@ export async function listRevisions(api: ApiClient, { namespace, release }: Rele
     .sort((a, b) => b.number - a.number);
 }
 
+/** @throws BootstrapError `failed` if its Secret is damaged */
 export async function readRelease(api: ApiClient, revision: StoredRevision | undefined): Promise<Release | undefined> {
-  const stored = revision && (await api.get<Secret>(revision.path))?.data?.['release'];
-  if (!stored) return undefined;
-  return JSON.parse(gunzipSync(Buffer.from(decodeBase64(stored), 'base64')).toString()) as Release;
+  const { data, metadata } = (revision && (await api.get<Secret>(revision.path))) ?? {};
+  if (!data?.['release']) return undefined;
+  try {
+    return JSON.parse(gunzipSync(Buffer.from(decodeBase64(data['release']), 'base64')).toString()) as Release;
+  } catch (cause) {
+    const { namespace, name } = metadata ?? {};
+    throw new BootstrapError('failed', `Secret ${namespace}/${name}, in which Helm stores a revision, is damaged`, {
+      hint: `run \`kubectl delete secret ${name} --namespace ${namespace}\`, which deletes no object of the release, and then this command again`,
+      cause,
+    });
+  }
 }

@@ -79,7 +79,8 @@ export async function writeInventory({ api, inventory: { objects, records }, ret
     objects: [...objects].map((line) => `${line}\n`).join(''),
     ...(records.size > 0 && { records: JSON.stringify(Object.fromEntries(records)) }),
   };
-  await applyOne(api, { ...INVENTORY, data: { apiVersion, kind, metadata, data } }, false, retry);
+  // otherwise, nothing would be recorded after a manual edit, or a restore with another tool
+  await applyOne(api, { ...INVENTORY, data: { apiVersion, kind, metadata, data } }, false, retry, 'all');
 }
 
 /** Replaces the record of an addon in the cluster; undefined removes it. */

@@ -133,7 +133,7 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
       target,
       false,
       retry,
-      before && isFromRelease(run, target, before),
+      before && isFromRelease(run, target, before) ? 'helm' : undefined,
     );
     run.onKept(kept);
     if (before && !differingFields(before, after).length) return [];

@@ -63,7 +63,7 @@ export async function diffObjects(
   };
 }
 
-/** @param overridesHelm see `applyOne` */
+/** @param overridesHelm whether Helm's fields would be overwritten */
 export async function diffObject(
   api: ObjectApi,
   object: ClusterObject,
@@ -79,7 +79,7 @@ export async function diffObject(
   }
   if (!live) return { changes: [creationOf(name)], kept: [] };
   if (onHidden) return { changes: changeOf(name, fieldsToChange(live, object)), kept: [] };
-  const { object: after, kept } = await applyOne(api, object, true, retry, overridesHelm?.(live));
+  const { object: after, kept } = await applyOne(api, object, true, retry, overridesHelm?.(live) ? 'helm' : undefined);
   return { changes: changeOf(name, differingFields(live, after)), kept };
 }
 

@@ -38,7 +38,7 @@ const MAX_ATTEMPTS = 5;
 /**
  * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields with the API
  * endpoint are overwritten.
- * @param overridesHelm also overwrite Helm's fields
+ * @param overrides whose fields are also overwritten
  * @returns the current object, or the result of the dry run
  * @throws BootstrapError `failed` with the kube-apiserver's error
  */
@@ -47,11 +47,11 @@ export async function applyOne(
   object: ClusterObject,
   dryRun: boolean,
   retry: RetryOptions,
-  overridesHelm = false,
+  overrides?: 'helm' | 'all',
 ): Promise<{ readonly object: JsonMap; readonly kept: readonly KeptField[] }> {
   const name = objectName(object);
   const isInherited = (conflict: Omit<KeptField, 'object'>) =>
-    (overridesHelm && conflict.manager === 'helm') || isLeftByKubeadm({ object: name, ...conflict });
+    overrides === 'all' || conflict.manager === overrides || isLeftByKubeadm({ object: name, ...conflict });
   const kept: KeptField[] = [];
   let body = object.data;
   let force = false;
