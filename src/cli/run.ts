@@ -7,7 +7,7 @@ import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
-import { checkTimeoutFactor, withSlowHint } from '../util/timeouts.ts';
+import { checkTimeoutFactor } from '../util/timeouts.ts';
 import { atMostEvery, type Io, onSignal, outlivingStreams } from './io.ts';
 import { Interrupted, reportDiagnostics } from './output/format.ts';
 import { packageVersion, VERSION_FILE } from './workspace.ts';
@@ -118,8 +118,7 @@ function showProgress(io: Io): Run['onEvent'] {
       case 'warning': {
         io.progress('');
         io.warn(event.text);
-        const hint = withSlowHint(event.text, event.hint);
-        if (hint) io.err(`  ${hint}`);
+        if (event.hint) io.err(`  ${event.hint}`);
         return;
       }
       case 'diagnostics':

@@ -36,7 +36,7 @@ export class ProbeError extends BootstrapError {
   readonly seen: string;
 
   constructor(who: string, problem: ProbeProblem, seen: string) {
-    super(RESPONDED.has(problem) ? 'failed' : 'unreachable', `${who}: ${seen}`);
+    super(RESPONDED.has(problem) ? 'failed' : 'unreachable', `${who}: ${seen}`, { timedOut: problem === 'timeout' });
     this.problem = problem;
     this.seen = seen;
   }

@@ -1,9 +1,9 @@
 import type { ApiClient, CallOptions } from '../clients/api-client.ts';
 import { openHttp } from '../clients/https-client.ts';
-import { failureIn, type ProbeProblem, seenIn } from '../clients/probe-error.ts';
+import { failureIn, type ProbeProblem } from '../clients/probe-error.ts';
 import { PATHS } from '../kubernetes/objects.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
-import { errorText } from '../util/errors.ts';
+import { errorText, isTimeout } from '../util/errors.ts';
 import type { ManagedNode } from './managed-node.ts';
 
 export interface Health {
@@ -12,7 +12,7 @@ export interface Health {
   readonly failing: readonly string[];
   /** One phrase: `ok`, `not ready: etcd`, or the reason why there was no response. */
   readonly seen: string;
-  /** Why `/readyz` of an apiserver was not answered. */
+  /** Why there was no response. `timeout` also if the connection to the node timed out. */
   readonly problem?: ProbeProblem;
 }
 
@@ -81,7 +81,7 @@ export async function kubeletHealth(
     const reach = await transport.forward('127.0.0.1', port);
     return await healthz(`the kubelet of ${transport.node}`, reach, undefined, { signal });
   } catch (error) {
-    return notOk(errorText(error));
+    return notChecked(error);
   }
 }
 
@@ -112,7 +112,8 @@ async function healthz(
     const { status, text } = await http.request({ method: 'GET', path: '/healthz', milliseconds, fresh: true, signal });
     return healthOf(status, text);
   } catch (error) {
-    return notOk(seenIn(error));
+    const { seen, problem } = failureIn(error);
+    return notOk(seen, problem);
   } finally {
     http.close();
   }
@@ -121,6 +122,9 @@ async function healthz(
 export function notOk(seen: string, problem?: ProbeProblem): Health {
   return { ok: false, failing: [], seen, ...(problem && { problem }) };
 }
+
+/** The health of a process that could not be queried because of this error. */
+export const notChecked = (error: unknown): Health => notOk(errorText(error), isTimeout(error) ? 'timeout' : undefined);
 
 /**
  * Whether a process on the node listens on a TCP port, at any address, according to the kernel; undefined if that cannot be

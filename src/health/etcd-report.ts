@@ -9,8 +9,8 @@ import {
   etcdRead,
 } from '../clients/etcd-client.ts';
 import type { HttpClient } from '../clients/https-client.ts';
-import { ProbeError, seenIn } from '../clients/probe-error.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { failureIn, ProbeError, seenIn } from '../clients/probe-error.ts';
+import { BootstrapError, isTimeout } from '../util/errors.ts';
 import type { EtcdLook, NodeClient } from './node-client.ts';
 
 /** The observed state of the etcd member of one node. */
@@ -28,11 +28,23 @@ export interface MemberReport {
   /** No process listens at its client URL. After any other error, the member may still be running. */
   readonly isDead: boolean;
   readonly problem: string | undefined;
+  /** `problem` is a timeout: of a request to the member, or of the connection to its node. */
+  readonly timedOut: boolean;
 }
 
 /** A member that could not be queried, for example because its node is unreachable. */
-export function unreachableMember(node: string, problem: string, member = node): MemberReport {
-  return { node, member, status: undefined, members: undefined, alarms: [], serves: false, isDead: false, problem };
+export function unreachableMember(node: string, problem: string, member = node, timedOut = false): MemberReport {
+  return {
+    node,
+    member,
+    status: undefined,
+    members: undefined,
+    alarms: [],
+    serves: false,
+    isDead: false,
+    problem,
+    timedOut,
+  };
 }
 
 interface ReportOptions extends CallOptions {
@@ -58,7 +70,7 @@ export async function etcdReport(
   try {
     status = await endpointStatus(etcd, options);
   } catch (error) {
-    const silent = unreachableMember(node, seenIn(error), member);
+    const silent = unreachableMember(node, seenIn(error), member, isTimeout(error));
     return { ...silent, isDead: await isSurelyDead(error, listens) };
   }
   // without a leader, a request to the quorum would only time out
@@ -66,7 +78,7 @@ export async function etcdReport(
   // a learner does not serve reads through the quorum
   const mayServe = hasLeader && !status.isLearner;
   const [read, members, alarms] = await Promise.all([
-    mayServe ? etcdRead(etcd, options).then(() => undefined, seenIn) : undefined,
+    mayServe ? etcdRead(etcd, options).then(() => undefined, failureIn) : undefined,
     etcdMembers(etcd, hasLeader ? 'linearizable' : 'local', options)
       .catch((error) => (hasLeader && seenIn(error) ? etcdMembers(etcd, 'local', options) : undefined))
       .catch((error) => void seenIn(error)),
@@ -75,8 +87,19 @@ export async function etcdReport(
       ? etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []))
       : alarmsIn(status),
   ]);
-  const problem = hasLeader ? read : 'it has no leader';
-  return { node, member, status, members, alarms, serves: mayServe && read === undefined, isDead: false, problem };
+  const problem = hasLeader ? read?.seen : 'it has no leader';
+  const timedOut = read?.problem === 'timeout';
+  return {
+    node,
+    member,
+    status,
+    members,
+    alarms,
+    serves: mayServe && read === undefined,
+    isDead: false,
+    problem,
+    timedOut,
+  };
 }
 
 async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): Promise<boolean> {
@@ -122,6 +145,6 @@ async function reportThrough(through: NodeClient | undefined, { name, clientUrls
     return etcd ? await etcdReport(name, etcd) : unreachableMember(name, 'was not checked');
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return unreachableMember(name, error.message);
+    return unreachableMember(name, error.message, name, error.timedOut);
   }
 }

@@ -21,6 +21,7 @@ interface ApiAddress extends HostPort {
 export interface SeenApi {
   readonly name: string;
   readonly seen: string;
+  readonly timedOut?: boolean;
 }
 
 /** Timeout of a check in seconds. A healthy API server responds sooner; a packet filter may drop the connection silently. */
@@ -77,13 +78,13 @@ export async function findApi(
       const seen: SeenApi[] = [];
       // all are checked in parallel; the endpoint is preferred, because it does not depend on a single node
       for (const { name, api, health } of looks) {
-        const { ok, seen: what } = await health;
+        const { ok, seen: what, problem } = await health;
         if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
         if (ok) {
           found = api;
           return api;
         }
-        seen.push({ name, seen: what });
+        seen.push({ name, seen: what, timedOut: problem === 'timeout' });
       }
       const left = end - now();
       if (left <= 0) throw noneReadyError(cluster, seen, retry.seconds);
@@ -151,6 +152,7 @@ function noneReadyError({ name }: Cluster, seen: readonly SeenApi[], seconds: nu
   const lines = seen.map((each) => `  ${each.name}: ${each.seen}`);
   const waited = seconds > 0 ? ` within ${secondsText(seconds)}` : '';
   return new BootstrapError('unreachable', [`no apiserver of ${name} is ready${waited}`, ...lines].join('\n'), {
+    timedOut: seen.some(({ timedOut }) => timedOut),
     hint: 'this machine must be able to connect to one of these addresses: check DNS, load balancer and firewall. If a machine does not boot, see its console. `bootstrap apply` needs no such connection: it uses SSH',
   });
 }

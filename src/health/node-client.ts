@@ -7,10 +7,9 @@ import { PATHS } from '../kubernetes/objects.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import type { Pki } from '../pki/pki.ts';
 import { getOrCreate } from '../util/cache.ts';
-import { BootstrapError, errorText } from '../util/errors.ts';
-import { withoutNodeName } from '../util/wait.ts';
+import { BootstrapError, errorText, errorTextOn, isTimeout } from '../util/errors.ts';
 import type { ServedCertificate, Server } from './certificates/served.ts';
-import { componentHealth, type Health, listens, notOk, readyz } from './component-health.ts';
+import { componentHealth, type Health, listens, notChecked, notOk, readyz } from './component-health.ts';
 import { etcdReport, type MemberReport, unreachableMember } from './etcd-report.ts';
 import { credentials, superAdmin } from './find-api.ts';
 import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from './process.ts';
@@ -101,7 +100,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
         wasApiReady ||= health.ok;
         return health;
       } catch (error) {
-        return notOk(errorText(error));
+        return notChecked(error);
       }
     },
     wasApiReady: () => wasApiReady,
@@ -116,18 +115,18 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
           ...(how === 'certain' && { listens: () => listens(transport, at.port, signal) }),
         });
       } catch (error) {
-        return unreachableMember(node, errorText(error), at?.member ?? node);
+        return unreachableMember(node, errorText(error), at?.member ?? node, isTimeout(error));
       }
     },
     etcdClient: async (clientUrl) => {
       if (clientUrl === undefined) {
         const client = await etcd();
         if (client) return client;
-        throw new BootstrapError('failed', `${node}: etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`);
+        throw new BootstrapError('failed', `etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`, { node });
       }
       const { scheme, host = '', port } = parseEtcdUrl(clientUrl) ?? {};
       if (port === undefined || !etcdClient)
-        throw new BootstrapError('failed', `${node}: cannot connect to etcd at ${clientUrl}`);
+        throw new BootstrapError('failed', `cannot connect to etcd at ${clientUrl}`, { node });
       return etcdThrough({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
     },
     certificate: async (server, kubeletPort) => {
@@ -138,7 +137,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
         etcdClient && { client: { certificate: etcdClient.cert, key: etcdClient.key } };
       const certificate = await reach(at)
         .then((way) => servedCertificate(`${server} of ${node}`, { reach: way, ...options, ...client }))
-        .catch((error: unknown) => (error instanceof ProbeError ? error.seen : withoutNodeName(node, error)));
+        .catch((error: unknown) => (error instanceof ProbeError ? error.seen : errorTextOn(node, error)));
       return { server, port: at.port, certificate };
     },
     close: () => {

@@ -7,10 +7,9 @@ import type { RuntimePods } from '../machines/runtime-pods.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { type Certificate, certificatesIn } from '../pki/certificate.ts';
 import { MANIFESTS, POD_COMPONENTS, PORTS, type PodComponent } from '../render/layout.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, errorTextOn, isTimeout } from '../util/errors.ts';
 import { below } from '../util/json.ts';
 import { oneLine } from '../util/text.ts';
-import { withoutNodeName } from '../util/wait.ts';
 import { KUBELET_OWN } from './certificates/inventory.ts';
 import { type ServedCertificate, servedToClients } from './certificates/served.ts';
 import type { Health } from './component-health.ts';
@@ -60,7 +59,12 @@ export interface NodeState {
 
 type Contact =
   | Reached
-  | { readonly kind: 'unreachable'; readonly why: string; readonly hint?: string | undefined }
+  | {
+      readonly kind: 'unreachable';
+      readonly why: string;
+      readonly hint?: string | undefined;
+      readonly timedOut: boolean;
+    }
   // the node was only checked through the API
   | { readonly kind: 'api'; readonly isKnown: boolean };
 
@@ -195,9 +199,9 @@ export function readNodes(
 
 /** The state of a node that cannot be read because of this error. */
 export function unreachableNode(node: string, error: unknown): NodeState {
-  const why = withoutNodeName(node, error);
+  const why = errorTextOn(node, error);
   const hint = error instanceof BootstrapError ? error.hint : undefined;
-  return { ...NOTHING_SEEN, node, contact: { kind: 'unreachable', why, hint } };
+  return { ...NOTHING_SEEN, node, contact: { kind: 'unreachable', why, hint, timedOut: isTimeout(error) } };
 }
 
 /**
@@ -214,8 +218,8 @@ export function certificatesSeen(files: ReadonlyMap<string, Buffer>): readonly C
 /** The pods in the container runtime. An error is returned, so that the other parts can still be read. */
 export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
   return agent.runtimePods().catch((error: unknown) => {
-    const problem = oneLine(withoutNodeName(name, error));
-    return { source: 'none', pods: [], problem };
+    const problem = oneLine(errorTextOn(name, error));
+    return { source: 'none', pods: [], problem, timedOut: isTimeout(error) };
   });
 }
 

@@ -1,6 +1,5 @@
 import type { EtcdMember } from '../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
-import { reportsTimeout } from '../util/timeouts.ts';
 import type { MemberReport } from './etcd-report.ts';
 
 /** An etcd member according to the cluster and to its own status. */
@@ -71,7 +70,7 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
     leader,
     disagreements: disagreementsOf(reports, list),
     deadNodes: reports.filter(({ isDead }) => isDead).map(({ node }) => node),
-    slowNodes: reports.filter(({ problem = '' }) => reportsTimeout(problem)).map(({ node }) => node),
+    slowNodes: reports.filter(({ timedOut }) => timedOut).map(({ node }) => node),
   };
 }
 

@@ -64,7 +64,8 @@ async function tryLogin({ name, ssh }: Machine, dir: string, options: LoginOptio
   const stderr = printed.toString('utf8');
   const [, file] = /Failed to add the host to the list of known hosts \((.*)\)/.exec(stderr) ?? [];
   if (file !== undefined)
-    throw new BootstrapError('failed', `${name}: ssh cannot write its host key to ${file}`, {
+    throw new BootstrapError('failed', `ssh cannot write its host key to ${file}`, {
+      node: name,
       hint: 'create the directory of this file, or correct its permissions',
     });
   for (const [, host, type] of stderr.matchAll(/^Warning: Permanently added '(.+)' \((\w+)\)/gm))

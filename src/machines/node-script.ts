@@ -126,7 +126,7 @@ export async function runScript(
   );
   const records = readRecords(stdout);
   if (status === 0 && REPORTS.includes(verb) && !records.has('end'))
-    throw new BootstrapError('failed', `${transport.node}: the output of ${name} ${verb} is incomplete`);
+    throw new BootstrapError('failed', `the output of ${name} ${verb} is incomplete`, { node: transport.node });
   if (status === 0) return records;
   throw scriptError(transport.node, `${name} ${verb}`, seconds, { status, stderr });
 }
@@ -139,7 +139,9 @@ export function scriptError(
   { status, stderr }: Pick<CommandResult, 'status' | 'stderr'>,
 ): BootstrapError {
   if (status === 124)
-    return new BootstrapError('failed', `${node}: ${command} took longer than ${scaled(seconds)} s on the node`, {
+    return new BootstrapError('failed', `${command} took longer than ${scaled(seconds)} s on the node`, {
+      node,
+      timedOut: true,
       hint: 'run the same command again to resume',
     });
   const codes: Readonly<Record<number, ErrorCode>> = { 75: 'locked', 76: 'refused', 64: 'internal', 70: 'internal' };
@@ -147,7 +149,7 @@ export function scriptError(
   const text =
     stderr.trim().replaceAll('\n', '\n  ') ||
     `\`${command}\` failed with status ${status} on the node, without a message`;
-  return new BootstrapError(codes[status] ?? 'failed', `${node}: ${text}`);
+  return new BootstrapError(codes[status] ?? 'failed', text, { node });
 }
 
 function readRecords(output: Buffer | string): Records {

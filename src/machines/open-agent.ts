@@ -151,7 +151,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       return await parse(output);
     } catch (cause) {
       const reason = errorText(cause);
-      throw new BootstrapError('failed', `${node}: invalid output of \`${verb}\` on the node: ${reason}`, { cause });
+      throw new BootstrapError('failed', `invalid output of \`${verb}\` on the node: ${reason}`, { node, cause });
     }
   };
   /** Runs a verb that changes the node. It needs the lock, and renews it. */
@@ -321,7 +321,7 @@ const maxReadBytes = (files: number): number => Math.min(64, 1 + 1.1 * files) * 
 
 function pathLines(node: string, paths: readonly string[]): Buffer {
   const odd = paths.find((path) => /[\t\n\0]/.test(path));
-  if (odd !== undefined) throw new BootstrapError('refused', `${node}: ${JSON.stringify(odd)} is not a valid path`);
+  if (odd !== undefined) throw new BootstrapError('refused', `${JSON.stringify(odd)} is not a valid path`, { node });
   return Buffer.from(paths.map((path) => `${path}\n`).join(''));
 }
 
@@ -350,7 +350,8 @@ function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapErr
   const held = lockOwner(outcome);
   if (!held) return scriptError(node, verb, TIMEOUT_SECONDS[verb], outcome);
   const { who, since, secondsLeft } = held;
-  return new BootstrapError('locked', `${node}: another command is changing this node: ${who}, since ${since}`, {
+  return new BootstrapError('locked', `another command is changing this node: ${who}, since ${since}`, {
+    node,
     hint: `wait for it to finish; if it was killed, its lock expires in ${secondsLeft} s`,
   });
 }

@@ -52,8 +52,8 @@ function localTransport(node: string): Transport {
       const ran = await runOn(machine, await root(), argv, options);
       if (ran?.status !== undefined) return { status: ran.status, stdout: ran.stdout, stderr: ran.stderr };
       const ended = ran && (lastLine(ran.stderr) || `terminated (${ran.localStatus ?? 'by a signal'})`);
-      const message = `${node}: cannot run ${argv[0] ?? ''} on this machine: ${ended ?? 'it does not finish'}`;
-      throw new BootstrapError('unreachable', message);
+      const message = `cannot run ${argv[0] ?? ''} on this machine: ${ended ?? 'it does not finish'}`;
+      throw new BootstrapError('unreachable', message, { node, timedOut: !ran });
     },
     forward: async (host, port) => ({ host, port }),
     monitor: async () => {},

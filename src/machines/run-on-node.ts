@@ -124,7 +124,8 @@ export async function runOn(
 
 function outputTooLong({ node, target }: RemoteMachine, maxBytes: number): BootstrapError {
   const most = `${Math.round(maxBytes / MEBIBYTE)} MiB`;
-  return new BootstrapError('failed', `${node}: terminated a command on ${target}: its output exceeds ${most}`, {
+  return new BootstrapError('failed', `terminated a command on ${target}: its output exceeds ${most}`, {
+    node,
     hint: 'for logs, request fewer lines; otherwise check that machine: bootstrap needs no output of this size',
   });
 }
@@ -197,7 +198,8 @@ export function parseRootCheck(
 function rootUnavailable({ node, target }: RemoteMachine, user: string, said: string): BootstrapError {
   const asRoot = target === THIS_MACHINE ? 'run bootstrap as root' : 'log in as root (spec.nodes[].ssh.user)';
   const rules = `'Defaults:${user} !requiretty' '${user} ALL=(root) NOPASSWD: ALL'`;
-  return new BootstrapError('unreachable', `${node}: ${user} at ${target} is not root, and sudo fails: ${said}`, {
+  return new BootstrapError('unreachable', `${user} at ${target} is not root, and sudo fails: ${said}`, {
+    node,
     hint: `on ${node}, as root: printf '%s\\n' ${rules} > /etc/sudoers.d/90-bootstrap; or ${asRoot}`,
   });
 }

@@ -13,6 +13,8 @@ export interface RuntimePods {
   readonly pods: readonly RuntimePod[];
   /** Why an installed crictl failed. */
   readonly problem?: string;
+  /** `problem` is a timeout of the command on the node. */
+  readonly timedOut?: boolean;
 }
 
 export interface RuntimePod {

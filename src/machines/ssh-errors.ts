@@ -91,7 +91,10 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, said: strin
   }
   for (const [pattern, hint] of HINTS) {
     const line = text.split('\n').find((each) => pattern.test(each));
-    if (line) return unreachable(party, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint);
+    if (!line) continue;
+    // the machine has accepted the connection, so it is slow. If it does not even do that, it is more likely down
+    const timedOut = line.includes('banner exchange');
+    return unreachable(party, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint, timedOut);
   }
   const why = lastLine(text) || 'ssh printed no reason';
   return unreachable(party, `cannot connect to ${target}: ${why}`, `try: ${sshForPeople(ssh)}`);
@@ -101,7 +104,7 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, said: strin
 export const mayBeStarting = (said: string): boolean =>
   !/Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible| line \d+: |user config file/.test(said);
 
-export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string): BootstrapError =>
-  new BootstrapError('unreachable', `${node}: ${what}`, hint === undefined ? {} : { hint });
+export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string, timedOut = false): BootstrapError =>
+  new BootstrapError('unreachable', what, { node, timedOut, ...(hint !== undefined && { hint }) });
 
 export const lastLine = (text: string): string => text.trim().split('\n').at(-1)?.trim() ?? '';

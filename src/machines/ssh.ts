@@ -7,7 +7,6 @@ import { formatHostPort } from '../kubernetes/addresses.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
-import { withoutNodeName } from '../util/wait.ts';
 import {
   openLink,
   parseRootCheck,
@@ -102,7 +101,12 @@ export class SshTransport implements Transport {
     }
     const how = ran ? 'the connection broke' : `nothing was received for more than ${scaled(seconds)} s`;
     const left = ran?.began === false ? '' : `; it may or may not have completed`;
-    return unreachable(this, `${how} while ${program} ran on ${this.target}${left}`, 'run the same command again');
+    return unreachable(
+      this,
+      `${how} while ${program} ran on ${this.target}${left}`,
+      'run the same command again',
+      !ran,
+    );
   }
 
   async forward(address: string, port: number): Promise<Reach> {
@@ -117,15 +121,20 @@ export class SshTransport implements Transport {
     const seconds = scaled(timeout);
     const began = performance.now();
     const left = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
-    let why = '';
+    let last: BootstrapError | undefined;
     for (; !signal.aborted; await pause(1000, signal)) {
       await this.#keep();
       if (this.#connection) continue;
       await this.#connected(AbortSignal.timeout(Math.max(0, left()))).catch((error: unknown) => {
-        if (error instanceof BootstrapError) why = `: ${withoutNodeName(this.node, error)}`;
+        if (error instanceof BootstrapError) last = error;
       });
       if (this.#connection || signal.aborted || left() > 0) continue;
-      const error = unreachable(this, `no response for ${seconds} s${why}`);
+      const error = unreachable(
+        this,
+        `no response for ${seconds} s${last ? `: ${last.text}` : ''}`,
+        undefined,
+        last?.timedOut,
+      );
       this.#closing.abort(error);
       throw error;
     }
@@ -250,7 +259,8 @@ class SshConnection {
       this.#watch.resume().unref();
       return;
     }
-    if (late.aborted) throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`);
+    if (late.aborted)
+      throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`, undefined, true);
     const said = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
     if (ran.status === 255 || ran.status === 127) throw connectError(party, ssh, said);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;

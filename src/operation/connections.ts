@@ -17,10 +17,10 @@ import { proxyExport } from '../render/containerd.ts';
 import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, errorTextOn, isTimeout } from '../util/errors.ts';
 import { secondsText } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
-import { checkResult, waitFor, withoutNodeName } from '../util/wait.ts';
+import { checkResult, waitFor } from '../util/wait.ts';
 import type { RenderedDirectory } from './cluster-directory.ts';
 import type { Workspace } from './load-cluster.ts';
 import type { Run } from './run.ts';
@@ -204,7 +204,10 @@ export function rejectUnreachable(errors: readonly BootstrapError[], what = 'nod
     ...(error.hint && !hint ? [`    ${error.hint}`] : []),
   ]);
   const message = [`${errors.length} ${what} cannot be reached`, ...lines].join('\n');
-  throw new BootstrapError('unreachable', message, hint === undefined ? {} : { hint });
+  throw new BootstrapError('unreachable', message, {
+    timedOut: errors.some(isTimeout),
+    ...(hint !== undefined && { hint }),
+  });
 }
 
 /** Reads the manifests of all control-plane nodes again; errors of single nodes are ignored. */
@@ -248,7 +251,7 @@ interface ApiSearch {
 }
 
 async function firstReady({ nodeClients, unreachable }: Connections): Promise<ApiSearch> {
-  const problems = [...unreachable].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
+  const problems = [...unreachable].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
   for (const [node, nodeClient] of nodeClients) {
     const health = await nodeClient.health('kube-apiserver');
     if (health.ok) return { ready: nodeClient, problems: [] };

@@ -143,7 +143,7 @@ export async function allAddons(loaded: OwnAddons) {
     if (!failure) continue;
     const hint =
       'its images are found without a cluster. If it checks for a kind, add the CustomResourceDefinition to addons/';
-    throw needsCluster ? new BootstrapError(failure.code, failure.message, { hint }) : failure;
+    throw needsCluster ? new BootstrapError(failure.code, failure.message, { hint, cause: failure }) : failure;
   }
   return [...(loaded.addons() ?? []), ...charts];
 }

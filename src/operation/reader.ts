@@ -27,7 +27,7 @@ import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { renderCluster } from '../render/render.ts';
 import { INPUTS_DIGEST } from '../render/stamp.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
@@ -159,7 +159,7 @@ async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal)
       error.code === 'unreachable'
         ? 'with --kubeconfig, only this address is used, so it must be reachable from here'
         : `check that ${shown} is for this cluster, or ${ANOTHER}`;
-    throw new BootstrapError(error.code, error.message, { hint, cause: error });
+    throw replaceHint(error, hint);
   });
   if (isSuccess(answer)) return;
   if (answer.status === 401)

@@ -1,6 +1,6 @@
 import type { NodeAgent } from '../machines/agent.ts';
 import { runProgram } from '../machines/run-program.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { oneLine } from '../util/text.ts';
 import { type CheckResult, retryable, type Watch, waitFor } from '../util/wait.ts';
 import { moveLeader } from './control-plane/change-members.ts';
@@ -108,7 +108,7 @@ const staysCordoned =
   (error: unknown): never => {
     if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
     const hint = `${error.hint}. ${node} is drained, and stays cordoned until then, or until \`bootstrap nodes uncordon ${node}\``;
-    throw new BootstrapError(error.code, error.message, { hint });
+    throw replaceHint(error, hint);
   };
 
 /** Runs an action and waits until the node is ready, without any checks before. @returns the checks that still fail */

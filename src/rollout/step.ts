@@ -6,9 +6,9 @@ import { judgePod } from '../health/pods/verdict.ts';
 import { shutdownDelay } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
-import { type CheckResult, type Watch, waitFor, withoutNodeName } from '../util/wait.ts';
+import { type CheckResult, type Watch, waitFor } from '../util/wait.ts';
 import { type Action, type NodeChange, NotReady } from './disrupt-node.ts';
 import type { OnEvent } from './events.ts';
 import { startingPods } from './plan/has-changes.ts';
@@ -122,7 +122,7 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
         return { kind: 'failed', error };
       if (error instanceof BootstrapError && error.code === 'unreachable')
         return { kind: 'failed', error: unreachableError(step, error, confirmSeconds) };
-      const pending = error instanceof NotReady ? error.pending : [withoutNodeName(node.name, error)];
+      const pending = error instanceof NotReady ? error.pending : [errorTextOn(node.name, error)];
       const what = `revision ${revision} does not work on ${node.name}: ${pending.join('; ')}`;
       const message = [what, ...(await rollBackNode(context, checks, step, pending))].join('\n');
       const hint = 'correct cluster.yaml and run `bootstrap apply` again';
@@ -141,7 +141,7 @@ function unreachableError(
   cause: BootstrapError,
   confirmSeconds: number,
 ): BootstrapError {
-  const message = `${name} became unreachable while revision ${revision} was installed: ${withoutNodeName(name, cause)}`;
+  const message = `${name} became unreachable while revision ${revision} was installed: ${errorTextOn(name, cause)}`;
   const hint = `once it is reachable, \`bootstrap apply\` resumes${rollbackHint(name, confirmSeconds)}`;
   return new BootstrapError('unreachable', message, { hint, cause });
 }
@@ -283,7 +283,7 @@ async function rollBackNode(
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
-    const what = `${name} could not be rolled back: ${withoutNodeName(name, error)}`;
+    const what = `${name} could not be rolled back: ${errorTextOn(name, error)}`;
     return [...words, what, ...(confirmSeconds ? [later] : [])];
   }
   const healthy = await isHealthyAfterRollback(checks, signal);
@@ -325,7 +325,7 @@ export async function commitStep(
     await withRetries(name, () => agent.commit(revision));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${withoutNodeName(name, error)}`;
+    const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${errorTextOn(name, error)}`;
     const later = error.code === 'refused' ? '' : rollbackHint(name, confirmSeconds);
     throw new BootstrapError(error.code, message, { hint: `run \`bootstrap apply\` to resume${later}`, cause: error });
   }
@@ -361,7 +361,7 @@ async function withRetries(node: string, act: () => Promise<void>): Promise<void
       if (!(error instanceof BootstrapError)) throw error;
       const isPassing = error.code === 'unreachable' || (error.code === 'locked' && last?.code === 'unreachable');
       last = error;
-      return { kind: isPassing ? 'pending' : 'failed', pending: [withoutNodeName(node, error)] };
+      return { kind: isPassing ? 'pending' : 'failed', pending: [errorTextOn(node, error)] };
     }
   };
   // cannot be interrupted, because it leaves the node in a consistent state

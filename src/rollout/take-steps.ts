@@ -1,4 +1,4 @@
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, isTimeout } from '../util/errors.ts';
 
 export type StepOutcome =
   | { readonly kind: 'done' }
@@ -60,6 +60,7 @@ function failure(errors: readonly BootstrapError[], untouched: readonly string[]
   const message = [...errors.map((error) => error.message), ...untouchedLines(untouched)].join('\n');
   return new BootstrapError(codes.size === 1 && first ? first.code : 'failed', message, {
     ...(first?.hint !== undefined && { hint: first.hint }),
+    timedOut: errors.some(isTimeout),
     ...(errors.length === 1 && { cause: first }),
   });
 }

@@ -15,6 +15,10 @@ export type ErrorCode = keyof typeof EXIT_STATUS;
 interface ErrorDetails {
   /** What the user can do about it; printed on a separate line. */
   readonly hint?: string;
+  /** The node on which it happened. The message then starts with its name. */
+  readonly node?: string | undefined;
+  /** A request, a login or a command on a node timed out. Default: whether `cause` did. */
+  readonly timedOut?: boolean;
   /** The individual diagnostics, if the error summarizes several. */
   readonly diagnostics?: readonly Diagnostic[];
   /** The file that does not exist, as messages show it. */
@@ -29,14 +33,21 @@ export class BootstrapError extends Error {
   override readonly name = 'BootstrapError';
   readonly code: ErrorCode;
   readonly hint: string | undefined;
+  readonly node: string | undefined;
+  /** The message without the name of `node`. */
+  readonly text: string;
+  readonly timedOut: boolean;
   readonly diagnostics: readonly Diagnostic[];
   readonly missingFile: string | undefined;
   readonly needsAllNodes: boolean;
 
-  constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
-    super(message, { cause: details.cause });
+  constructor(code: ErrorCode, text: string, details: ErrorDetails = {}) {
+    super(details.node === undefined ? text : `${details.node}: ${text}`, { cause: details.cause });
     this.code = code;
     this.hint = details.hint;
+    this.node = details.node;
+    this.text = text;
+    this.timedOut = details.timedOut ?? isTimeout(details.cause);
     this.diagnostics = details.diagnostics ?? [];
     this.missingFile = details.missingFile;
     this.needsAllNodes = details.needsAllNodes ?? false;
@@ -78,6 +89,19 @@ export interface Diagnostic {
 
 /** The message of anything that was thrown. */
 export const errorText = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+
+/** The message of an error, for a sentence that already names this node. */
+export const errorTextOn = (node: string, error: unknown): string =>
+  error instanceof BootstrapError && error.node === node ? error.text : errorText(error);
+
+/** Whether anything that was thrown is a timeout, or was caused by one. */
+export const isTimeout = (error: unknown): boolean => error instanceof BootstrapError && error.timedOut;
+
+/** A copy of an error with a different hint. */
+export function replaceHint(cause: BootstrapError, hint: string): BootstrapError {
+  const { code, text, node, diagnostics } = cause;
+  return new BootstrapError(code, text, { hint, node, diagnostics, cause });
+}
 
 /** The diagnostics that an error consists of. */
 export function diagnosticsOf(error: unknown): readonly Diagnostic[] {

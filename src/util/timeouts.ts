@@ -29,20 +29,14 @@ export function checkTimeoutFactor(): void {
  */
 export const scaled = (timeout: number): number => timeout * timeoutFactor();
 
-/** How requests, logins and commands on nodes report a timeout. Checks pass these messages on as text. */
-const TIMED_OUT = /no (answer|TLS handshake|login) within|(took longer|received for more) than \d+ s|banner exchange/;
-
-/** Whether a message reports that a request or a command on a node timed out. */
-export const reportsTimeout = (message: string): boolean => TIMED_OUT.test(message);
-
 /** What to do after a timeout. */
 export function slowHint(): string {
   const longer = Math.min(timeoutFactor() * 5, LARGEST_FACTOR);
   return `if the machine is slow or busy, set ${FACTOR_VARIABLE}=${longer} for longer timeouts`;
 }
 
-/** The hint for a problem, extended by `slowHint` if the message reports a timeout. */
-export function withSlowHint(message: string, hint = ''): string {
-  if (!reportsTimeout(message) || `${message} ${hint}`.includes(FACTOR_VARIABLE)) return hint;
-  return hint ? `${hint}; ${slowHint()}` : slowHint();
+/** A hint or a reason, followed by `slowHint` after a timeout. */
+export function withSlowHint(timedOut: boolean, text = ''): string {
+  if (!timedOut) return text;
+  return text ? `${text}; ${slowHint()}` : slowHint();
 }

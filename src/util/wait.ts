@@ -1,5 +1,5 @@
 import { pause } from './concurrency.ts';
-import { BootstrapError, type ErrorCode, errorText } from './errors.ts';
+import { BootstrapError, type ErrorCode, errorTextOn } from './errors.ts';
 import { log, recordSpan } from './log.ts';
 
 /** The result of a check: successful, pending, or permanently failed. */
@@ -103,12 +103,6 @@ export async function retryable<T>(
     return await act();
   } catch (error) {
     if (!(error instanceof BootstrapError) || !passing.includes(error.code)) throw error;
-    return { kind: 'pending', pending: [withoutNodeName(node, error)] };
+    return { kind: 'pending', pending: [errorTextOn(node, error)] };
   }
-}
-
-/** The message of an error, without the leading name of this node. */
-export function withoutNodeName(node: string, error: unknown): string {
-  const message = errorText(error);
-  return message.startsWith(`${node}: `) ? message.slice(node.length + 2) : message;
 }

@@ -25,8 +25,8 @@ import { proxyExport } from '../render/containerd.ts';
 import { imagesByNode, usedImages } from '../render/images.ts';
 import { managesContainerd, prepareArguments } from '../render/machine-options.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError } from '../util/errors.ts';
-import { withoutNodeName } from '../util/wait.ts';
+import { BootstrapError, errorTextOn } from '../util/errors.ts';
+import { withSlowHint } from '../util/timeouts.ts';
 import type { PlannedTask, Task, TaskInput } from './apply/task.ts';
 
 export interface PreflightRequest {
@@ -50,8 +50,8 @@ export async function runPreflight(
       return [await look(questionsFor(cluster, node, among))];
     } catch (error) {
       if (signal.aborted || !(error instanceof BootstrapError)) throw error;
-      const what = `it cannot be checked: ${withoutNodeName(node.name, error)}`;
-      const hint = error.hint ?? 'run the command again';
+      const what = `it cannot be checked: ${errorTextOn(node.name, error)}`;
+      const hint = withSlowHint(error.timedOut, error.hint ?? 'run the command again');
       failed.push({ node: node.name, severity: 'error', what, hint, fix: undefined });
       return [];
     }

@@ -14,6 +14,7 @@ import { removeFiles, writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
+import { withSlowHint } from '../util/timeouts.ts';
 import { skippedCharts } from './apply/addons.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import { controlPlaneNodes, controlPlaneTask, generation } from './apply/node-tasks.ts';
@@ -169,7 +170,10 @@ async function chooseData(
   const backup = await firstUsable(run, own, byInstance(backups, instance)[0]?.slice(0, 1) ?? []).catch(
     (error: unknown) => {
       if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      run.warn(`the newest snapshot could not be compared with the data of the members: ${error.message}`);
+      run.warn(
+        `the newest snapshot could not be compared with the data of the members: ${error.message}`,
+        withSlowHint(error.timedOut),
+      );
     },
   );
   if (!backup || backup.contents.revision <= best.revision) return fetchChecked(run, own, best.file);

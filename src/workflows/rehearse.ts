@@ -9,9 +9,10 @@ import { upgradeRelease } from '../rollout/objects/compare-release.ts';
 import { diffObject } from '../rollout/objects/diff-objects.ts';
 import { listableResources, openDiscovery, resolveObject } from '../rollout/objects/discovery.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError, errorText } from '../util/errors.ts';
+import { BootstrapError, errorText, isTimeout } from '../util/errors.ts';
 import { below, textAt } from '../util/json.ts';
 import { count, listed } from '../util/text.ts';
+import { withSlowHint } from '../util/timeouts.ts';
 import { desiredAddons } from './apply/addons.ts';
 import { objectsOf } from './apply/api-objects.ts';
 import { onOneNode, withOpenedSnapshot } from './etcd/open-snapshot.ts';
@@ -46,7 +47,7 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
     }).catch((error: unknown) => {
       if (run.signal.aborted || checks.length || !(error instanceof BootstrapError) || error.code !== 'failed')
         throw error;
-      started([error.message]);
+      started([withSlowHint(error.timedOut, error.message)]);
     });
     return { node: node.name, checks, notShown };
   });
@@ -105,7 +106,7 @@ async function listAll(
       return { name, length, problems: length ? [lost] : [] };
     } catch (error) {
       signal.throwIfAborted();
-      return { name, length: 0, problems: [`${name}: ${errorText(error)}`] };
+      return { name, length: 0, problems: [withSlowHint(isTimeout(error), `${name}: ${errorText(error)}`)] };
     }
   });
   const summary = (name: RehearsalCheck['name'], noun: string, verb: string): RehearsalCheck => {

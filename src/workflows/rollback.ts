@@ -16,6 +16,7 @@ import { storedUnencrypted } from '../pki/encryption.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
+import { withSlowHint } from '../util/timeouts.ts';
 import { podImages } from './apply/images.ts';
 import { controlPlaneTask, ONLY_FILES, workersTask } from './apply/node-tasks.ts';
 import { planTasks } from './apply/plan.ts';
@@ -124,7 +125,7 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
         return [];
       }
       if (error.code !== 'refused') throw error;
-      run.warn(`${error.message}: it was not changed`);
+      run.warn(`${error.message}: it was not changed`, withSlowHint(error.timedOut));
       return [];
     }
   }

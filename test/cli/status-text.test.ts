@@ -103,7 +103,11 @@ const much = wellCluster({
       certificates: [certificate('cp1', 'apiserver', -2), certificate('cp1', 'etcd/server', 9)],
     }),
     nodeOf('cp2', {
-      contact: { kind: 'unreachable', why: 'ssh: connect to host 10.0.0.12 port 22: Connection timed out' },
+      contact: {
+        kind: 'unreachable',
+        timedOut: false,
+        why: 'ssh: connect to host 10.0.0.12 port 22: Connection timed out',
+      },
       pods: undefined,
       health: {},
       certificates: [],
@@ -148,7 +152,7 @@ const CASES: Readonly<Record<string, readonly [ClusterObservation, Partial<TextO
     wellCluster({
       nodes: withoutNodeName.nodes.map((node) =>
         node.node === 'cp2'
-          ? { ...node, contact: { kind: 'unreachable', why: 'permission denied (publickey)' } }
+          ? { ...node, contact: { kind: 'unreachable', timedOut: false, why: 'permission denied (publickey)' } }
           : node,
       ),
       etcd: withoutNodeName.etcd,

@@ -3,13 +3,17 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
 import { openHttp } from '../../src/clients/https-client.ts';
-import { listens } from '../../src/health/component-health.ts';
+import { kubeletHealth, listens } from '../../src/health/component-health.ts';
 import { etcdReport } from '../../src/health/etcd-report.ts';
+import { unreachableNode } from '../../src/health/node-state.ts';
 import { etcdView } from '../../src/health/quorum.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { scriptCommand, scriptError } from '../../src/machines/node-script.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
+import { connectError } from '../../src/machines/ssh-errors.ts';
 import type { Transport } from '../../src/machines/transport.ts';
+import { rejectUnreachable } from '../../src/operation/connections.ts';
+import { BootstrapError, errorTextOn, replaceHint } from '../../src/util/errors.ts';
 import { checkTimeoutFactor, withSlowHint } from '../../src/util/timeouts.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
@@ -51,9 +55,9 @@ test('the timeout factor lengthens the timeout of node scripts, and the scripts 
   setFactor('20');
   const { argv, input } = scriptCommand(Buffer.from('sleep 1.2; echo "$BOOTSTRAP_TIMEOUT_FACTOR"; exit'), 'verb', []);
   expect(String((await transport.run(argv, { input, seconds: 1 })).stdout)).toBe('20\n');
-  const { message, hint } = scriptError('cp1', 'facts', 60, { status: 124, stderr: '' });
+  const { message, hint, timedOut } = scriptError('cp1', 'facts', 60, { status: 124, stderr: '' });
   expect(message).toContain('longer than 1200 s');
-  expect(withSlowHint(message, hint)).toMatch(/to resume; .*slow.*BOOTSTRAP_TIMEOUT_FACTOR=100/);
+  expect(withSlowHint(timedOut, hint)).toMatch(/to resume; .*slow.*BOOTSTRAP_TIMEOUT_FACTOR=100/);
 });
 
 test.each(['0', '-2', '1.5', '5s', '101', '1e1', '$(id)'])('the timeout factor %s is a usage error', (value) => {
@@ -66,6 +70,40 @@ test('an etcd member that times out is slow, never dead', async () => {
   expect(etcdView([report])).toMatchObject({ deadNodes: [], slowNodes: ['cp1'] });
 });
 
+test('a timeout stays a timeout when its error is wrapped or combined with others', () => {
+  const late = scriptError('cp1', 'facts', 60, { status: 124, stderr: '' });
+  expect(new BootstrapError('failed', 'something else', { cause: late }).timedOut).toBe(true);
+  expect(replaceHint(late, 'wait')).toMatchObject({ message: late.message, node: 'cp1', hint: 'wait', timedOut: true });
+  expect(() => rejectUnreachable([new BootstrapError('unreachable', 'down'), late])).toThrow(
+    expect.objectContaining({ timedOut: true }),
+  );
+  expect(unreachableNode('cp1', late).contact).toMatchObject({ why: late.text, timedOut: true });
+});
+
+test('the words of a message make it neither a timeout nor the error of a node', () => {
+  const quoted = scriptError('cp1', 'facts', 60, { status: 1, stderr: 'no answer within 5 s' });
+  expect(quoted).toMatchObject({ message: 'cp1: no answer within 5 s', timedOut: false });
+  expect(errorTextOn('cp1', quoted)).toBe('no answer within 5 s');
+  expect(errorTextOn('cp2', quoted)).toBe('cp1: no answer within 5 s');
+  expect(errorTextOn('cp1', new BootstrapError('failed', 'cp1: x'))).toBe('cp1: x');
+});
+
+test.each([
+  ['Connection timed out during banner exchange', true],
+  ['ssh: connect to host cp1 port 22: Connection timed out', false],
+  ['ssh: connect to host cp1 port 22: Connection refused', false],
+])('if ssh prints "%s", timedOut is %s', (printed, timedOut) => {
+  const [node] = clusterOf(specOf(1)).controlPlaneNodes;
+  if (!node) throw new Error('no node');
+  expect(connectError({ node: 'cp1', target: 'cp1' }, node.ssh, printed)).toMatchObject({ node: 'cp1', timedOut });
+});
+
+test('the health of a kubelet shows that the connection to its node timed out', async () => {
+  const forward = () => Promise.reject(new BootstrapError('unreachable', 'no login', { node: 'cp1', timedOut: true }));
+  const health = await kubeletHealth({ node: 'cp1', forward }, 10248, new AbortController().signal);
+  expect(health).toMatchObject({ ok: false, problem: 'timeout' });
+});
+
 test('a list of ports that was cut off by a timeout does not show that a port is closed', async () => {
   const ending = (status: number) =>
     ({ run: async () => ({ status, stdout: Buffer.from('  sl  local_address\n') }) }) as unknown as Transport;
@@ -75,7 +113,8 @@ test('a list of ports that was cut off by a timeout does not show that a port is
 
 test('status reports members that time out as slow, with the setting', () => {
   const why = ['cp1', 'cp2', 'cp3'].map((node) => `${node}: no answer within 5 s`).join('; ');
-  const { problems } = statusOf(wellCluster({ etcd: { kind: 'silent', why } }), BUNDLES, NOW);
+  const slow = new Map(['cp1', 'cp2', 'cp3'].map((node) => [node, 'no answer within 5 s']));
+  const { problems } = statusOf(wellCluster({ etcd: { kind: 'silent', why, slow } }), BUNDLES, NOW);
   expect(problems).not.toEqual([]);
   for (const { what, hint } of problems) {
     expect(what).toContain('slow');

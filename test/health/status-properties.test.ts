@@ -87,7 +87,10 @@ const node = (name: string): fc.Arbitrary<NodeState> =>
             clock: fc.record({ sent: moment, received: moment }),
           }),
         },
-        { weight: 1, arbitrary: fc.record({ kind: fc.constant('unreachable' as const), why: text }) },
+        {
+          weight: 1,
+          arbitrary: fc.record({ kind: fc.constant('unreachable' as const), timedOut: fc.boolean(), why: text }),
+        },
       ),
       pods: maybe(fc.uniqueArray(fc.tuple(component, pod), { maxLength: 4 }).map((entries) => new Map(entries))),
       health: fc.record(

@@ -43,7 +43,7 @@ const apiserverGone = healthWith({ 'kube-apiserver': REFUSED });
 const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[] = [
   [
     'a node that cannot be reached',
-    withNode('cp3', { contact: { kind: 'unreachable', why: 'connection timed out' } }, etcdDown),
+    withNode('cp3', { contact: { kind: 'unreachable', timedOut: false, why: 'connection timed out' } }, etcdDown),
     'error cp3: cannot connect to it: connection timed out',
   ],
   [
@@ -500,7 +500,7 @@ test('a quorum is not reported as lost while a member can read through it', () =
 });
 
 test('members on unreachable machines are not reported as lost', () => {
-  const contact = { kind: 'unreachable', why: 'no route' } as const;
+  const contact = { kind: 'unreachable', timedOut: false, why: 'no route' } as const;
   const observed = wellCluster({
     nodes: NAMES.map((name) => nodeOf(name, name === 'cp1' ? {} : { contact })),
     etcd: etcdOf(NAMES.map((name) => member(name, { healthy: name === 'cp1' }))),
@@ -529,7 +529,7 @@ test('before the first apply, status reports one problem with the command to run
 });
 
 test('an unreachable node still has the information of the API and etcd', () => {
-  const contact = { kind: 'unreachable', why: 'no route' } as const;
+  const contact = { kind: 'unreachable', timedOut: false, why: 'no route' } as const;
   const [cp1] = statusOf(withNode('cp1', { contact, health: {} }), BUNDLES, NOW).nodes;
   expect(cp1?.components.map(({ component, state }) => [component, state])).toEqual([
     ['kubelet', 'unknown'],

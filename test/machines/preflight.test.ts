@@ -343,7 +343,8 @@ test('preflight fails for a machine that cannot be inspected, and still reports 
   const machines = cluster.controlPlaneNodes.map((node) => ({
     node,
     look: async (): Promise<MachineReport> => {
-      if (node.name === 'cp2') throw new BootstrapError('unreachable', 'cp2: nothing was heard for 60 s and more');
+      if (node.name === 'cp2')
+        throw new BootstrapError('unreachable', 'nothing was heard for 60 s and more', { node: 'cp2' });
       return { node: node.name, lines: new Map([['swap', [[]]]]), skew: 0, uncertainty: 0 };
     },
   }));

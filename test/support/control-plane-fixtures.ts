@@ -27,7 +27,7 @@ export const GOOD: ReadinessInput = {
   certificates: [],
 };
 
-export const lost = (node: string) => new BootstrapError('unreachable', `${node}: the connection broke`);
+export const lost = (node: string) => new BootstrapError('unreachable', 'the connection broke', { node });
 
 /** A file that the nodes do not have. */
 const FILE: NodeFile = {

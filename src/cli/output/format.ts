@@ -193,7 +193,7 @@ export function reportError(error: unknown, io: Io, verbose: boolean): void {
       );
     }
     io.err(`${io.color.red('error:')} ${error.message}`);
-    const hint = withSlowHint(error.message, error.hint);
+    const hint = withSlowHint(error.timedOut, error.hint);
     if (hint) io.err(`  ${hint}`);
     return;
   }
@@ -211,7 +211,7 @@ export function reportErrorData(error: unknown, io: Io): void {
   if (!io.isData) return;
   const { code, message, diagnostics, ...known } =
     error instanceof BootstrapError ? error : new BootstrapError('internal', String(error));
-  const hint = withSlowHint(message, known.hint);
+  const hint = withSlowHint(known.timedOut, known.hint);
   const data: Json = {
     code,
     message,

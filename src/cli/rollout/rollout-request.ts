@@ -6,9 +6,8 @@ import { type NodeSelection, selectNodes } from '../../operation/nodes.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
-import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
+import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { withoutNodeName } from '../../util/wait.ts';
 import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -194,7 +193,7 @@ export function rejectIfCannotAsk(io: Io, consent: Consent): void {
 }
 
 const reasons = (unreached: ReadonlyMap<string, BootstrapError>): readonly string[] =>
-  [...unreached].map(([node, error]) => `${node}: ${withoutNodeName(node, error)}`);
+  [...unreached].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
 
 export function warnAboutSkipped(io: Io, unreached: ReadonlyMap<string, BootstrapError>): void {
   for (const reason of reasons(unreached)) io.warn(reason);
@@ -206,8 +205,9 @@ export function exitStatusWithSkipped(io: Io, unreached: ReadonlyMap<string, Boo
   if (!first) return status;
   const message = more.length
     ? [`${unreached.size} nodes were skipped because they are unreachable:`, ...reasons(unreached)].join('\n  ')
-    : `${first[0]} was skipped because it is unreachable: ${withoutNodeName(...first)}`;
+    : `${first[0]} was skipped because it is unreachable: ${errorTextOn(...first)}`;
   const hint = 'once this is fixed, run the same command again; `--node NODE` limits it to one node';
-  reportError(new BootstrapError('unreachable', message, { hint }), io, false);
+  const timedOut = [...unreached.values()].some(isTimeout);
+  reportError(new BootstrapError('unreachable', message, { hint, timedOut }), io, false);
   return EXIT_STATUS.unreachable;
 }

@@ -5,7 +5,7 @@ import type { Reach } from '../../machines/transport.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { type Health, readyz } from '../component-health.ts';
+import { type Health, notChecked, readyz } from '../component-health.ts';
 import { superAdmin } from '../find-api.ts';
 import type { NodeClient } from '../node-client.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from './clients.ts';
@@ -50,7 +50,7 @@ async function checkThroughEndpoint(
     return await look(api).finally(() => api.close());
   } catch (error) {
     if (error instanceof ProbeError) return error;
-    if (error instanceof BootstrapError && !signal.aborted) return { seen: error.message };
+    if (error instanceof BootstrapError && !signal.aborted) return notChecked(error);
     throw error;
   }
 }

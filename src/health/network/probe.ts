@@ -8,9 +8,9 @@ import { conditionOf, isReady, isServing, nodeNameOf, PATHS, uidOf } from '../..
 import type { ProbeOutcome } from '../../machines/probe.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
+import { errorTextOn } from '../../util/errors.ts';
 import { type JsonMap, textAt } from '../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
-import { withoutNodeName } from '../../util/wait.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
 import { type PodTraffic, podTraffic } from './traffic.ts';
@@ -105,7 +105,7 @@ async function checkNode(
   const preferred = podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
     .probe(questions, preferred)
-    .catch((error: unknown) => oneLine(withoutNodeName(node.name, error)));
+    .catch((error: unknown) => oneLine(errorTextOn(node.name, error)));
   if (results === undefined || typeof results === 'string')
     return { node: node.name, gaps: [{ what: 'DNS, Services and the pod network', why: results ?? 'it has no bash' }] };
   const verdictFor = (question: NetworkCheck) =>

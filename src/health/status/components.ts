@@ -1,8 +1,6 @@
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
-import { reportsTimeout } from '../../util/timeouts.ts';
-import { withoutNodeName } from '../../util/wait.ts';
 import type { Health } from '../component-health.ts';
 import { type Damage, damageText } from '../etcd-damage.ts';
 import { digestIn } from '../manifest.ts';
@@ -182,9 +180,9 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
 /** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
 function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
   if (etcd.kind === 'silent') {
-    const own = etcd.why.split('; ').find((reason) => reason.startsWith(`${node}: `)) ?? '';
-    if (!reportsTimeout(own)) return failing('no etcd member responds');
-    return failing(`its member is slow or hangs: ${oneLine(withoutNodeName(node, own), 120)}`);
+    const own = etcd.slow?.get(node);
+    if (own === undefined) return failing('no etcd member responds');
+    return failing(`its member is slow or hangs: ${oneLine(own, 120)}`);
   }
   if (etcd.kind !== 'seen') return undefined;
   const member = etcd.view.members.find(({ name }) => name === node);

@@ -1,5 +1,5 @@
 import { bytesInWords, listed, oneLine } from '../../util/text.ts';
-import { reportsTimeout, slowHint } from '../../util/timeouts.ts';
+import { slowHint } from '../../util/timeouts.ts';
 import { type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
 import type { ClusterObservation } from './observe.ts';
 import { type EtcdStatus, type MemberStatus, type Problem, problem } from './status.ts';
@@ -24,6 +24,7 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
     leader: view.leader && oneLine(view.leader, 60),
     disagreements: view.disagreements.map((each) => oneLine(each)),
     silent: etcd.kind === 'silent' ? oneLine(etcd.why) : undefined,
+    ...(etcd.kind === 'silent' && Boolean(etcd.slow?.size) && { isSlow: true }),
   };
 }
 
@@ -56,7 +57,7 @@ export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boo
       return odd(name ? unknown : `a new member has never started (${id})`, '`bootstrap apply` removes it from etcd');
     });
   if (etcd.silent !== undefined) {
-    const isSlow = !expired && reportsTimeout(etcd.silent);
+    const isSlow = !expired && etcd.isSlow;
     const what = `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${etcd.silent}`;
     const restart = 'if the control-plane nodes are running, `bootstrap apply` starts all members in parallel';
     const hint = expired ? EXPIRED : `${recover ?? (isSlow ? slowHint() : restart)}; never delete their data`;

@@ -50,7 +50,7 @@ export type EtcdObservation =
   | { readonly kind: 'none' }
   /** Only the API was used: names of the control-plane nodes whose etcd pod is ready. */
   | { readonly kind: 'pods'; readonly ready: readonly string[] }
-  | { readonly kind: 'silent'; readonly why: string }
+  | { readonly kind: 'silent'; readonly why: string; readonly slow?: ReadonlyMap<string, string> }
   | { readonly kind: 'seen'; readonly view: EtcdView };
 
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
@@ -81,7 +81,12 @@ export async function observeEtcd(
   const reports = await etcdReports(nodes, nodeClients, 'certain');
   const view = etcdView(reports);
   if (view.members.length) return { kind: 'seen', view };
-  return { kind: 'silent', why: reports.map(({ node, problem }) => `${node}: ${problem ?? 'no response'}`).join('; ') };
+  const slow = new Map(reports.filter(({ timedOut }) => timedOut).map(({ node, problem = '' }) => [node, problem]));
+  return {
+    kind: 'silent',
+    slow,
+    why: reports.map(({ node, problem }) => `${node}: ${problem ?? 'no response'}`).join('; '),
+  };
 }
 
 /** Nodes that cannot be read are reported separately. */

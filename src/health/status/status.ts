@@ -1,6 +1,5 @@
 import type { LifeState } from '../../pki/life.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
-import { withSlowHint } from '../../util/timeouts.ts';
 import type { Server } from '../certificates/served.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
@@ -125,6 +124,7 @@ export interface EtcdStatus {
   readonly disagreements: readonly string[];
   /** Why its state is unknown. */
   readonly silent: string | undefined;
+  readonly isSlow?: boolean;
 }
 
 export interface MemberStatus extends EtcdMemberView {
@@ -194,5 +194,5 @@ export function problem(
   hint: string,
   on: Pick<Problem, 'node' | 'component'> = {},
 ): Problem {
-  return { severity, code, ...on, what, hint: withSlowHint(what, hint) };
+  return { severity, code, ...on, what, hint };
 }

@@ -1,7 +1,7 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { type CheckResult, checkResult, waitFor, withoutNodeName } from '../../util/wait.ts';
+import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { unconfirmedIn } from '../plan/has-changes.ts';
 import type { PendingMember } from './members.ts';
 import type { ApplyContext } from './observer.ts';
@@ -95,6 +95,6 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
       : [`${node.name} has just rolled back revision ${reverted.revision}: ${seen.pending.join('; ')}`];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return [`${node.name} cannot be checked: ${withoutNodeName(node.name, error)}`];
+    return [`${node.name} cannot be checked: ${errorTextOn(node.name, error)}`];
   }
 }

@@ -37,8 +37,9 @@ import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-
 import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { getOrCreate } from '../../util/cache.ts';
-import { BootstrapError, errorText } from '../../util/errors.ts';
+import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import type { Watch } from '../../util/wait.ts';
 import { SETTLE_MS, type StepContext, type StepExpectations } from '../step.ts';
 import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
@@ -184,7 +185,10 @@ export function liveObserver(
       const [view, ready] = await Promise.all([etcd('certain'), Promise.all([...nodeClients].map(ifReady))]);
       return clusterView(view, new Set(ready.flat()), hasOwnEtcd ? mayNotLose(view, nodes) : () => []);
     },
-    kubelets: () => firstAnswer([...nodeClients.values()], kubeletsOf).catch(errorText),
+    kubelets: () =>
+      firstAnswer([...nodeClients.values()], kubeletsOf).catch((error: unknown) =>
+        withSlowHint(isTimeout(error), errorText(error)),
+      ),
     readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
     watch: (node) =>
       watchObjects(

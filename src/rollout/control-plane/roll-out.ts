@@ -3,8 +3,8 @@ import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
 import { revisionFiles } from '../../machines/revisions.ts';
-import { BootstrapError } from '../../util/errors.ts';
-import { checkResult, retryable, waitFor, withoutNodeName } from '../../util/wait.ts';
+import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { checkResult, retryable, waitFor } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
@@ -374,7 +374,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
         // otherwise the others might wait for this one forever
         isLost = true;
         if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
-        return { step, pending: [withoutNodeName(node.name, error)] };
+        return { step, pending: [errorTextOn(node.name, error)] };
       }
     }),
   );

@@ -2,7 +2,7 @@ import { hasHelm, listRevisions, type Release } from '../../clients/helm.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/addons.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
-import { BootstrapError, errorText } from '../../util/errors.ts';
+import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { withoutSecrets } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';
@@ -81,7 +81,7 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew
     const error =
       message === thrown.message
         ? thrown
-        : new BootstrapError(thrown.code, message, { ...(thrown.hint && { hint: thrown.hint }) });
+        : new BootstrapError(thrown.code, message, { cause: thrown, ...(thrown.hint && { hint: thrown.hint }) });
     const isAllowed = rollback === 'always' || (rollback === 'if-announced' && run.plan?.rollbacks.has(name));
     // with --timeout 0, the pods have had no time to fail
     const hasFailed = current.started && !run.signal.aborted && run.seconds > 0;
@@ -138,7 +138,10 @@ async function upgrade(current: ChartRun): Promise<void> {
   run.onPending(name, ['Helm is running']);
   await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {
     const lines = [errorText(error), ...(await warningEvents(api, hooks))];
-    throw new BootstrapError('failed', lines.join('\n'), { hint: 'fix this, and run the same command again' });
+    throw new BootstrapError('failed', lines.join('\n'), {
+      hint: 'fix this, and run the same command again',
+      timedOut: isTimeout(error),
+    });
   });
   // objects from addons/ now belong to the release, and must never be pruned
   for (const line of objects.flatMap(linesOf)) inventory.objects.delete(line);
@@ -193,7 +196,7 @@ async function rollBack(current: ChartRun, target: Release, cause: BootstrapErro
   if (isReady) await record(current, { awaited: undefined, fallback: undefined });
   const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
   const message = `${cause.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
-  return new BootstrapError('failed', message, { hint: RETRY_HINT });
+  return new BootstrapError('failed', message, { hint: RETRY_HINT, cause });
 }
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */

@@ -1,12 +1,13 @@
 import { rootCertificates } from 'node:tls';
 import { openHttp } from '../../clients/https-client.ts';
+import { ProbeError } from '../../clients/probe-error.ts';
 import type { Issuer } from '../../config/access.ts';
 import type { NodeClient } from '../../health/node-client.ts';
 import { AUTHENTICATION_CONFIG } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
-import { withoutNodeName } from '../../util/wait.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import type { Task } from './task.ts';
 
 /**
@@ -58,6 +59,6 @@ async function discoveryFailure(node: Pick<NodeClient, 'reach'>, { url, ca }: Is
       : `it calls itself ${JSON.stringify(oneLine(named))}, which must be exactly the same`;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return withoutNodeName(host, error);
+    return withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);
   }
 }

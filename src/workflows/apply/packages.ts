@@ -22,11 +22,11 @@ import { takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
 import { bytesInWords, count, groupByKey, listed, secondsText, textsByName } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { checkResult, withoutNodeName } from '../../util/wait.ts';
+import { checkResult } from '../../util/wait.ts';
 import { drain } from './removed-nodes.ts';
 import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 
@@ -360,7 +360,7 @@ async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: P
     return `${program} ${from} was reinstalled, ${state}`;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return `${program} ${from} could not be reinstalled: ${withoutNodeName(name, error)}`;
+    return `${program} ${from} could not be reinstalled: ${errorTextOn(name, error)}`;
   }
 }
 

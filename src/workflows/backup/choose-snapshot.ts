@@ -3,6 +3,7 @@ import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { type CheckedSnapshot, checkSnapshot, UnusableSnapshot } from '../etcd/check-snapshot.ts';
 import { readNote } from '../etcd/snapshot.ts';
 import { fetchSnapshot } from './fetch-snapshot.ts';
@@ -12,7 +13,8 @@ import { type ListedSnapshot, listOwnSnapshots } from './list-snapshots.ts';
 /** The snapshots in the cluster directory, on the nodes and in the bucket. Warns about places that cannot be read. */
 export async function availableSnapshots(run: Run, own: RenderedCluster): Promise<readonly ListedSnapshot[]> {
   const { snapshots, failures } = await listOwnSnapshots(run, own);
-  for (const { message, hint } of failures) run.warn(`there may be newer snapshots: ${message}`, hint);
+  for (const { message, hint, timedOut } of failures)
+    run.warn(`there may be newer snapshots: ${message}`, withSlowHint(timedOut, hint));
   return snapshots;
 }
 
@@ -34,7 +36,7 @@ export async function firstUsable(
     } catch (error) {
       // a missing identity or key must not cause a restore of older data
       if (run.signal.aborted || !(error instanceof UnusableSnapshot)) throw error;
-      run.warn(`${source} is skipped: ${error.message}`);
+      run.warn(`${source} is skipped: ${error.message}`, withSlowHint(error.timedOut));
     }
   }
   return undefined;

@@ -7,8 +7,8 @@ import { BUCKET_LOGIN } from '../../pki/bucket-keys.ts';
 import { BY as BY_USER_DATA } from '../../publish/user-data/seal.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, errorText } from '../../util/errors.ts';
-import { scaled } from '../../util/timeouts.ts';
+import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
+import { scaled, withSlowHint } from '../../util/timeouts.ts';
 import { always, type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from '../apply/task.ts';
 import { instanceIn, newInstance } from './instances.ts';
 import { listOwnSnapshots } from './list-snapshots.ts';
@@ -38,12 +38,20 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
     );
   };
   const run = async ({ run }: TaskContext) => {
-    const results = await mapConcurrent(due, ({ node }) => test(node).then(() => [], errorText));
-    const message = ['snapshots cannot be uploaded:', ...results.flat()].join('\n  ');
-    if (!results.flat().length || run.signal.aborted) return;
-    if (isAdvice || !isNewSetting) return run.warn(message);
+    const errors = (
+      await mapConcurrent(due, ({ node }) =>
+        test(node).then(
+          () => [],
+          (error: unknown) => [error],
+        ),
+      )
+    ).flat();
+    const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
+    if (!errors.length || run.signal.aborted) return;
+    const timedOut = errors.some(isTimeout);
+    if (isAdvice || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
     const hint = 'nothing was changed. Correct spec.etcd.backup.s3 or `bootstrap etcd login`; --force skips this test';
-    throw new BootstrapError('refused', message, { hint });
+    throw new BootstrapError('refused', message, { hint, timedOut });
   };
   const missing = [
     ...(keys.login ? [] : [`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``]),

@@ -10,6 +10,7 @@ import { BUCKET_DIR } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import type { TarFile } from '../../util/tar.ts';
 import { listed, oneLine } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { timeInName } from '../etcd/snapshot.ts';
 import { clusterIdOf } from './bucket.ts';
 import { packDirectory } from './directory.ts';
@@ -100,7 +101,7 @@ async function sendFiles(run: Run, nodes: readonly ManagedNode[], name: string, 
       return undefined;
     } catch (error) {
       if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      problem = error.message;
+      problem = withSlowHint(error.timedOut, error.message);
     }
   }
   return problem;

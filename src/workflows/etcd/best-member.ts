@@ -77,7 +77,8 @@ async function copyDatabase(
     }
     const sum = hash.digest();
     if (sum.toString('hex') !== expected)
-      throw new BootstrapError('refused', `${name}: its database has changed while it was copied`, {
+      throw new BootstrapError('refused', `its database has changed while it was copied`, {
+        node: name,
         hint: 'run the same command again',
       });
     await take(sum);

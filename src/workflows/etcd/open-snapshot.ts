@@ -140,7 +140,7 @@ async function filesFor(
 ) {
   const settingsOf = (component: PodComponent) => {
     const process = processOf(manifestFor(manifestsOf(fileSet), component)?.text ?? '', component);
-    if (typeof process === 'string') throw new BootstrapError('failed', `${name}: ${component}: ${process}`);
+    if (typeof process === 'string') throw new BootstrapError('failed', `${component}: ${process}`, { node: name });
     return process;
   };
   const [etcd, apiServer] = [settingsOf('etcd'), settingsOf('kube-apiserver')];

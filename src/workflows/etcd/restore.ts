@@ -219,14 +219,15 @@ async function memberOn({ name, agent }: ManagedNode): Promise<OwnMember> {
   const found = await agent.read([ETCD_MANIFEST, HIDDEN]);
   const text = (found.get(ETCD_MANIFEST) ?? found.get(HIDDEN))?.toString();
   if (text === undefined)
-    throw new BootstrapError('refused', `${name}: ${ETCD_MANIFEST} is missing`, {
+    throw new BootstrapError('refused', `${ETCD_MANIFEST} is missing`, {
+      node: name,
       hint: 'run `bootstrap apply` first',
     });
   const process = processOf(text, 'etcd');
-  if (typeof process === 'string') throw new BootstrapError('failed', `${name}: ${process}`);
+  if (typeof process === 'string') throw new BootstrapError('failed', `${process}`, { node: name });
   const peerUrls = etcdSetting(process, 'initial-advertise-peer-urls');
   if (peerUrls === undefined)
-    throw new BootstrapError('failed', `${name}: ${ETCD_MANIFEST} has no --initial-advertise-peer-urls`);
+    throw new BootstrapError('failed', `${ETCD_MANIFEST} has no --initial-advertise-peer-urls`, { node: name });
   return { member: etcdSetting(process, 'name') ?? 'default', peerUrls, dataDir: etcdDataDir(process) };
 }
 

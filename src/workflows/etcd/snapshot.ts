@@ -16,9 +16,9 @@ import { factsIn } from '../../pki/facts.ts';
 import { tokenKeysIn } from '../../pki/generation.ts';
 import { readRecipients, SEALED } from '../../pki/store.ts';
 import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
-import { withoutNodeName } from '../../util/wait.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { type BackupOrigin, type Instance, instanceOn, originIn } from '../backup/instances.ts';
 
 /** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
@@ -87,7 +87,10 @@ export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void
       await removeOld(dirname(file));
     } catch (error) {
       if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      run.warn(`no etcd snapshot was taken before this change: ${error.message}`, error.hint);
+      run.warn(
+        `no etcd snapshot was taken before this change: ${error.message}`,
+        withSlowHint(error.timedOut, error.hint),
+      );
     }
   });
 }
@@ -226,7 +229,8 @@ export function sourceOf(reports: readonly MemberReport[]): Source {
 export function noMember(reports: readonly MemberReport[]): BootstrapError {
   const why = reports.map(({ node, problem }) => `${node}: ${problem ?? 'it does not respond'}`).join('; ');
   const message = `no member of etcd answers (${why || 'no control-plane node can be reached'})`;
-  return new BootstrapError('unreachable', message, { hint: '`bootstrap status` shows more' });
+  const timedOut = reports.some((report) => report.timedOut);
+  return new BootstrapError('unreachable', message, { hint: '`bootstrap status` shows more', timedOut });
 }
 
 /** Verifies a snapshot by restoring it on a node. @returns `why`: the reason if that fails */
@@ -242,7 +246,7 @@ async function tryOut(
     return { ...(await trySnapshot(run, agent, snapshot)), why: null };
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-    return { why: `${node}: ${withoutNodeName(node, error)}` };
+    return { why: `${node}: ${errorTextOn(node, error)}` };
   }
 }
 

@@ -21,6 +21,7 @@ import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { restoreFiles } from '../apply/stored-directory.ts';
 import { readControlPlane } from './read-kubeadm-nodes.ts';
 
@@ -57,7 +58,7 @@ export async function readManagedCluster(
   const { text: applied, written } = await ask().catch((error: unknown) => {
     // the keys are on the nodes
     if (own === undefined || !(error instanceof BootstrapError || error instanceof ProbeError)) throw error;
-    run.warn(`${shown} was not compared with the last applied one: ${error.message}`);
+    run.warn(`${shown} was not compared with the last applied one: ${error.message}`, withSlowHint(error.timedOut));
     return { text: undefined, written: [] };
   });
   const text = own ?? applied;

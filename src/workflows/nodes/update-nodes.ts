@@ -12,7 +12,7 @@ import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { drain } from '../apply/removed-nodes.ts';
@@ -186,9 +186,7 @@ async function drainFor(
       const hint = `${noRollback}\`bootstrap status\` shows the problem. Then run the same command again, or \`bootstrap nodes uncordon ${name}\`: until then, no new pods run there`;
       if (error instanceof NotReady)
         throw new BootstrapError('failed', `${name} is not healthy after its ${what}: ${error.message}`, { hint });
-      throw error instanceof BootstrapError && noRollback
-        ? new BootstrapError(error.code, error.message, { hint })
-        : error;
+      throw error instanceof BootstrapError && noRollback ? replaceHint(error, hint) : error;
     },
   });
   return { drain: evict, begin };

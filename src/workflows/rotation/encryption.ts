@@ -129,7 +129,10 @@ async function rejectUnreadable(
     } catch (error) {
       if (!(error instanceof BootstrapError) || error.code === 'refused') throw error;
       const hint = `${error.hint}. If it is permanently lost, so are they: delete them with \`etcdctl del\`, so that the other ${resource} can be read again`;
-      throw new BootstrapError(error.code, `${error.message}; it is needed for ${listed(objects, 5)}`, { hint });
+      throw new BootstrapError(error.code, `${error.message}; it is needed for ${listed(objects, 5)}`, {
+        hint,
+        cause: error,
+      });
     }
     unread.push(...found);
   }

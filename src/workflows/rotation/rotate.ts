@@ -17,8 +17,14 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { phaseText } from '../../pki/rotation/phases.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
-import { BootstrapError, describeDiagnostic, type ErrorCode, uniqueDiagnostics } from '../../util/errors.ts';
-import { withoutNodeName } from '../../util/wait.ts';
+import {
+  BootstrapError,
+  describeDiagnostic,
+  type ErrorCode,
+  errorTextOn,
+  uniqueDiagnostics,
+} from '../../util/errors.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
@@ -103,7 +109,10 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
   if (reachable.length) for (const [name, error] of await applyPhase(context, reachable)) skipped.set(name, error);
   const next = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
   for (const [name, error] of skipped)
-    run.warn(`${name} was not updated: ${withoutNodeName(name, error)}`, `${next} updates it once it is reachable`);
+    run.warn(
+      `${name} was not updated: ${errorTextOn(name, error)}`,
+      withSlowHint(error.timedOut, `${next} updates it once it is reachable`),
+    );
   const updated = names.filter((name) => !skipped.has(name));
   return updated.length ? writeJournal(run.store, markWorkersDone(journal, updated)) : journal;
 }

@@ -14,9 +14,9 @@ import type { Run } from '../../operation/run.ts';
 import { INDEX, listFile, parseIndex } from '../../publish/serve/published.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { pause } from '../../util/concurrency.ts';
-import { errorText } from '../../util/errors.ts';
+import { errorText, errorTextOn } from '../../util/errors.ts';
 import { isMap, type Json, listAt } from '../../util/json.ts';
-import { withoutNodeName } from '../../util/wait.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { findPod, podOfName } from './entries.ts';
 
 /** The cluster, the desired files and the selected nodes. */
@@ -123,7 +123,8 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
   const machines = new Set(assigned.length ? assigned : nodes);
   return withCluster(run, { ...context, machines }, async ({ connections }) => {
     const { controlPlane, workers, unreachable } = connections;
-    for (const [node, error] of unreachable) run.warn(`${node} cannot be reached: ${withoutNodeName(node, error)}`);
+    for (const [node, error] of unreachable)
+      run.warn(`${node} cannot be reached: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
     const reached = [...controlPlane, ...workers];
     if (!reached.length) return false;
     const known = [...declared, ...nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])])];

@@ -96,7 +96,10 @@ describe('control-plane nodes are updated one at a time', () => {
 
   test('a command that still runs on the node after a broken connection is waited for', async () => {
     const { context, fleet, stepOf, instead } = fakeCluster();
-    const errors = [lost('cp1'), new BootstrapError('locked', 'cp1: this node is being changed by another process')];
+    const errors = [
+      lost('cp1'),
+      new BootstrapError('locked', 'this node is being changed by another process', { node: 'cp1' }),
+    ];
     instead.set('cp1 activate', async () => {
       const error = errors.shift();
       if (error) throw error;
@@ -110,7 +113,7 @@ describe('control-plane nodes are updated one at a time', () => {
     instead.set('cp1 proofs', () => pause(60_000, undefined));
     instead.set('cp1 monitor', async () => {
       await pause(20_000, undefined);
-      throw new BootstrapError('unreachable', 'cp1: no response for 20 s: the connection broke');
+      throw new BootstrapError('unreachable', 'no response for 20 s: the connection broke', { node: 'cp1' });
     });
     const began = performance.now();
     const patient = { ...context, readySeconds: 300 };
@@ -137,7 +140,10 @@ describe('control-plane nodes are updated one at a time', () => {
 
   test('a lost lock ends the rollout: nothing that another process may have taken over is changed', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
-    instead.set('cp1 commit', failing(1000, new BootstrapError('locked', 'cp1: the lock of this node was lost')));
+    instead.set(
+      'cp1 commit',
+      failing(1000, new BootstrapError('locked', 'the lock of this node was lost', { node: 'cp1' })),
+    );
     const said = textOf(await outcome(rollOut(context, fleet, [stepOf('cp1'), stepOf('cp2')])));
     expect(said).toMatch(
       /^locked: revision 2 works on cp1, but could not be confirmed there: the lock of this node was lost/,
@@ -147,7 +153,7 @@ describe('control-plane nodes are updated one at a time', () => {
 
   test('if the kubelet cannot be restarted, the revision is rolled back', async () => {
     const { context, fleet, stepOf, instead, changes } = fakeCluster();
-    instead.set('cp1 activate', failing(1, new BootstrapError('failed', 'cp1: the kubelet was not told')));
+    instead.set('cp1 activate', failing(1, new BootstrapError('failed', 'the kubelet was not told', { node: 'cp1' })));
     expect(textOf(await outcome(rollOut(context, fleet, [stepOf('cp1')])))).toContain(
       'failed: revision 2 does not work on cp1: the kubelet was not told\ncp1 was rolled back, and is healthy',
     );
@@ -338,7 +344,10 @@ describe('the etcd quorum', () => {
 describe('all control-plane nodes are updated together', () => {
   test('if one node fails at the start, the others do not wait for it, and all are reported', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
-    instead.set('cp2 activate', failing(1000, new BootstrapError('failed', 'cp2: no space left; nothing was changed')));
+    instead.set(
+      'cp2 activate',
+      failing(1000, new BootstrapError('failed', 'no space left; nothing was changed', { node: 'cp2' })),
+    );
     for (const name of ['cp1', 'cp3'])
       instead.set(`${name} proofs`, async () => ({ ...GOOD, etcd: 'it has no leader' }));
     const began = performance.now();
@@ -407,7 +416,7 @@ describe('control-plane nodes with expired certificates', () => {
 
   test('do not wait for a node that has become unreachable', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
-    instead.set('cp1 activate', failing(1000, new BootstrapError('failed', 'cp1: no space left')));
+    instead.set('cp1 activate', failing(1000, new BootstrapError('failed', 'no space left', { node: 'cp1' })));
     const steps = ['cp1', 'cp2', 'cp3'].map((name) => stepOf(name));
     expect(textOf(await outcome(startAllAtOnce(context, steps, 'renewal')))).toContain('cp1: no space left');
     expect(changes()).toEqual(expect.arrayContaining(['cp2 commit 2', 'cp3 commit 2']));

@@ -152,7 +152,7 @@ describe('workers', () => {
   test('count as failed if they become unreachable', async () => {
     const all = hosts(2);
     all[0]?.host.instead.set('lock', async () => {
-      throw new BootstrapError('unreachable', 'node01: no route to host');
+      throw new BootstrapError('unreachable', 'no route to host', { node: 'node01' });
     });
     const { result, order } = await carriedOut(all);
     expect(result).toMatch(/^unreachable: node01: no route to host\nnot changed: node02\n/);
@@ -290,7 +290,8 @@ describe('a step on a worker', () => {
     let left = 3;
     const lost = async () => {
       left -= 1;
-      if (left >= 0 && it.run.order.length) throw new BootstrapError('unreachable', 'node01: the connection broke');
+      if (left >= 0 && it.run.order.length)
+        throw new BootstrapError('unreachable', 'the connection broke', { node: 'node01' });
       return undefined;
     };
     for (const verb of ['activate', 'runtime']) it.host.host.instead.set(verb, lost);
@@ -320,7 +321,7 @@ test('a machine with the files of a control-plane node does not become a worker'
 test('a node that becomes unreachable during planning is skipped and reported', async () => {
   const all = hosts(2);
   all[1]?.host.instead.set('facts', async () => {
-    throw new BootstrapError('unreachable', 'node02: the connection broke');
+    throw new BootstrapError('unreachable', 'the connection broke', { node: 'node02' });
   });
   const planned = await planWorkers(
     all.map(({ node }) => node),

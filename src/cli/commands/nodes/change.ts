@@ -2,7 +2,7 @@ import type { ClusterNode } from '../../../config/cluster.ts';
 import type { DamagedMembers } from '../../../health/etcd-damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
-import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { removalTask, removedNodes } from '../../../workflows/apply/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
@@ -137,7 +137,7 @@ function withRest(error: unknown, nodes: readonly ClusterNode[]): unknown {
     return new Interrupted('The nodes were removed from the cluster, but not all machines were reset.', { hint: rest });
   if (!(error instanceof BootstrapError)) return error;
   const hint = [error.hint, rest].filter(Boolean).join('\n  ');
-  return new BootstrapError(error.code, error.message, { hint, cause: error, diagnostics: error.diagnostics });
+  return replaceHint(error, hint);
 }
 
 const showing =
