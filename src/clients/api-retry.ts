@@ -1,6 +1,7 @@
 import type { ApiPath, Status } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
+import type { FailedCheck } from '../util/failed-check.ts';
 import { isMap, type JsonMap } from '../util/json.ts';
 import type { CheckResult } from '../util/wait.ts';
 import {
@@ -118,7 +119,8 @@ export function rejection(answer: ApiAnswer, what: string): BootstrapError {
 }
 
 /** For `catch`: an API server that does not respond makes a check pending. */
-export function pendingIfSilent(error: unknown): CheckResult {
-  if (error instanceof ProbeError) return { kind: 'pending', pending: [error.message] };
+export function pendingIfSilent(error: unknown): CheckResult<FailedCheck> {
+  if (error instanceof ProbeError)
+    return { kind: 'pending', pending: [{ code: 'unchecked', text: error.message, timedOut: error.timedOut }] };
   throw error;
 }

@@ -4,6 +4,7 @@ import { failureIn, type ProbeProblem } from '../clients/probe-error.ts';
 import { PATHS } from '../kubernetes/objects.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import { errorText, isTimeout } from '../util/errors.ts';
+import type { FailedCheck } from '../util/failed-check.ts';
 import type { ManagedNode } from './managed-node.ts';
 
 export interface Health {
@@ -93,11 +94,13 @@ export async function kubeletHealth(
 export async function kubeletProblem(
   { agent, kubeletHealth }: ManagedNode,
   port: number | undefined,
-): Promise<string | undefined> {
+): Promise<FailedCheck | undefined> {
   const health = port === undefined ? undefined : await kubeletHealth(port);
   if (health?.ok) return undefined;
   const active = await agent.kubelet();
-  return active === 'active' ? health?.seen : `its service is ${active}`;
+  return active === 'active'
+    ? health && healthFailure(health)
+    : { code: 'unhealthy', text: `its service is ${active}` };
 }
 
 async function healthz(
@@ -122,6 +125,10 @@ async function healthz(
 export function notOk(seen: string, problem?: ProbeProblem): Health {
   return { ok: false, failing: [], seen, ...(problem && { problem }) };
 }
+
+/** Undefined if the process is healthy. */
+export const healthFailure = ({ ok, seen, problem }: Health): FailedCheck | undefined =>
+  ok ? undefined : { code: 'unhealthy', text: seen, timedOut: problem === 'timeout' };
 
 /** The health of a process that could not be queried because of this error. */
 export const notChecked = (error: unknown): Health => notOk(errorText(error), isTimeout(error) ? 'timeout' : undefined);

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
-import { kubeletHealth } from '../health/component-health.ts';
+import { healthFailure, kubeletHealth } from '../health/component-health.ts';
 import { apiAt, reachApi } from '../health/endpoints/reach.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
 import { type NodeClient, openNodeClient } from '../health/node-client.ts';
@@ -17,7 +17,8 @@ import { proxyExport } from '../render/containerd.ts';
 import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError, errorTextOn, isTimeout } from '../util/errors.ts';
+import { BootstrapError, isTimeout } from '../util/errors.ts';
+import { anyTimedOut, errorCheck, type FailedCheck, pendingText, prefixed } from '../util/failed-check.ts';
 import { secondsText } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
@@ -239,23 +240,28 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   const { ready, problems } = found;
   if (ready) return ready.api();
   const waited = timeout ? ` within ${secondsText(timeout)}` : '';
-  throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${problems.toSorted().join('; ')})`, {
-    hint: '`bootstrap status` shows more',
-  });
+  throw new BootstrapError(
+    'unreachable',
+    `no apiserver is ready${waited} (${problems.map(pendingText).sort().join('; ')})`,
+    {
+      timedOut: anyTimedOut(problems),
+      hint: '`bootstrap status` shows more',
+    },
+  );
 }
 
 interface ApiSearch {
   readonly ready?: NodeClient;
   /** Empty if one is ready. */
-  readonly problems: readonly string[];
+  readonly problems: readonly FailedCheck[];
 }
 
 async function firstReady({ nodeClients, unreachable }: Connections): Promise<ApiSearch> {
-  const problems = [...unreachable].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
+  const problems = [...unreachable].map(([node, error]) => prefixed(node, errorCheck(node, error)));
   for (const [node, nodeClient] of nodeClients) {
-    const health = await nodeClient.health('kube-apiserver');
-    if (health.ok) return { ready: nodeClient, problems: [] };
-    problems.push(`${node}: ${health.seen}`);
+    const failure = healthFailure(await nodeClient.health('kube-apiserver'));
+    if (!failure) return { ready: nodeClient, problems: [] };
+    problems.push(prefixed(node, failure));
   }
   return { problems };
 }

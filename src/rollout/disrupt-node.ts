@@ -1,6 +1,7 @@
 import type { NodeAgent } from '../machines/agent.ts';
 import { runProgram } from '../machines/run-program.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
+import { type Pending, pendingLine } from '../util/failed-check.ts';
 import { oneLine } from '../util/text.ts';
 import { type CheckResult, retryable, type Watch, waitFor } from '../util/wait.ts';
 import { moveLeader } from './control-plane/change-members.ts';
@@ -47,7 +48,7 @@ export interface Action {
   readonly run?: () => Promise<unknown>;
   /** Running it twice is harmless: it is repeated while the node is unreachable, and counts for the timeout. */
   readonly isRepeatable?: boolean;
-  readonly isReady: () => Promise<CheckResult>;
+  readonly isReady: () => Promise<CheckResult<Pending>>;
   readonly onReady?: () => Promise<void>;
   /** Timeout for the node to become ready. */
   readonly seconds: number;
@@ -62,10 +63,10 @@ export interface Action {
 
 /** A node did not become ready after an action. */
 export class NotReady extends Error {
-  readonly pending: readonly string[];
+  readonly pending: readonly Pending[];
 
-  constructor(pending: readonly string[]) {
-    super(pending.join('; '));
+  constructor(pending: readonly Pending[]) {
+    super(pendingLine(pending));
     this.pending = pending;
   }
 }
@@ -116,7 +117,7 @@ export async function runAction(
   { onEvent, signal }: ActionContext,
   node: string,
   action: Action,
-): Promise<readonly string[]> {
+): Promise<readonly Pending[]> {
   const { without, seconds, pauseMs = 1000, watch } = action;
   let isDone = false;
   const run = async (): Promise<void> => {
@@ -133,7 +134,7 @@ export async function runAction(
   if (!action.isRepeatable) await run();
   let tries = 0;
   let hasFailed = false;
-  const check = async (): Promise<CheckResult> => {
+  const check = async (): Promise<CheckResult<Pending>> => {
     if (!isDone) {
       // the command may still be running on the node after the connection broke
       const lacking = await retryable(node, run, tries++ ? ['unreachable', 'locked'] : ['unreachable']);

@@ -23,6 +23,7 @@ import {
 } from '../kubernetes/objects.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { anyTimedOut, type Pending, pendingLine } from '../util/failed-check.ts';
 import type { JsonMap } from '../util/json.ts';
 import { didYouMean, secondsText } from '../util/text.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
@@ -98,10 +99,11 @@ export async function drainNode(
 
   const began = performance.now();
   const options = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
-  const pending = await waitFor(() => look().catch(pendingIfSilent), options);
+  const pending = await waitFor<Pending>(() => look().catch(pendingIfSilent), options);
   if (pending.length) {
-    const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pending.join('; ')}`;
+    const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
     throw new BootstrapError(isBlocked ? 'refused' : 'failed', text, {
+      timedOut: anyTimedOut(pending),
       hint: `it stays cordoned until \`bootstrap nodes uncordon ${node}\`; run the same command again to resume`,
     });
   }

@@ -1,5 +1,6 @@
 import { imagesIn, readManifest, registryOf } from '../kubernetes/manifest.ts';
 import { runtimeWords } from '../machines/runtime-pods.ts';
+import { blame, type FailedCheck } from '../util/failed-check.ts';
 import type { CheckResult } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
 import { restartsRuntime, startingPods } from './plan/has-changes.ts';
@@ -23,7 +24,7 @@ export function startingImages({ node: { fileSet }, plan }: NodeWithPlan): reado
 }
 
 /** Whether containerd works with its new settings, and has the images of the pods that will start. Not repeated: that can lock an account. */
-export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Promise<CheckResult> {
+export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Promise<CheckResult<FailedCheck>> {
   const { name, agent, node } = changing.node;
   const lines = await agent.checkRuntime(node.kubelet.criSocket);
   const what = ['containerd: its settings could not be checked (crictl is not installed on the node)'];
@@ -36,7 +37,7 @@ export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Pr
   ];
   const { missing = [] } = problem ? {} : await agent.pull(startingImages(changing), node.kubelet.criSocket);
   for (const [image, why] of missing) if (!IS_DENIED.test(why)) problem ??= `cannot pull ${image}: ${why}`;
-  return problem ? { kind: 'failed', pending: [`containerd: ${problem}`] } : { kind: 'good' };
+  return problem ? { kind: 'failed', pending: blame('containerd', problem) } : { kind: 'good' };
 }
 
 /** Responses to a pull of a tag that does not exist. Registries that issue tokens deny access to unknown repositories. */

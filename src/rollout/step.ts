@@ -7,6 +7,15 @@ import { shutdownDelay } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
+import {
+  anyTimedOut,
+  errorCheck,
+  type FailedCheck,
+  isBlamed,
+  type Pending,
+  pendingLine,
+  pendingText,
+} from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, type Watch, waitFor } from '../util/wait.ts';
 import { type Action, type NodeChange, NotReady } from './disrupt-node.ts';
@@ -60,21 +69,21 @@ export interface NodeChecks {
   /** Records the state of the node before the change. */
   begin(step: StepExpectations): Promise<void>;
   /** Whether the node runs its new revision correctly. */
-  isReady(): Promise<CheckResult>;
+  isReady(): Promise<CheckResult<FailedCheck>>;
   /** Reports changes in the API that `isReady` depends on. */
   readonly watch?: Watch | undefined;
   /** What could not be checked on this node and is assumed to work. */
   unchecked?(): readonly string[];
   /** Reasons for the failure other than the last lines of the logs; '' if there are none. */
-  complaints?(pending: readonly string[]): Promise<string>;
+  complaints?(pending: readonly Pending[]): Promise<string>;
   /**
    * Waits until a rollback is safe.
    * @returns why the node must keep its revision even though it fails; undefined if it may be rolled back
    * @throws BootstrapError `refused` if other nodes now depend on it
    */
-  mustKeep?(pending: readonly string[]): Promise<string | undefined>;
+  mustKeep?(pending: readonly Pending[]): Promise<string | undefined>;
   /** Whether the node works as before, after a rollback. */
-  isReadyAsBefore(): Promise<CheckResult>;
+  isReadyAsBefore(): Promise<CheckResult<FailedCheck>>;
 }
 
 /** The options that a step on a single node needs. */
@@ -122,11 +131,13 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
         return { kind: 'failed', error };
       if (error instanceof BootstrapError && error.code === 'unreachable')
         return { kind: 'failed', error: unreachableError(step, error, confirmSeconds) };
-      const pending = error instanceof NotReady ? error.pending : [errorTextOn(node.name, error)];
-      const what = `revision ${revision} does not work on ${node.name}: ${pending.join('; ')}`;
-      const message = [what, ...(await rollBackNode(context, checks, step, pending))].join('\n');
+      const pending = error instanceof NotReady ? error.pending : [errorCheck(node.name, error)];
+      const what = `revision ${revision} does not work on ${node.name}: ${pendingLine(pending)}`;
+      const rollback = await rollBackNode(context, checks, step, pending);
+      const message = [what, ...rollback.lines].join('\n');
+      const timedOut = rollback.timedOut || anyTimedOut(pending);
       const hint = 'correct cluster.yaml and run `bootstrap apply` again';
-      return { kind: 'failed', error: new BootstrapError('failed', message, { hint }) };
+      return { kind: 'failed', error: new BootstrapError('failed', message, { hint, timedOut }) };
     },
   };
 }
@@ -260,40 +271,47 @@ export function activation(
   };
 }
 
-/** Rolls back a failed revision, if possible. @returns the last log lines of the failed components, and what happened to the node */
+/**
+ * Rolls back a failed revision, if possible.
+ * @returns the last log lines of the failed components, what happened to the node, and whether the rollback timed out
+ */
 async function rollBackNode(
   { onEvent, signal, confirmSeconds }: StepContext,
   checks: NodeChecks,
   { node, plan, hasBefore, wasActive }: Step,
-  pending: readonly string[],
-): Promise<readonly string[]> {
+  pending: readonly Pending[],
+): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean }> {
   const { name } = node;
   // a rollback deletes the containers and their logs
   const words = [await lastLogLines(node, pending), (await checks.complaints?.(pending)) ?? ''].filter(Boolean);
   if (!hasBefore)
-    return [
-      ...words,
-      `${name} was not rolled back, because it has no working revision, and so that you can find the cause`,
-    ];
+    return {
+      lines: [
+        ...words,
+        `${name} was not rolled back, because it has no working revision, and so that you can find the cause`,
+      ],
+    };
   try {
     const why = await checks.mustKeep?.(pending);
-    if (why !== undefined) return [...words, `${name} was not rolled back: ${why}`];
-    onEvent({ kind: 'rolling-back', node: name, why: pending });
-    await rollBackStep(node, pending.join('; '));
+    if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
+    onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
+    await rollBackStep(node, pendingLine(pending));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
     const what = `${name} could not be rolled back: ${errorTextOn(name, error)}`;
-    return [...words, what, ...(confirmSeconds ? [later] : [])];
+    return { lines: [...words, what, ...(confirmSeconds ? [later] : [])], timedOut: error.timedOut };
   }
   const healthy = await isHealthyAfterRollback(checks, signal);
   onEvent({ kind: 'rolled-back', node: name, healthy });
   // reverting does not restart a kubelet that another tool had set up (node.sh)
   if (wasActive && plan.currentRevision === undefined && plan.kubelet === 'start') {
     const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';
-    return [...words, `${name} has its previous files again, but ${restart}`];
+    return { lines: [...words, `${name} has its previous files again, but ${restart}`] };
   }
-  return [...words, healthy ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)];
+  return {
+    lines: [...words, healthy ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)],
+  };
 }
 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
@@ -336,9 +354,9 @@ export async function commitStep(
 export async function keepStep(
   { onEvent }: Pick<StepContext, 'onEvent'>,
   { node: { name, agent }, plan, revision }: Pick<Step, 'node' | 'plan' | 'revision'>,
-  why: readonly string[],
+  why: readonly Pending[],
 ): Promise<void> {
-  onEvent({ kind: 'kept', node: name, why });
+  onEvent({ kind: 'kept', node: name, why: why.map(pendingText) });
   await withRetries(name, async () => {
     // the kubelet may not have been restarted yet
     await agent.activate(revision, { kubelet: plan.kubelet, confirmSeconds: 0 });
@@ -371,7 +389,7 @@ async function withRetries(node: string, act: () => Promise<void>): Promise<void
 }
 
 /** The last log lines of the components listed in `pending`, except for those without any logs. */
-export async function lastLogLines(node: ManagedNode, pending: readonly string[]): Promise<string> {
+export async function lastLogLines(node: ManagedNode, pending: readonly Pending[]): Promise<string> {
   const { agent } = node;
   const pods = blamedPods(node, pending);
   const runtime = pods.length ? await runtimeOf(node) : undefined;
@@ -384,10 +402,7 @@ export async function lastLogLines(node: ManagedNode, pending: readonly string[]
   return shown.flat().join('\n');
 }
 
-const isBlamed = (component: string, pending: readonly string[]) =>
-  pending.some((line) => line.startsWith(`${component}:`));
-
-export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly string[]) =>
+export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly Pending[]) =>
   desiredPods(fileSet).filter(({ component }) => isBlamed(component, pending));
 
 const linesOf = (text: string) => text.split('\n').map((line) => `  ${line.slice(0, MAX_LINE)}`);

@@ -1,21 +1,22 @@
 import { pause } from './concurrency.ts';
-import { BootstrapError, type ErrorCode, errorTextOn } from './errors.ts';
+import { BootstrapError, type ErrorCode } from './errors.ts';
+import { errorCheck, type FailedCheck, type Pending, pendingText } from './failed-check.ts';
 import { log, recordSpan } from './log.ts';
 
 /** The result of a check: successful, pending, or permanently failed. */
-export type CheckResult =
+export type CheckResult<T extends Pending = string> =
   | { readonly kind: 'good' }
-  | NotYet
+  | NotYet<T>
   /** Waiting longer does not help. */
-  | { readonly kind: 'failed'; readonly pending: readonly string[] };
+  | { readonly kind: 'failed'; readonly pending: readonly T[] };
 
-interface NotYet {
+interface NotYet<T> {
   readonly kind: 'pending';
-  readonly pending: readonly string[];
+  readonly pending: readonly T[];
 }
 
 /** Successful if nothing is pending. */
-export const checkResult = (pending: readonly string[]): CheckResult =>
+export const checkResult = <T extends Pending = string>(pending: readonly T[]): CheckResult<T> =>
   pending.length ? { kind: 'pending', pending } : { kind: 'good' };
 
 /**
@@ -31,7 +32,7 @@ export interface WaitOptions {
   /** Each change repeats the check at once. Also set `pauseMs` if the check depends on something that is not watched. */
   readonly watch?: Watch | undefined;
   readonly signal: AbortSignal;
-  /** Called when the pending items change. */
+  /** Called with the texts of the pending items, when these change. */
   readonly onPending?: ((pending: readonly string[]) => void) | undefined;
 }
 
@@ -47,7 +48,10 @@ const SHORTEST_PAUSE_MS = 50;
  * @returns the items that are still pending; empty on success
  * @throws BootstrapError `failed` if it was interrupted, and errors of `look`
  */
-export async function waitFor(look: () => Promise<CheckResult>, options: WaitOptions): Promise<readonly string[]> {
+export async function waitFor<T extends Pending = string>(
+  look: () => Promise<CheckResult<T>>,
+  options: WaitOptions,
+): Promise<readonly T[]> {
   const { pauseMs, signal, watch } = options;
   const end = performance.now() + options.seconds * 1000;
   let said = '';
@@ -68,10 +72,11 @@ export async function waitFor(look: () => Promise<CheckResult>, options: WaitOpt
       const began = performance.now();
       const seen = await look();
       if (seen.kind === 'good') return [];
-      const text = seen.pending.join('\n');
+      const texts = seen.pending.map(pendingText);
+      const text = texts.join('\n');
       if (text !== said) {
-        log('debug', `waiting, ${Math.round((end - performance.now()) / 1000)} s left: ${seen.pending.join('; ')}`);
-        options.onPending?.(seen.pending);
+        log('debug', `waiting, ${Math.round((end - performance.now()) / 1000)} s left: ${texts.join('; ')}`);
+        options.onPending?.(texts);
         tell(text);
       }
       const now = performance.now();
@@ -98,11 +103,11 @@ export async function retryable<T>(
   node: string,
   act: () => Promise<T>,
   passing: readonly ErrorCode[],
-): Promise<T | NotYet> {
+): Promise<T | NotYet<FailedCheck>> {
   try {
     return await act();
   } catch (error) {
     if (!(error instanceof BootstrapError) || !passing.includes(error.code)) throw error;
-    return { kind: 'pending', pending: [errorTextOn(node, error)] };
+    return { kind: 'pending', pending: [errorCheck(node, error)] };
   }
 }

@@ -1,3 +1,4 @@
+import { healthFailure } from '../health/component-health.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import type { NodeClient } from '../health/node-client.ts';
 import { kubeletHealthPort } from '../health/pods/desired.ts';
@@ -5,6 +6,7 @@ import { POD_COMPONENTS, type PodComponent } from '../render/layout.ts';
 import { GATE_SECONDS } from '../rollout/control-plane/gates.ts';
 import { planChanges } from '../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { anyTimedOut, blame, type FailedCheck, type Pending, pendingText, prefixed } from '../util/failed-check.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
 import { always, type Task, type TaskContext, type TasksFor } from './apply/task.ts';
 
@@ -12,29 +14,28 @@ import { always, type Task, type TaskContext, type TasksFor } from './apply/task
 export async function unhealthyComponents(
   clients: readonly NodeClient[],
   components: readonly PodComponent[],
-): Promise<readonly string[]> {
+): Promise<readonly FailedCheck[]> {
   const found = clients.flatMap((client) =>
     components.map(async (component) => {
       const problem = await problemOf(client, component);
-      return problem === undefined ? [] : [`${client.node}: ${component}: ${problem}`];
+      return problem === undefined ? [] : [prefixed(client.node, { ...problem, component })];
     }),
   );
   return (await Promise.all(found)).flat();
 }
 
-async function problemOf(client: NodeClient, component: PodComponent): Promise<string | undefined> {
+async function problemOf(client: NodeClient, component: PodComponent): Promise<FailedCheck | undefined> {
   if (component === 'etcd') {
-    const { serves, problem } = await client.etcd('answers');
-    return serves ? undefined : (problem ?? 'it does not serve yet');
+    const { serves, problem, timedOut } = await client.etcd('answers');
+    return serves ? undefined : { code: 'unhealthy', text: problem ?? 'it does not serve yet', timedOut };
   }
-  const { ok, seen } = await client.health(component);
-  return ok ? undefined : seen;
+  return healthFailure(await client.health(component));
 }
 
-async function unhealthyKubelet({ name, fileSet, kubeletHealth }: ManagedNode): Promise<readonly string[]> {
+async function unhealthyKubelet({ name, fileSet, kubeletHealth }: ManagedNode): Promise<readonly FailedCheck[]> {
   const port = kubeletHealthPort(fileSet);
-  const health = port ? await kubeletHealth(port) : undefined;
-  return !health || health.ok ? [] : [`${name}: kubelet: ${health.seen}`];
+  const failure = port ? healthFailure(await kubeletHealth(port)) : undefined;
+  return blame('kubelet', failure).map((check) => prefixed(name, check));
 }
 
 /** The last task of a command that repairs: the chosen nodes must work, also if their files were right before. */
@@ -52,16 +53,21 @@ export const verifyRepair: Task = ({ machines, connections, loaded }) => {
   const run = async ({ run, signal, plan, times }: TaskContext) => {
     const look = async () => {
       const found = [unhealthyComponents(clients, components), alarms(), ...machines.map(unhealthyKubelet)];
-      return checkResult((await Promise.all(found)).flat());
+      return checkResult<Pending>((await Promise.all(found)).flat());
     };
     await Promise.all(machines.filter(({ name }) => nodeClients.has(name)).map((node) => observer.refresh(node)));
     const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
     const pending = await waitFor(look, { seconds: Math.min(GATE_SECONDS, times.readySeconds), signal, onPending });
     if (!pending.length) return;
     const done = planChanges(plan) ? 'the change was made' : 'there was nothing to change';
-    throw new BootstrapError('failed', [`${done}, but the cluster is not healthy:`, ...pending].join('\n  '), {
-      hint: '`bootstrap status` shows the cause, and what repairs it',
-    });
+    throw new BootstrapError(
+      'failed',
+      [`${done}, but the cluster is not healthy:`, ...pending.map(pendingText)].join('\n  '),
+      {
+        timedOut: anyTimedOut(pending),
+        hint: '`bootstrap status` shows the cause, and what repairs it',
+      },
+    );
   };
   return { step: 'checking the result', when: always, run };
 };

@@ -4,6 +4,7 @@ import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { type Health, notChecked, readyz } from '../component-health.ts';
 import { superAdmin } from '../find-api.ts';
@@ -28,7 +29,8 @@ export async function reachApi(
 ): Promise<string | undefined> {
   // any response is enough: being ready is checked elsewhere
   const respond = (api: ApiClient) => api.request('GET', '/readyz', { seconds: 10, signal }).then(() => undefined);
-  return (await checkThroughEndpoint(place, forward, pki, signal, respond))?.seen;
+  const failure = await checkThroughEndpoint(place, forward, pki, signal, respond);
+  return failure && withSlowHint(failure.problem === 'timeout', failure.seen);
 }
 
 /** A client of the API at an address, connected from that machine. The caller must close it. */

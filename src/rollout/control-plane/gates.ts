@@ -1,5 +1,13 @@
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
-import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import {
+  anyTimedOut,
+  errorCheck,
+  type FailedCheck,
+  type Pending,
+  pendingLine,
+  prefixed,
+} from '../../util/failed-check.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { unconfirmedIn } from '../plan/has-changes.ts';
@@ -55,9 +63,9 @@ export async function passGates(
     const isLeaderless = etcd.members.length > 0 && etcd.leader === undefined;
     leaderlessSince = isLeaderless ? (leaderlessSince ?? performance.now()) : undefined;
     const mayElect = leaderlessSince !== undefined && performance.now() - leaderlessSince < ELECTION_MS;
-    return checkResult([
+    return checkResult<Pending>([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
-      ...(joining ? etcd.mayNotAdd(joining.peerUrls) : etcd.mayNotLose(node, keepsMembers)),
+      ...quorumChecks(joining ? etcd.mayNotAdd(joining.peerUrls) : etcd.mayNotLose(node, keepsMembers), etcd.slow),
       ...(isLast ? [`the apiserver of ${node} is the only one that is ready`] : []),
       ...unrest.flat(),
     ]);
@@ -66,22 +74,26 @@ export async function passGates(
   if (pending.length) throw unsafe(node, pending);
 }
 
+/** Reasons against a change of etcd. @param slow nodes on which a request to etcd timed out */
+export const quorumChecks = (reasons: readonly string[], slow: readonly string[] = []): readonly FailedCheck[] =>
+  reasons.map((text) => ({ code: 'unsafe', text, timedOut: slow.length > 0 }));
+
 /** Repeats a check for up to `gateSeconds`, and reports what delays the node. @returns what is still pending */
-export const waitAtGate = (
+export const waitAtGate = <T extends Pending = string>(
   { onEvent, signal, gateSeconds }: ApplyContext,
   node: string,
-  look: () => Promise<CheckResult>,
+  look: () => Promise<CheckResult<T>>,
 ) => waitFor(look, { seconds: gateSeconds, signal, onPending: (pending) => onEvent({ kind: 'gate', node, pending }) });
 
 /** The error for a node that cannot be updated safely now. */
-export function unsafe(node: string, pending: readonly string[]): BootstrapError {
-  const message = `${node} was not changed, because that would endanger the cluster now: ${pending.join('; ')}`;
+export function unsafe(node: string, pending: readonly Pending[]): BootstrapError {
+  const message = `${node} was not changed, because that would endanger the cluster now: ${pendingLine(pending)}`;
   const hint = '`bootstrap status` shows the problem; once it is fixed, run the same command again';
-  return new BootstrapError('refused', message, { hint });
+  return new BootstrapError('refused', message, { hint, timedOut: anyTimedOut(pending) });
 }
 
 /** Unfinished changes on another node: a revision that is not confirmed yet, or a recent rollback. */
-async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: boolean): Promise<readonly string[]> {
+async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: boolean): Promise<readonly Pending[]> {
   try {
     const facts = await node.agent.facts(factsRequest(node));
     const { reverted, clock } = facts;
@@ -90,11 +102,11 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
     // its old pods may still be running and look healthy
     if (!reverted || clock - Date.parse(reverted.at) > RECENTLY_MS) return [];
     const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));
-    return seen.kind === 'good'
-      ? []
-      : [`${node.name} has just rolled back revision ${reverted.revision}: ${seen.pending.join('; ')}`];
+    if (seen.kind === 'good') return [];
+    const text = `${node.name} has just rolled back revision ${reverted.revision}: ${pendingLine(seen.pending)}`;
+    return [{ code: 'unsafe', text, timedOut: anyTimedOut(seen.pending) }];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return [`${node.name} cannot be checked: ${errorTextOn(node.name, error)}`];
+    return [prefixed(`${node.name} cannot be checked`, errorCheck(node.name, error))];
   }
 }

@@ -4,7 +4,7 @@ import { podsOn, watchObjects } from '../../clients/api-watch.ts';
 import { moveLeader } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
-import { type Health, kubeletProblem } from '../../health/component-health.ts';
+import { healthFailure, kubeletProblem } from '../../health/component-health.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import {
@@ -38,6 +38,7 @@ import { factsIn } from '../../pki/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
+import { blame, type FailedCheck } from '../../util/failed-check.ts';
 import { listed } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { Watch } from '../../util/wait.ts';
@@ -283,7 +284,7 @@ async function readinessOf(
   );
   const has = (component: PodComponent) => pods.some((pod) => pod.component === component);
   const healthOf = async (component: ComponentWithHealth): Promise<CheckFailure> =>
-    has(component) ? unwell(await nodeClient.health(component)) : undefined;
+    has(component) ? healthFailure(await nodeClient.health(component)) : undefined;
   const [apiServer, view] = await Promise.all([healthOf('kube-apiserver'), has('etcd') ? etcd() : undefined]);
   const isUp = apiServer === undefined;
   const asked = isUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
@@ -354,7 +355,11 @@ async function withStartTimes(
 /** Errors of the container runtime that prevent pods from running. */
 export async function readStartErrors(node: ManagedNode, pods: ReadinessInput['pods']): Promise<StartErrors> {
   const runtime = await runtimeOf(node);
-  if (runtime.problem !== undefined) return { ...NO_START_ERRORS, runtime: `does not respond: ${runtime.problem}` };
+  if (runtime.problem !== undefined)
+    return {
+      ...NO_START_ERRORS,
+      runtime: { code: 'unhealthy', text: `does not respond: ${runtime.problem}`, timedOut: runtime.timedOut ?? false },
+    };
   return { ...NO_START_ERRORS, startErrors: await podStartErrors(node.agent, pods, runtime) };
 }
 
@@ -387,10 +392,12 @@ async function checkKubelet(node: ManagedNode, asked: readonly NodeClient[], mem
   memory.healthySince = problem === undefined ? since : undefined;
   if (problem !== undefined || !memory.renewals) return problem;
   const renewed = await readLease(node, asked, memory);
-  if (renewed === undefined) return 'its Lease cannot be read from any API server';
+  if (renewed === undefined) return { code: 'unchecked', text: 'its Lease cannot be read from any API server' };
   if (renewed === 'none' || memory.renewals.size > 2) return undefined;
-  if (memory.renewals.size < 2) return 'has not renewed its Lease since its restart';
-  return now - since < SETTLE_MS ? `is healthy; that must last ${SETTLE_MS / 1000} s` : undefined;
+  if (memory.renewals.size < 2) return { code: 'no-heartbeat', text: 'has not renewed its Lease since its restart' };
+  return now - since < SETTLE_MS
+    ? { code: 'settling', text: `is healthy; that must last ${SETTLE_MS / 1000} s` }
+    : undefined;
 }
 
 async function readLease({ name }: ManagedNode, asked: readonly NodeClient[], { renewals }: Memory) {
@@ -404,24 +411,23 @@ async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> 
   return new Map(nodes.map((node) => [nameOf(node), node.status?.nodeInfo?.kubeletVersion ?? '']));
 }
 
-const unwell = ({ ok, seen }: Health): CheckFailure => (ok ? undefined : seen);
-
-function checkEtcd({ members, disagreements }: EtcdView, node: string): CheckFailure {
+function checkEtcd({ members, disagreements, slowNodes }: EtcdView, node: string): CheckFailure {
   const member = members.find(({ endpointNode }) => endpointNode === node);
-  if (!member) return 'no member answers on this node yet';
-  if (!member.healthy) return member.problem ?? 'not healthy';
-  if (!member.voter) return 'is a learner';
+  if (!member) return { code: 'starting', text: 'no member answers on this node yet' };
+  if (!member.healthy)
+    return { code: 'unhealthy', text: member.problem ?? 'not healthy', timedOut: slowNodes.includes(node) };
+  if (!member.voter) return { code: 'starting', text: 'is a learner' };
   return disagreements[0];
 }
 
 /** Each component must serve the certificate that is installed on the node. */
-async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClient): Promise<readonly string[]> {
+async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClient): Promise<readonly FailedCheck[]> {
   const served = await servedToClients(fileSet, nodeClient);
   return served.flatMap(({ server, path = '', certificate }) => {
     const [wanted] = factsIn(fileSet.files.find((file) => file.path === path)?.content);
     if (!wanted) return [];
-    if (typeof certificate === 'string') return [`${server}: shows no certificate`];
+    if (typeof certificate === 'string') return blame(server, { code: 'certificate', text: 'shows no certificate' });
     if (wanted.fingerprint === certificate.fingerprint) return [];
-    return [`${server}: serves another certificate than ${posix.basename(path)}`];
+    return blame(server, { code: 'certificate', text: `serves another certificate than ${posix.basename(path)}` });
   });
 }

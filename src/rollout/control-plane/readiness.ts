@@ -1,11 +1,12 @@
 import type { DesiredPod } from '../../health/pods/desired.ts';
 import type { MirrorPod } from '../../health/pods/mirror-pod.ts';
 import { judgePod, type PodVerdict } from '../../health/pods/verdict.ts';
+import { blame, type FailedCheck, isBlamed, type Pending, pendingText } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 
 /** The result of a check: undefined if it passed, otherwise what is wrong. */
-export type CheckFailure = string | undefined;
+export type CheckFailure = Pending | undefined;
 
 export interface ReadinessInput {
   readonly kubelet: CheckFailure;
@@ -24,14 +25,14 @@ export interface ReadinessInput {
   readonly controllerManager: CheckFailure;
   readonly scheduler: CheckFailure;
   /** Components that serve a different certificate than the one in the file set. */
-  readonly certificates: readonly string[];
+  readonly certificates: readonly FailedCheck[];
 }
 
 /**
  * Whether a node runs its new revision correctly. The kubelet reports to the kube-apiserver of its own node: while that is down,
  * the pod status in the API is outdated and is ignored.
  */
-export function checkReadiness(input: ReadinessInput): CheckResult {
+export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> {
   const { apiServer, mirrors, startErrors } = input;
   const judged = input.pods.map((pod): Judged => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }));
   // a pod that was restarted during the step and is healthy now has not failed
@@ -39,23 +40,29 @@ export function checkReadiness(input: ReadinessInput): CheckResult {
   const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNews(pod)));
   // the reason why a pod does not run is more useful than a failed connection to it
   const reasons = new Map(judged.flatMap(({ component, name }) => [[component, startErrors.get(name)] as const]));
-  const lacks = (component: string, what: CheckFailure) => said(component, what && (reasons.get(component) ?? what));
+  const lacks = (component: string, failure: CheckFailure) => {
+    const text = reasons.get(component);
+    return blame(component, failure && text !== undefined ? { code: 'start-error', text } : failure);
+  };
+  const ofPods = [
+    ...lacks('etcd', input.etcd),
+    ...lacks('kube-apiserver', apiServer),
+    ...told.flatMap((pod) => lacks(pod.component, lackOf(pod, isHealthy(input, pod.component)))),
+    ...input.lingering.flatMap((name) =>
+      blame(name, { code: 'lingering', text: 'the pod is still there, but its manifest is gone' }),
+    ),
+    ...lacks('kube-controller-manager', input.controllerManager),
+    ...lacks('kube-scheduler', input.scheduler),
+  ];
   const own = [
-    ...said('kubelet', input.kubelet),
-    ...said('container runtime', input.runtime),
-    ...crashing.map((pod) => crashText(pod, apiServer, startErrors.get(pod.name))),
-    ...new Set([
-      ...lacks('etcd', input.etcd),
-      ...lacks('kube-apiserver', apiServer),
-      ...told.flatMap((pod) => lacks(pod.component, lackOf(pod, isHealthy(input, pod.component)))),
-      ...input.lingering.map((name) => `${name}: the pod is still there, but its manifest is gone`),
-      ...lacks('kube-controller-manager', input.controllerManager),
-      ...lacks('kube-scheduler', input.scheduler),
-    ]),
+    ...blame('kubelet', input.kubelet),
+    ...blame('container runtime', input.runtime),
+    ...crashing.map((pod) => crashOf(pod, apiServer, startErrors.get(pod.name))),
+    // several checks of a pod can have the same start error
+    ...new Map(ofPods.map((check) => [pendingText(check), check])).values(),
   ];
   // a component that is down serves no certificate: report it only once
-  const blamed = new Set(own.map(who));
-  const pending = [...own, ...input.certificates.filter((line) => !blamed.has(who(line)))];
+  const pending = [...own, ...input.certificates.filter(({ component = '' }) => !isBlamed(component, own))];
   if (!pending.length) return { kind: 'good' };
   return { kind: judged.some(({ hasFailed }) => hasFailed) ? 'failed' : 'pending', pending };
 }
@@ -70,15 +77,14 @@ interface Judged extends Pick<PodVerdict, 'state' | 'isOld' | 'crashes' | 'hasFa
 const isNews = ({ component, mirror, isOld }: Judged): boolean =>
   component === 'kube-apiserver' && mirror !== undefined && !isOld;
 
-const who = (line: string): string => line.slice(0, line.indexOf(':'));
-
-const said = (who: string, what: CheckFailure): readonly string[] => (what === undefined ? [] : [`${who}: ${what}`]);
-
-function crashText({ component, crashes, mirror }: Judged, apiServer: CheckFailure, why: string | undefined): string {
-  if (why !== undefined) return `${component}: crashes (${count(crashes, 'restart')}): ${why}`;
-  const end = apiServer === undefined ? mirror?.lastTermination : undefined;
-  const status = end ? `, exit status ${end.exitCode}` : '';
-  return `${component}: crashes (${count(crashes, 'restart')}${status})`;
+function crashOf(
+  { component, crashes, mirror }: Judged,
+  apiServer: CheckFailure,
+  why: string | undefined,
+): FailedCheck {
+  const end = why === undefined && apiServer === undefined ? mirror?.lastTermination : undefined;
+  const text = `crashes (${count(crashes, 'restart')}${end ? `, exit status ${end.exitCode}` : ''})`;
+  return { component, code: 'crashing', text: why === undefined ? text : `${text}: ${why}` };
 }
 
 /** Whether the component responded to its own health check successfully. */
@@ -97,11 +103,11 @@ function isHealthy(input: ReadinessInput, component: string): boolean {
  *   minute later (`Container readiness changed before pod has synced`)
  */
 function lackOf({ state, isOld, mirror }: Judged, answers: boolean): CheckFailure {
-  if (state === 'unknown') return 'no apiserver can be asked for its mirror pod';
-  if (!mirror) return 'has no mirror pod yet';
-  if (isOld) return 'the pod is still the old one';
+  if (state === 'unknown') return { code: 'unchecked', text: 'no apiserver can be asked for its mirror pod' };
+  if (!mirror) return { code: 'starting', text: 'has no mirror pod yet' };
+  if (isOld) return { code: 'old-pod', text: 'the pod is still the old one' };
   if (state === 'running' || (answers && mirror.startedAt !== undefined)) return undefined;
   const { waitingReason, waitingMessage } = mirror;
-  if (waitingReason === undefined) return 'the pod is not ready yet';
-  return `${waitingReason}${waitingMessage ? `: ${waitingMessage}` : ''}`;
+  if (waitingReason === undefined) return { code: 'starting', text: 'the pod is not ready yet' };
+  return { code: 'starting', text: `${waitingReason}${waitingMessage ? `: ${waitingMessage}` : ''}` };
 }

@@ -3,7 +3,8 @@ import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
 import { revisionFiles } from '../../machines/revisions.ts';
-import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut, errorCheck, pendingLine } from '../../util/failed-check.ts';
 import { checkResult, retryable, waitFor } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
@@ -367,14 +368,15 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
         };
         for (const action of runtimeActions(withoutRollback, checks, step)) {
           const pending = await runAction(context, node.name, action);
-          if (pending.length) throw new BootstrapError('failed', pending.join('; '));
+          if (pending.length)
+            throw new BootstrapError('failed', pendingLine(pending), { timedOut: anyTimedOut(pending) });
         }
         return { step, pending: await runAction(context, node.name, activation(withoutRollback, checks, step, 'all')) };
       } catch (error) {
         // otherwise the others might wait for this one forever
         isLost = true;
         if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
-        return { step, pending: [errorTextOn(node.name, error)] };
+        return { step, pending: [errorCheck(node.name, error)] };
       }
     }),
   );
@@ -391,10 +393,11 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Step
   if (!failed.length) return;
   const reports = await Promise.all(
     failed.map(async ({ step: { node }, pending }) =>
-      [`${node.name}: ${pending.join('; ')}`, await lastLogLines(node, pending)].filter(Boolean).join('\n'),
+      [`${node.name}: ${pendingLine(pending)}`, await lastLogLines(node, pending)].filter(Boolean).join('\n'),
     ),
   );
-  throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint });
+  const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
+  throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
 }
 
 /** A step that upgrades etcd to a newer minor version. */

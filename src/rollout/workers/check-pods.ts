@@ -13,6 +13,7 @@ import type { RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
 import { foundFile, makeNodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
+import { blame, type FailedCheck } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
 import { checkResult } from '../../util/wait.ts';
 import type { CheckFailure } from '../control-plane/readiness.ts';
@@ -34,7 +35,7 @@ export interface WorkerPodsSeen {
 
 /**
  * Whether a node runs its new revision correctly, according to its kubelet and container runtime. Does not use the API.
- * @returns `pending`: failed checks, each line starts with the component's name. `signature` changes whenever a container is
+ * @returns `pending`: the failed checks. `signature` changes whenever a container is
  *   restarted. `unchecked`: what could not be checked and is assumed to work
  */
 export function checkWorkerPods(seen: WorkerPodsSeen) {
@@ -45,11 +46,13 @@ export function checkWorkerPods(seen: WorkerPodsSeen) {
   const isBlind = runtime.source === 'none';
   return {
     pending: [
-      ...(kubelet === undefined ? [] : [`kubelet: ${kubelet}`]),
+      ...blame('kubelet', kubelet),
       ...judged.flatMap(({ pod, verdict }) =>
-        lacksOf(pod, verdict, runtime).map((what) => `${pod.component}: ${what}`),
+        lacksOf(pod, verdict, runtime).flatMap((lack) => blame(pod.component, lack)),
       ),
-      ...lingering(seen).map((name) => `${name}: the pod still runs, although its manifest was removed`),
+      ...lingering(seen).flatMap((name) =>
+        blame(name, { code: 'lingering', text: 'the pod still runs, although its manifest was removed' }),
+      ),
     ],
     hasFailed: judged.some(({ verdict }) => verdict.hasFailed),
     signature: JSON.stringify(
@@ -80,26 +83,29 @@ const LACKS = {
 } as const;
 
 /** Why a pod is not ready. */
-function lacksOf({ containers }: DesiredPod, verdict: PodVerdict, runtime: RuntimePods): readonly string[] {
+function lacksOf({ containers }: DesiredPod, verdict: PodVerdict, runtime: RuntimePods): readonly FailedCheck[] {
   const { state, isOld, hasOther, hasFailed, crashes, pod, lacking } = verdict;
-  if (isOld || (state === 'absent' && hasOther)) return ['the pod is still the old one'];
+  if (isOld || (state === 'absent' && hasOther)) return [{ code: 'old-pod', text: 'the pod is still the old one' }];
   if (runtime.source === 'none') {
-    if (state === 'absent') return ['has written no log yet'];
+    if (state === 'absent') return [{ code: 'starting', text: 'has written no log yet' }];
     // whether the container runs cannot be checked: the same restart count in two checks must be enough
-    return hasFailed ? [`crashes (${count(crashes, 'restart')})`] : [];
+    return hasFailed ? [{ code: 'crashing', text: `crashes (${count(crashes, 'restart')})` }] : [];
   }
-  if (!pod) return ['does not run yet'];
+  if (!pod) return [{ code: 'starting', text: 'does not run yet' }];
   const onTrust = trusted(verdict, runtime);
   return [
-    ...(pod.ready ? [] : ['its sandbox is not up yet']),
+    ...(pod.ready ? [] : [{ code: 'starting', text: 'its sandbox is not up yet' } as const]),
     ...lacking
       .filter((each) => !onTrust.includes(each))
-      .map(({ name, state: is, restarts }) => {
-        if (!restarts) return `its container ${name} ${LACKS[is]}`;
+      .map(({ name, state: is, restarts }): FailedCheck => {
+        if (!restarts) return { code: 'starting', text: `its container ${name} ${LACKS[is]}` };
         const isOnly = containers.length === 1 && containers.includes(name);
-        return `${isOnly ? '' : `its container ${name} `}crashes (${count(restarts, 'restart')})`;
+        return {
+          code: 'crashing',
+          text: `${isOnly ? '' : `its container ${name} `}crashes (${count(restarts, 'restart')})`,
+        };
       }),
-    ...(hasOther ? ['its old pod has not terminated yet'] : []),
+    ...(hasOther ? [{ code: 'old-pod', text: 'its old pod has not terminated yet' } as const] : []),
   ];
 }
 
@@ -182,13 +188,13 @@ export function workerChecks(
       if (good?.signature !== signature) good = { signature, since: now };
       if (now - good.since >= settleMs) {
         if (last === undefined ? !mustSpeak : last !== heard) return { kind: 'good' };
-        return { kind: 'pending', pending: ['kubelet: has not renewed its Lease since its restart'] };
+        return checkResult(
+          blame('kubelet', { code: 'no-heartbeat', text: 'has not renewed its Lease since its restart' }),
+        );
       }
       const must = `that must last ${Math.ceil(settleMs / 1000)} s`;
-      return {
-        kind: 'pending',
-        pending: changed.length ? changed.map((pod) => `${pod}: runs; ${must}`) : [`kubelet: is healthy; ${must}`],
-      };
+      if (!changed.length) return checkResult(blame('kubelet', { code: 'settling', text: `is healthy; ${must}` }));
+      return checkResult(changed.flatMap((pod) => blame(pod, { code: 'settling', text: `runs; ${must}` })));
     },
     unchecked: () => trusted,
     async isReadyAsBefore() {
@@ -202,10 +208,10 @@ export function workerChecks(
         .filter((pod) => pod.configSource !== 'http' && pod.configSource !== 'api' && runs(pod))
         .map(({ namespace, name }) => podNameOf(namespace, name));
       const pending = [
-        ...(kubelet === undefined ? [] : [`kubelet: ${kubelet}`]),
+        ...blame('kubelet', kubelet),
         ...ran
           .filter((name) => !instancesOf(runtime, name).some(runs))
-          .map((name) => `${name}: does not run again yet`),
+          .flatMap((name) => blame(name, { code: 'starting', text: 'does not run again yet' })),
       ];
       return checkResult(pending);
     },

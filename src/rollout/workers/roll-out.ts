@@ -5,6 +5,7 @@ import { sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { type Pending, pendingText } from '../../util/failed-check.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_START_ERRORS, readStartErrors } from '../control-plane/observer.ts';
 import { disruptNode, type NodeChange } from '../disrupt-node.ts';
@@ -81,7 +82,7 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<N
   const { wasActive } = staged;
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
-  const complaints = (pending: readonly string[]) => whyNotRunning(node, pending);
+  const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
   return revisionChange({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore });
 }
@@ -136,12 +137,12 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
  * Why the failed pods in `pending` do not run; '' if unknown. Errors such as a failed image pull or a missing directory appear in
  * no container log, and there may be no API that reports them.
  */
-async function whyNotRunning(node: WorkerNode, pending: readonly string[]): Promise<string> {
+async function whyNotRunning(node: WorkerNode, pending: readonly Pending[]): Promise<string> {
   const blamed = blamedPods(node, pending);
   if (!blamed.length) return '';
   const { runtime, startErrors } = await readStartErrors(node, blamed).catch(() => NO_START_ERRORS);
   return [
-    ...(runtime === undefined ? [] : [`the container runtime ${runtime}`]),
+    ...(runtime === undefined ? [] : [`the container runtime ${pendingText(runtime)}`]),
     ...blamed.flatMap(({ component, name }) =>
       startErrors.has(name) ? [`${component}: ${startErrors.get(name)}`] : [],
     ),

@@ -22,7 +22,7 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { scaled } from '../../util/timeouts.ts';
+import { scaled, withSlowHint } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import type { DesiredState } from './endpoints.ts';
 import { podImages } from './images.ts';
@@ -110,7 +110,8 @@ async function tlsProblem(way: () => Promise<Reach>, ca: string, { host }: HostP
     return undefined;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return { seen: error instanceof ProbeError ? error.seen : error.message, isAway: error.code === 'unreachable' };
+    const seen = withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);
+    return { seen, isAway: error.code === 'unreachable' };
   }
 }
 

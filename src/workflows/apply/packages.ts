@@ -23,6 +23,7 @@ import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { anyTimedOut, pendingLine } from '../../util/failed-check.ts';
 import { jsonText } from '../../util/json.ts';
 import { bytesInWords, count, groupByKey, listed, secondsText, textsByName } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -305,10 +306,13 @@ function packageChange(run: Run, upgrade: NodeUpgrade): NodeChange {
     };
   });
   const notHealthy = async ({ pending, message }: NotReady): Promise<BootstrapError> => {
-    if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`);
+    const timedOut = anyTimedOut(pending);
+    if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`, { timedOut });
     const what = `${name} does not become healthy with ${installing.program} ${await versionOf(installing)}: ${message}`;
-    const lines = [what, await lastLogLines(node, pending), await rollBackProgram(run, upgrade, installing)];
-    return new BootstrapError('failed', lines.filter(Boolean).join('\n'));
+    const logs = await lastLogLines(node, pending);
+    const rollback = await rollBackProgram(run, upgrade, installing);
+    const text = [what, logs, rollback.text].filter(Boolean).join('\n');
+    return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
   };
   return {
     // without a program, an earlier run was interrupted before the node was healthy
@@ -348,19 +352,22 @@ const replacesPods = ({ program, from, to }: ProgramChange): boolean =>
 /** Timeout in seconds for a node to become healthy with its previous version. */
 const ROLLBACK_SECONDS = scaled(120);
 
-/** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text */
-async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange): Promise<string> {
+/** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text, and whether something timed out */
+async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange) {
   const { program, from } = change;
   const { name, packages } = upgrade.node;
   const run = async () => packages?.back(program);
   try {
     const action = { ...programAction(upgrade, change), run, seconds: ROLLBACK_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
-    const state = left.length ? `but the node is not healthy: ${left.join('; ')}` : 'and the node is healthy';
-    return `${program} ${from} was reinstalled, ${state}`;
+    const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';
+    return { text: `${program} ${from} was reinstalled, ${state}`, timedOut: anyTimedOut(left) };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return `${program} ${from} could not be reinstalled: ${errorTextOn(name, error)}`;
+    return {
+      text: `${program} ${from} could not be reinstalled: ${errorTextOn(name, error)}`,
+      timedOut: error.timedOut,
+    };
   }
 }
 

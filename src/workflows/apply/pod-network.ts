@@ -10,6 +10,7 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import { SETTLE_MS } from '../../rollout/step.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut, type Pending, pendingText } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../../util/wait.ts';
@@ -77,7 +78,7 @@ async function awaitPodNetwork(
   }
   let problems: readonly NetworkProblem[] = [];
   const since = new Map<string, number>();
-  const look = async (): Promise<CheckResult> => {
+  const look = async (): Promise<CheckResult<Pending>> => {
     const nodes = [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: SETTLE_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
@@ -109,11 +110,13 @@ async function awaitPodNetwork(
       },
     });
     if (pending.length) {
-      const lines = problems.length ? problems.flatMap((each) => [`  ${textOf(each)}`, `    ${each.hint}`]) : pending;
+      const lines = problems.length
+        ? problems.flatMap((each) => [`  ${textOf(each)}`, `    ${each.hint}`])
+        : pending.map(pendingText);
       const problem = `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
       const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
       const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
-      throw new BootstrapError('failed', message, { hint });
+      throw new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
     }
     await annotateRecord(api, PENDING, undefined, retry);
   });

@@ -1,4 +1,5 @@
 import { defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
+import { healthFailure } from '../../health/component-health.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
@@ -6,8 +7,9 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { clientOf, refreshAll } from '../../operation/connections.ts';
 import { type ConnectedCluster, NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { GATE_SECONDS, unsafe } from '../../rollout/control-plane/gates.ts';
+import { GATE_SECONDS, quorumChecks, unsafe } from '../../rollout/control-plane/gates.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut } from '../../util/failed-check.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { noMember } from './snapshot.ts';
@@ -82,14 +84,17 @@ async function withoutApiServer(run: Run, { connections, look }: OpenedEtcd, nam
     }
     await observer.refresh(node);
     const isReady = async () => {
-      const { ok, seen } = await clientOf(connections, name).health('kube-apiserver');
-      return checkResult(ok ? [] : [seen]);
+      const failure = healthFailure(await clientOf(connections, name).health('kube-apiserver'));
+      return checkResult(failure ? [failure] : []);
     };
     const onPending = ([first = '']: readonly string[]) => run.waiting(`${name}: waiting for kube-apiserver: ${first}`);
     const [problem] = await waitFor(isReady, { seconds: START_SECONDS, signal: run.signal, onPending });
     if (problem === undefined) return;
-    const message = `the API server of ${name} is not ready after the defragmentation: ${problem}`;
-    throw new BootstrapError('failed', message, { hint: '`bootstrap status` shows more' });
+    const message = `the API server of ${name} is not ready after the defragmentation: ${problem.text}`;
+    throw new BootstrapError('failed', message, {
+      hint: '`bootstrap status` shows more',
+      timedOut: anyTimedOut([problem]),
+    });
   });
 }
 
@@ -98,7 +103,9 @@ async function passGate(run: Run, look: () => Promise<EtcdView>, node: string): 
   const safe = async () => {
     const view = await look();
     const members = view.members.map((each) => ({ ...each, alarms: each.alarms.filter((one) => one !== NO_SPACE) }));
-    return checkResult(reasonsNotToStop({ ...view, members }, node, { acceptOutage: true }));
+    return checkResult(
+      quorumChecks(reasonsNotToStop({ ...view, members }, node, { acceptOutage: true }), view.slowNodes),
+    );
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`${node}: not yet safe: ${first}`);
   const pending = await waitFor(safe, { seconds: GATE_SECONDS, signal: run.signal, onPending });

@@ -13,6 +13,7 @@ import type { Run } from '../../operation/run.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -278,7 +279,7 @@ function awaitComponents(run: Run, { nodeClients }: Connections, components: rea
 /** @param look returns what is still pending */
 async function awaitRestoreStep(
   run: Run,
-  look: () => Promise<readonly string[]>,
+  look: () => Promise<readonly Pending[]>,
   seconds: number,
   hint: string,
 ): Promise<void> {
@@ -286,7 +287,8 @@ async function awaitRestoreStep(
   const options = { seconds, pauseMs: 500, signal: run.signal, onPending };
   const pending = await waitFor(async () => checkResult(await look()), options);
   if (pending.length)
-    throw new BootstrapError('failed', `the restore did not finish: ${pending.join('; ')}`, {
+    throw new BootstrapError('failed', `the restore did not finish: ${pendingLine(pending)}`, {
+      timedOut: anyTimedOut(pending),
       hint: `${hint}; then run the same command again to resume`,
     });
 }

@@ -13,6 +13,7 @@ import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { drain } from '../apply/removed-nodes.ts';
@@ -185,7 +186,10 @@ async function drainFor(
       const noRollback = what === 'updates' ? 'packages cannot be rolled back; ' : '';
       const hint = `${noRollback}\`bootstrap status\` shows the problem. Then run the same command again, or \`bootstrap nodes uncordon ${name}\`: until then, no new pods run there`;
       if (error instanceof NotReady)
-        throw new BootstrapError('failed', `${name} is not healthy after its ${what}: ${error.message}`, { hint });
+        throw new BootstrapError('failed', `${name} is not healthy after its ${what}: ${error.message}`, {
+          hint,
+          timedOut: anyTimedOut(error.pending),
+        });
       throw error instanceof BootstrapError && noRollback ? replaceHint(error, hint) : error;
     },
   });
@@ -210,7 +214,7 @@ async function healthChecks(
   node: ManagedNode,
   before: NodeFacts,
   mustRestart: boolean,
-): Promise<() => Promise<CheckResult>> {
+): Promise<() => Promise<CheckResult<Pending>>> {
   const { observer, controlPlane } = connections;
   const { name, agent, fileSet } = node;
   const wasActive = before.kubelet.active === 'active';

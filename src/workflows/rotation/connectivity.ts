@@ -13,9 +13,10 @@ import { CAS } from '../../pki/rotation/phases.ts';
 import { issueClient } from '../../pki/x509.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { errorText } from '../../util/errors.ts';
+import { errorText, isTimeout } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import { count } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import type { RotationContext } from './context.ts';
 import {
   ANSWER_SECONDS,
@@ -92,7 +93,8 @@ interface ConnectivityCheck {
 }
 
 /** Why a connection failed, without the name of the server. */
-const problemIn = (error: unknown): string => (error instanceof ProbeError ? error.seen : errorText(error));
+const problemIn = (error: unknown): string =>
+  withSlowHint(isTimeout(error), error instanceof ProbeError ? error.seen : errorText(error));
 
 /** Checks every kube-apiserver as a client of etcd and of the kubelet on its node. */
 function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly ConnectivityCheck[] {

@@ -28,7 +28,8 @@ import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts'
 import { collectionOf } from '../../rollout/objects/discovery.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, isTimeout } from '../../util/errors.ts';
+import type { Pending } from '../../util/failed-check.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
 import { encryptsItself, keepReading, providersOn, rejectUnread, storedIn, unreadBy } from '../encryption-status.ts';
@@ -235,7 +236,7 @@ function latestSample(metrics: string, moments: RegExp, having = '') {
 async function findPendingServers({ connections, run, journal }: RotationContext, checkKms: Missing) {
   const { version } = run.loaded.cluster;
   const left = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
-  const pending = connections.controlPlane.map(async ({ name, fileSet }) => {
+  const pending = connections.controlPlane.map(async ({ name, fileSet }): Promise<readonly Pending[]> => {
     const file = fileSet.files.find(({ path }) => path === ENCRYPTION_CONFIG);
     if (!file) return [];
     if (version.minor < REPORTS_HASH_SINCE_MINOR && left > 0)
@@ -249,7 +250,7 @@ async function findPendingServers({ connections, run, journal }: RotationContext
         return [`${name}: its API server reloads the file every minute, and only if its KMS plugins are healthy`];
       return missing === undefined ? [] : [`${name}: ${missing}`];
     } catch (error) {
-      return [`${name}: ${seenIn(error)}`];
+      return [{ code: 'unchecked', text: `${name}: ${seenIn(error)}`, timedOut: isTimeout(error) }];
     }
   });
   return (await Promise.all(pending)).flat();

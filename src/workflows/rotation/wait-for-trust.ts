@@ -2,6 +2,7 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { type ConfigMap, PATHS } from '../../kubernetes/objects.ts';
+import type { Pending } from '../../util/failed-check.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
 import type { WaitOptions } from '../../util/wait.ts';
@@ -14,7 +15,7 @@ import { poll } from './wait.ts';
  * @returns what is still pending after the timeout; empty on success
  * @throws BootstrapError `failed` if interrupted
  */
-export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly string[]> {
+export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly Pending[]> {
   const [path, fieldSelector] = [PATHS.configMaps.all, `metadata.name=${ROOT_CA}`];
   return poll({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
     const [namespaces, configMaps] = await Promise.all([
@@ -40,7 +41,7 @@ export function waitForAuthentication(
   wanted: DesiredAuthentication,
   options: WaitOptions,
   how: 'at-least' | 'exactly' = 'at-least',
-): Promise<readonly string[]> {
+): Promise<readonly Pending[]> {
   return poll({ ...options, watch: watchObjects(api, [AUTHENTICATION_PATH]) }, async (call) =>
     unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, how),
   );
@@ -71,7 +72,7 @@ export async function forgetOldAuthentication(
   api: ApiClient,
   wanted: DesiredAuthentication,
   options: WaitOptions,
-): Promise<readonly string[]> {
+): Promise<readonly Pending[]> {
   const call = { signal: options.signal };
   if (!unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, 'exactly').length) return [];
   await api.delete(AUTHENTICATION_PATH, call);

@@ -2,31 +2,35 @@ import type { CallOptions } from '../../clients/api-client.ts';
 import { pendingIfSilent } from '../../clients/api-retry.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut, type Pending, pendingText } from '../../util/failed-check.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 import type { RotationRun } from './context.ts';
 
 /** Repeats a check until nothing is pending. A kube-apiserver that does not respond counts as pending. */
 export function poll(
   options: WaitOptions,
-  look: (call: CallOptions) => Promise<readonly string[]>,
-): Promise<readonly string[]> {
+  look: (call: CallOptions) => Promise<readonly Pending[]>,
+): Promise<readonly Pending[]> {
   const { signal } = options;
-  return waitFor(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
+  return waitFor<Pending>(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
 }
 
 /** Waits and shows the progress. Fails if something is still pending at the end. */
 export async function awaitPhaseChecks(
   run: RotationRun,
-  wait: (options: WaitOptions) => Promise<readonly string[]>,
+  wait: (options: WaitOptions) => Promise<readonly Pending[]>,
 ): Promise<void> {
   const onPending = ([first = '', ...more]: readonly string[]) =>
     run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
   const pending = await wait({ seconds: run.settings.times.readySeconds, signal: run.signal, onPending });
   run.waiting('');
   if (!pending.length) return;
-  const message = ['the control-plane nodes have the files of this phase, but checks still fail:', ...pending];
+  const message = [
+    'the control-plane nodes have the files of this phase, but checks still fail:',
+    ...pending.map(pendingText),
+  ];
   const hint = 'fix this, then run the same command again: it continues with these checks';
-  throw new BootstrapError('failed', message.join('\n  '), { hint });
+  throw new BootstrapError('failed', message.join('\n  '), { hint, timedOut: anyTimedOut(pending) });
 }
 
 /** @param end milliseconds since 1970. @param why the reason for the wait */

@@ -52,7 +52,10 @@ describe("a user's pod that is not ready", () => {
     const { asked, observer, it } = controlPlaneNode();
     await observer.begin(it, { stops: [], changed: ['default/static-web'], heartbeat: false });
     const seen = checkReadiness(await observer.readiness(it));
-    expect(seen).toEqual({ kind: 'pending', pending: ['default/static-web: the pod is not ready yet'] });
+    expect(seen).toEqual({
+      kind: 'pending',
+      pending: [{ component: 'default/static-web', code: 'starting', text: 'the pod is not ready yet' }],
+    });
     expect(asked).toEqual(['/api/v1/namespaces/default/pods/static-web-cp1', '/api/v1/nodes/cp1/proxy/pods']);
   });
 
@@ -67,7 +70,13 @@ describe("a user's pod that is not ready", () => {
     await observer.begin(it, { stops: ['default/static-web-cp1'], changed: [], heartbeat: false });
     expect(checkReadiness(await observer.readiness(it))).toEqual({
       kind: 'pending',
-      pending: ['default/static-web-cp1: the pod is still there, but its manifest is gone'],
+      pending: [
+        {
+          component: 'default/static-web-cp1',
+          code: 'lingering',
+          text: 'the pod is still there, but its manifest is gone',
+        },
+      ],
     });
     expect(asked).toContain('/api/v1/namespaces/default/pods/static-web-cp1');
   });

@@ -9,6 +9,7 @@ import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
 import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/readiness.ts';
+import { pendingText } from '../../../src/util/failed-check.ts';
 import { fakeCluster, GOOD } from '../../support/control-plane-fixtures.ts';
 
 const NAMES = ['kube-apiserver', 'kube-scheduler'];
@@ -34,7 +35,7 @@ const input = (more: Partial<ReadinessInput> = {}): ReadinessInput => ({
 
 const pending = (more: Partial<ReadinessInput>): readonly string[] => {
   const seen = checkReadiness(input(more));
-  return seen.kind === 'good' ? [] : [seen.kind, ...seen.pending];
+  return seen.kind === 'good' ? [] : [seen.kind, ...seen.pending.map(pendingText)];
 };
 
 describe('a revision', () => {
@@ -106,7 +107,10 @@ describe('a revision', () => {
   });
 
   test('the missing certificate of a component that does not run is not reported separately', () => {
-    const certificates = ['kube-apiserver: shows no certificate', 'etcd: serves another certificate than server.crt'];
+    const certificates = [
+      { component: 'kube-apiserver', code: 'certificate', text: 'shows no certificate' },
+      { component: 'etcd', code: 'certificate', text: 'serves another certificate than server.crt' },
+    ] as const;
     expect(pending({ apiServer: 'connection refused', certificates })).toEqual([
       'pending',
       'kube-apiserver: connection refused',
@@ -175,7 +179,7 @@ describe('the checks of a running node', () => {
     const observer = liveObserver(new Map([['cp1', nodeClient]]), ['cp1']);
     const look = async () => {
       const seen = checkReadiness(await observer.readiness(controlPlaneNode));
-      return seen.kind === 'good' ? [] : seen.pending;
+      return seen.kind === 'good' ? [] : seen.pending.map(pendingText);
     };
     return { state, observer, controlPlaneNode, look };
   }

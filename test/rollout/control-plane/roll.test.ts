@@ -160,6 +160,15 @@ describe('control-plane nodes are updated one at a time', () => {
     expect(changes()).toEqual(['cp1 activate 2 600', 'cp1 revert']);
   });
 
+  test.each([true, false])('the error of a rollout shows whether a readiness check timed out: %s', async (timedOut) => {
+    const { context, fleet, stepOf, instead } = fakeCluster();
+    instead.set('cp1 proofs', async () => ({ ...GOOD, etcd: { code: 'unhealthy', text: 'is silent', timedOut } }));
+    expect(await outcome(rollOut(context, fleet, [stepOf('cp1')]))).toMatchObject({
+      message: expect.stringContaining('revision 2 does not work on cp1: etcd: is silent\n'),
+      timedOut,
+    });
+  });
+
   test('unfinished revisions of an interrupted run are finished one at a time', async () => {
     const { context, fleet, stepOf, facts, changes } = fakeCluster();
     for (const name of ['cp1', 'cp3']) facts.set(name, { transaction: placed });

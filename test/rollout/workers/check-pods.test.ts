@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
 import { checkWorkerPods, type WorkerPodsSeen } from '../../../src/rollout/workers/check-pods.ts';
+import { pendingText } from '../../../src/util/failed-check.ts';
 import { bundleOf, hex, running, webFile } from '../../support/worker-fixtures.ts';
 
 const [WEB] = desiredPods(bundleOf('Node01', webFile('web:2')));
@@ -19,8 +20,8 @@ const pod = (image: string, more: Partial<RuntimePod> = {}): RuntimePod => ({
   ...more,
 });
 
-const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsSeen> = {}) =>
-  checkWorkerPods({
+const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsSeen> = {}) => {
+  const verdict = checkWorkerPods({
     kubelet: undefined,
     pods: [WEB],
     stops: [],
@@ -29,11 +30,13 @@ const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsSeen> = {})
     before: { pods: [], runs: [] },
     ...more,
   });
+  return { ...verdict, checks: verdict.pending, pending: verdict.pending.map(pendingText) };
+};
 
 describe('a pod that a step starts or replaces', () => {
   test('is ready if its sandbox has the digests of the manifest and all its containers run', () => {
     expect(judged([pod('web:2')])).toMatchObject({ pending: [], hasFailed: false, unchecked: [] });
-    expect(judged([]).pending).toEqual(['default/web: does not run yet']);
+    expect(judged([]).checks).toEqual([{ component: 'default/web', code: 'starting', text: 'does not run yet' }]);
     expect(judged([pod('web:1')]).pending).toEqual(['default/web: the pod is still the old one']);
     expect(judged([pod('web:2', { ready: false })]).pending).toEqual(['default/web: its sandbox is not up yet']);
     expect(judged([pod('web:2', { containers: [] })]).pending).toEqual([

@@ -1,0 +1,75 @@
+import { errorTextOn, isTimeout } from './errors.ts';
+
+/** Why a check does not pass. */
+export type CheckCode =
+  /** The check itself failed, so the state is unknown. */
+  | 'unchecked'
+  /** A process does not respond, or reports a problem. */
+  | 'unhealthy'
+  /** A pod or container does not exist yet, or is not ready yet. */
+  | 'starting'
+  /** The container runtime reports an error that prevents a pod from starting. */
+  | 'start-error'
+  | 'crashing'
+  /** The pod of the previous manifest still exists. */
+  | 'old-pod'
+  /** A pod still exists, although its manifest was removed. */
+  | 'lingering'
+  /** A process does not serve the certificate that is installed. */
+  | 'certificate'
+  /** The kubelet has not renewed its Lease since its restart. */
+  | 'no-heartbeat'
+  /** It works, but not for long enough yet. */
+  | 'settling'
+  /** Changing the node now would endanger the cluster. */
+  | 'unsafe';
+
+/** A check that does not pass. Decisions read its fields; only people read `text`. */
+export interface FailedCheck {
+  readonly code: CheckCode;
+  /** `kubelet`, `etcd`, `default/static-web`; left out if no single component of the node is at fault. */
+  readonly component?: string;
+  /** The evidence, without `component`: `crashes (3 restarts)`. */
+  readonly text: string;
+  readonly timedOut?: boolean;
+}
+
+/** What a wait is waiting for. Plain text is enough if no decision depends on it. */
+export type Pending = FailedCheck | string;
+
+/** As users see it: `etcd: crashes (3 restarts)`. */
+export function pendingText(item: Pending): string {
+  if (typeof item === 'string') return item;
+  return item.component === undefined ? item.text : `${item.component}: ${item.text}`;
+}
+
+/** All items in one line. */
+export const pendingLine = (pending: readonly Pending[]): string => pending.map(pendingText).join('; ');
+
+/** Whether one of the checks timed out; for `timedOut` of the error that reports them. */
+export const anyTimedOut = (pending: readonly Pending[]): boolean =>
+  pending.some((item) => typeof item !== 'string' && item.timedOut);
+
+/** Whether one of the checks is about this component. */
+export const isBlamed = (component: string, pending: readonly Pending[]): boolean =>
+  pending.some((item) => typeof item !== 'string' && item.component === component);
+
+/** Attributes a failure to a component; plain text counts as `unhealthy`. Empty if there is no failure. */
+export function blame(component: string, failure: Pending | undefined): readonly FailedCheck[] {
+  if (failure === undefined) return [];
+  return [typeof failure === 'string' ? { component, code: 'unhealthy', text: failure } : { ...failure, component }];
+}
+
+/** An error that prevented a check of this node. */
+export const errorCheck = (node: string, error: unknown): FailedCheck => ({
+  code: 'unchecked',
+  text: errorTextOn(node, error),
+  timedOut: isTimeout(error),
+});
+
+/** Puts words before the text of a check, for lists about several nodes. */
+export const prefixed = (words: string, check: FailedCheck): FailedCheck => ({
+  code: check.code,
+  text: `${words}: ${pendingText(check)}`,
+  timedOut: check.timedOut ?? false,
+});
