@@ -41,6 +41,7 @@ import type { PendingMember } from './members.ts';
 import type { ApplyContext, ClusterView, Observer } from './observer.ts';
 import { type Planned, planAll, type RolloutRequest } from './plan.ts';
 import { checkReadiness } from './readiness.ts';
+import { resolutionOf, type UnwantedRevision } from './unwanted-revision.ts';
 
 /**
  * Carries out a plan. Unfinished revisions of an earlier run are completed if they are still desired, and rolled back first if
@@ -171,16 +172,9 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     const why = `revision ${revision} was never confirmed and is no longer desired`;
     const left = others.slice(done).map((each) => each.node.name);
     if (signal.aborted) throw interrupted([], left);
-    const minorUpgrade = minorUpgrades.get(name);
-    if (isRolling && minorUpgrade && !canDowngradeEtcd(minorUpgrade, name, await observer.cluster())) {
-      if (!(await commitIfReady(context, other))) await keepStep(context, other, [why]);
-      continue;
-    }
-    // without it the node would have no control plane, or an unreachable one, and the others might need its etcd member
-    const isFirst = isRolling && !(await replacesExistingFiles(other, 'manifest'));
-    const isBetter = isFirst || (isRolling && (await hadExpired(other)));
-    if (isBetter && (await commitIfReady(context, other))) continue;
-    if (isFirst) {
+    const resolution = resolutionOf(await inspectUnwanted(observer, other, isRolling, minorUpgrades.get(name)));
+    if (resolution !== 'roll-back' && (await commitIfReady(context, other))) continue;
+    if (resolution === 'commit-or-keep') {
       // the desired revision follows in the normal order: not before all pending members have joined etcd
       await keepStep(context, other, [why]);
       continue;
@@ -198,6 +192,21 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
   }
   if (!isRolling) await awaitEtcdStop(context, others);
   return rolledBack;
+}
+
+/** Reads only what can still change the resolution, because each request can fail. The other fields are false. */
+async function inspectUnwanted(
+  observer: Observer,
+  planned: PlannedNode,
+  isRolling: boolean,
+  minorUpgrade: EtcdMinorUpgrade | undefined,
+): Promise<UnwantedRevision> {
+  const found = { isRolling, cannotDowngradeEtcd: false, isFirst: false, hadExpired: false };
+  if (!isRolling) return found;
+  if (minorUpgrade && !canDowngradeEtcd(minorUpgrade, planned.node.name, await observer.cluster()))
+    return { ...found, cannotDowngradeEtcd: true };
+  if (!(await replacesExistingFiles(planned, 'manifest'))) return { ...found, isFirst: true };
+  return { ...found, hadExpired: await hadExpired(planned) };
 }
 
 /**
