@@ -2,7 +2,7 @@ import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/generation.ts';
 import type { TarFile } from '../util/tar.ts';
-import type { DirectoryCopy, NodeFacts } from './node-facts.ts';
+import type { DirectoryCopy, NodeFacts, RollbackCode } from './node-facts.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
 
 /** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
@@ -29,8 +29,8 @@ export interface NodeAgent {
    * @param how `unproven`: keep it although its health checks failed; it is never used as a rollback target
    */
   commit(revision: number, how?: 'unproven'): Promise<void>;
-  /** Rolls back an activated revision that was not committed; does nothing if there is none. */
-  rollBack(why: string): Promise<void>;
+  /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
+  rollBack(why: string, code?: RollbackCode): Promise<void>;
   /**
    * Records the current generation of the cluster on the node.
    * @throws BootstrapError `refused` if the node has a generation that is not in this list

@@ -48,8 +48,30 @@ export interface NodeFacts {
   /** An etcd restore in progress on the node. */
   readonly restore: RestoreFacts | undefined;
   /** The last revision that the node rolled back automatically, until a different one is committed. */
-  readonly reverted: { readonly revision: number; readonly at: string; readonly why: string } | undefined;
+  readonly reverted: Reverted | undefined;
 }
+
+export interface Reverted {
+  readonly revision: number;
+  readonly at: string;
+  readonly why: string;
+  /** Left out if an earlier release wrote the record, or a later one with a code that this one does not know. */
+  readonly code?: RollbackCode;
+}
+
+const ROLLBACK_CODES = [
+  'not-ready',
+  'not-installed',
+  'not-confirmed',
+  'not-desired',
+  'node-stopped',
+  'etcd-data-missing',
+  'etcd-data-damaged',
+  'reset',
+] as const;
+
+/** Why a revision was rolled back. The codes are stored on nodes, so they must not be renamed. */
+export type RollbackCode = (typeof ROLLBACK_CODES)[number];
 
 /** What a plan is made from. */
 export type PlanFacts = Pick<
@@ -154,6 +176,7 @@ export function parseFacts(output: string): NodeFacts {
   const mayChown = need('owners')[0] === 'yes';
   const [current] = one('current') ?? [];
   const reverted = one('reverted');
+  const code = ROLLBACK_CODES.find((each) => each === one('reverted-code')?.[0]);
   const upload = one('upload');
   const [[unrestorable] = [], [instance] = [], [problem = ''] = []] = [
     one('unrestorable'),
@@ -187,7 +210,12 @@ export function parseFacts(output: string): NodeFacts {
     ...(pending && { pendingDirectory: { ...readDirectory(pending), problem } }),
     ...(instance && /^\w+$/.test(instance) && { instance }),
     restore: readRestore(one('restore')),
-    reverted: reverted && { revision: Number(reverted[0]), at: reverted[1] ?? '', why: reverted[2] ?? '' },
+    reverted: reverted && {
+      revision: Number(reverted[0]),
+      at: reverted[1] ?? '',
+      why: reverted[2] ?? '',
+      ...(code && { code }),
+    },
   };
 }
 

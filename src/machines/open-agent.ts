@@ -193,7 +193,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
     commit: (revision, how) => change('commit', String(revision), ...(how ? [how] : [])),
-    rollBack: (why) => change('revert', why),
+    rollBack: (why, code = 'not-ready') => change('revert', code, why),
     async claim(generations) {
       await call('claim', [token], Buffer.from(generationsText(generations)));
     },

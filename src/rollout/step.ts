@@ -4,7 +4,7 @@ import { desiredPods, manifestsOf } from '../health/pods/desired.ts';
 import { hasOwnLog } from '../health/pods/problems.ts';
 import { judgePod } from '../health/pods/verdict.ts';
 import { shutdownDelay } from '../health/process.ts';
-import type { NodeFacts } from '../machines/node-facts.ts';
+import type { NodeFacts, RollbackCode } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import {
@@ -295,7 +295,7 @@ async function rollBackNode(
     const why = await checks.mustKeep?.(pending);
     if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
-    await rollBackStep(node, pendingLine(pending));
+    await rollBackStep(node, 'not-ready', pendingLine(pending));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
@@ -365,8 +365,12 @@ export async function keepStep(
 }
 
 /** Rolls back the unconfirmed revision of a node. Retries if the node is unreachable. */
-export const rollBackStep = ({ name, agent }: ManagedNode, why: string): Promise<void> =>
-  withRetries(name, () => agent.rollBack(why));
+const rollBackStep = ({ name, agent }: ManagedNode, code: RollbackCode, why: string): Promise<void> =>
+  withRetries(name, () => agent.rollBack(why, code));
+
+/** Rolls back an unconfirmed revision that is no longer desired. Earlier releases recognize this reason by its words. */
+export const rollBackUnwanted = (node: ManagedNode): Promise<void> =>
+  rollBackStep(node, 'not-desired', 'a different revision is desired');
 
 /** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
 async function withRetries(node: string, act: () => Promise<void>): Promise<void> {

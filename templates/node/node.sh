@@ -18,7 +18,7 @@
 #   generations        one line for each change of the cluster's CAs (src/pki/generation.ts)
 #   lock               lease of the computer that runs `bootstrap`; measured in uptime, so changes of the clock do not extend it
 #   busy, lease        symbolic links that name the process that is changing the node
-#   reverted           the last revision that was rolled back
+#   reverted           the last revision that was rolled back, time and reason; in a second line, the code of the reason
 #   held-back          etcd's manifest was removed at boot because the data was missing
 #   snapshots/SHA256/  an etcd snapshot while it is verified or restored
 #   backup             scheduled snapshots: time and size of the newest, deadline for the next, error of the last run

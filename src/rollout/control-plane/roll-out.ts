@@ -27,7 +27,7 @@ import {
   rejectChangedNode,
   replacesExistingFiles,
   revisionChange,
-  rollBackStep,
+  rollBackUnwanted,
   runtimeActions,
   type Step,
   stageStep,
@@ -182,7 +182,7 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     // an earlier run may have left several unconfirmed: that must not prevent their rollback
     if (isRolling) await passGates(context, name, { nodes: request.nodes, controlPlane: [], keepsMembers: true });
     onEvent({ kind: 'rolling-back', node: name, why: [why] });
-    await rollBackStep(node, 'a different revision is desired');
+    await rollBackUnwanted(node);
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
     const checks = controlPlaneChecks(observer, node, false);

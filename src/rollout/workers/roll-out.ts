@@ -17,7 +17,7 @@ import {
   rejectChangedNode,
   replacesExistingFiles,
   revisionChange,
-  rollBackStep,
+  rollBackUnwanted,
   SETTLE_MS,
   type StepContext,
   stageStep,
@@ -100,7 +100,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
   await checks.begin({ stops: [], changed: startingPods(planned.plan), heartbeat: planned.plan.kubelet !== 'none' });
-  await rollBackStep(node, 'a different revision is desired');
+  await rollBackUnwanted(node);
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
   // it now has the desired files, and no later step checks them

@@ -1,9 +1,22 @@
+import type { Reverted, RollbackCode } from '../../machines/node-facts.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Task } from './task.ts';
 
-/** The reasons for a rollback that are not the fault of the revision (templates/node/parts/boot.sh, src/rollout). */
-const INTERRUPTED =
-  /^(?:it was not confirmed|the node stopped|the etcd data is missing|a different revision is desired)/;
+/** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
+const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
+  ['not-confirmed', 'it was not confirmed'],
+  ['node-stopped', 'the node stopped'],
+  ['etcd-data-missing', 'the etcd data is missing'],
+  ['not-desired', 'a different revision is desired'],
+]);
+
+/** Records of earlier releases have no code. */
+const isInterruptionInOldRecord = (why: string): boolean =>
+  [...INTERRUPTIONS.values()].some((words) => why.startsWith(words));
+
+/** Whether the revision may work, although it was rolled back. */
+export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): boolean =>
+  code ? INTERRUPTIONS.has(code) : isInterruptionInOldRecord(why);
 
 /** A pipeline that retries would otherwise break the same node again each time. */
 export const notRolledBack: Task = ({ changing, surveyed }) => ({
@@ -11,7 +24,7 @@ export const notRolledBack: Task = ({ changing, surveyed }) => ({
     for (const { node } of changing) {
       const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
       const isSame = revisions.some(({ number, digest }) => number === reverted?.revision && digest === node.digest);
-      if (!reverted || !isSame || INTERRUPTED.test(reverted.why)) continue;
+      if (!reverted || !isSame || wasInterrupted(reverted)) continue;
       const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
       const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
       throw new BootstrapError('refused', message, { hint });

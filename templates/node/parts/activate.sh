@@ -94,7 +94,7 @@ abort_activation() {
     fail "$text; nothing was changed"
   fi
   tx_state=placing
-  roll_back "$text" || fail "$text; and it could not be rolled back: $said"
+  roll_back not-installed "$text" || fail "$text; and it could not be rolled back: $said"
   fail "$text; revision $tx_to was rolled back"
 }
 

@@ -1,5 +1,7 @@
 # Uses: lock etcd-data transaction manifests timers rollback
 
+# Earlier releases recognize the reasons for rollbacks in this part by their first words: do not change these.
+
 # Seconds until a disk is mounted that the boot does not wait for (`nofail`).
 MOUNTING=30
 [ -z "$root" ] || MOUNTING=1
@@ -14,7 +16,7 @@ do_recover() {
   finish_interrupted_commit
   # an `apply` was faster, and has checked the state itself
   [ -n "$left" ] || [ -z "$tx_state" ] || return 0
-  [ "$tx_state" = placed ] || roll_back_uncommitted 'the node stopped while it was being installed'
+  [ "$tx_state" = placed ] || roll_back_uncommitted node-stopped 'the node stopped while it was being installed'
   hold_back_etcd
   [ "$tx_state" = placed ] && [ "$tx_confirm" != 0 ] || return 0
   set_deadline
@@ -36,7 +38,7 @@ hold_back_etcd() {
   until [ -n "$(facts_etcd /var/lib/etcd /etc/kubernetes/manifests)" ]; do
     now
     if [ "$uptime" -ge "$patience" ]; then
-      roll_back_uncommitted 'the etcd data is missing'
+      roll_back_uncommitted etcd-data-missing 'the etcd data is missing'
       { : >"$state/held-back"; } 2>/dev/null || : # on a full disk, `apply` restores the manifest
       try rm -f -- "$root$held_back" || fail "$held_back cannot be removed: $said"
       say 'etcd is not started: its data is missing'
@@ -62,5 +64,5 @@ do_expire() {
     # the deadline was extended in the meantime
     if [ "$deadline_boot" = "$boot" ] && is_number "$deadline" && [ "$uptime" -lt "$deadline" ]; then return 0; fi
   fi
-  roll_back_uncommitted "it was not confirmed within $tx_confirm seconds"
+  roll_back_uncommitted not-confirmed "it was not confirmed within $tx_confirm seconds"
 }

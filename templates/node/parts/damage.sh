@@ -34,7 +34,7 @@ do_discard_member() {
   begin_change "$1"
   data=$root$2 suffix=damaged-$3
   put "$state/damaged" "$4" || : # the disk may be full
-  roll_back_uncommitted 'the etcd data is damaged'
+  roll_back_uncommitted etcd-data-damaged 'the etcd data is damaged'
   try remove_pods "$KUBE_VIP" "$API_SERVER" "$ETCD" || fail "etcd cannot be stopped: $said"
   set_hidden "$ETCD"
   pod_of "$hidden"

@@ -82,7 +82,10 @@ facts_state() {
   done
   [ -z "$current" ] || printf 'current\t%s\n' "$current"
   ! read_lock || print_lock
-  [ ! -f "$state/reverted" ] || { read -r line <"$state/reverted" && printf 'reverted\t%s\n' "$line"; }
+  [ ! -f "$state/reverted" ] || {
+    read -r line && printf 'reverted\t%s\n' "$line"
+    ! read -r line || printf 'reverted-code\t%s\n' "$line"
+  } <"$state/reverted"
   [ ! -f "$state/backup" ] || { read -r line <"$state/backup" && printf 'backup\t%s\n' "$line"; }
   for name in instance unrestorable directory pending/record pending/problem; do
     [ ! -f "$state/$name" ] || { IFS= read -r line <"$state/$name" && printf '%s\t%s\n' "$name" "$line"; }

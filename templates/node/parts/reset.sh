@@ -100,7 +100,7 @@ do_reset() {
   [ $# = 2 ] || [ $# = 3 ] || usage
   wanted_data=${3:-}
   begin_change "$1"
-  roll_back_uncommitted 'this machine is reset'
+  roll_back_uncommitted reset 'this machine is reset'
   read_state
   # shellcheck disable=SC2086
   find_installed $current

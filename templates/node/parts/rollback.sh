@@ -4,24 +4,24 @@
 TAKEOVER=15
 [ -z "$root" ] || TAKEOVER=0
 
-# TOKEN REASON
+# TOKEN CODE REASON
 do_revert() {
-  [ $# = 2 ] || usage
+  [ $# = 3 ] || usage
   begin_change "$1"
-  roll_back_uncommitted "$2"
+  roll_back_uncommitted "$2" "$3"
 }
 
-# REASON: rolls back or deletes the open transaction, if there is one.
+# CODE REASON: rolls back or deletes the open transaction, if there is one.
 roll_back_uncommitted() {
   case $tx_state in
     '') ;;
     preparing) discard_or_fail ;;
-    *) roll_back "$1" || fail "$(describe_error "revision $tx_to cannot be rolled back" "$state")" ;;
+    *) roll_back "$1" "$2" || fail "$(describe_error "revision $tx_to cannot be rolled back" "$state")" ;;
   esac
 }
 
-# REASON: restores the state before the revision, in the same order as the installation, manifests last. If this is interrupted, the state
-# stays `placing`, and it can be repeated.
+# CODE REASON: restores the state before the revision, in the same order as the installation, manifests last. If this is interrupted, the
+# state stays `placing`, and it can be repeated. CODE is a `RollbackCode` (src/machines/node-facts.ts).
 roll_back() {
   trap '' HUP INT TERM
   [ ! -e "$tx/state-placed" ] || set_state placed placing || return 1
@@ -41,7 +41,7 @@ roll_back() {
     esac
   fi
   restore_all || return 1
-  reason=$1
+  reason_code=$1 reason=$2
   set --
   lines
   for line in $changes; do
@@ -57,7 +57,8 @@ roll_back() {
   restore_runtime
   schedule_backup || say "the timer for etcd snapshots could not be restarted: $said"
   if [ -z "$restart_first" ] && { [ ! -e "$tx/kubelet-due" ] || [ -n "$at_boot" ]; }; then tell_kubelet_back "$tx_action" || kubelet_error=$said; fi
-  put "$state/reverted" "$tx_to$tab$(utc)$tab$(one_line "$reason")" # ignored on a full disk
+  # earlier releases read only the first line, and take all of its rest as the reason
+  put "$state/reverted" "$tx_to$tab$(utc)$tab$(one_line "$reason")$nl$reason_code" # ignored on a full disk
   { : >"$state/revisions/$tx_to/taken-back"; } 2>/dev/null || :
   stop_rollback_timer
   trash "$tx" || return 1

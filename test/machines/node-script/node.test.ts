@@ -501,7 +501,7 @@ const onNodeWith = (shell: string) => () => {
     expect(box.systemctl()).toEqual(['daemon-reload', 'restart kubelet.service', 'stop bootstrap-confirm.timer']);
     const seen = await facts(agent);
     expect(seen).toMatchObject({ current: 1, transaction: undefined });
-    expect(seen.reverted).toMatchObject({ revision: 2, why: 'the apiserver did not come up' });
+    expect(seen.reverted).toMatchObject({ revision: 2, why: 'the apiserver did not come up', code: 'not-ready' });
     expect(seen.revisions.map(({ number, takenBack }) => [number, takenBack])).toEqual([
       [1, undefined],
       [2, true],
@@ -514,6 +514,23 @@ const onNodeWith = (shell: string) => () => {
     // the same revision can be activated again
     expect(await apply(agent, two)).toBe(2);
     expect((await facts(agent)).reverted).toBeUndefined();
+  });
+
+  test('the record of a rollback starts with the line of earlier releases, and is also read without a code', async () => {
+    const { box, agent } = await withOne();
+    await agent.lock(WHO);
+    await put(agent, sample('two'), 'none');
+    await agent.rollBack('a different revision is desired', 'not-desired');
+    const record = '/var/lib/bootstrap/reverted';
+    expect(box.read(record)).toMatch(/^2\t\S+\ta different revision is desired\nnot-desired\n$/);
+    for (const rest of ['', 'code-of-a-later-release\n']) {
+      box.write(record, `2\t2026-12-01T00:00:00Z\tthe node stopped\n${rest}`);
+      expect((await facts(agent)).reverted).toEqual({
+        revision: 2,
+        at: '2026-12-01T00:00:00Z',
+        why: 'the node stopped',
+      });
+    }
   });
 
   test("rolling back the first revision removes everything except bootstrap's own directories", async () => {
@@ -543,7 +560,10 @@ const onNodeWith = (shell: string) => () => {
     expect((await box.own('expire')).status).toBe(0);
     expect(tree(box)).toEqual(before);
     expect(box.systemctl()).toEqual(['restart kubelet.service', 'stop bootstrap-confirm.timer']);
-    expect((await facts(agent)).reverted?.why).toBe('it was not confirmed within 60 seconds');
+    expect((await facts(agent)).reverted).toMatchObject({
+      why: 'it was not confirmed within 60 seconds',
+      code: 'not-confirmed',
+    });
     expect((await thrown(agent.commit(number))).message).toContain('it was not confirmed within 60 seconds');
   });
 
