@@ -105,23 +105,23 @@ export async function compareRelease(
   const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
   const [stale, frozen]: [ClusterObject[], ClusterObject[]] = [[], []];
   const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
-    const [name, old] = [objectName(object), before.get(keyOf(object))];
+    const old = before.get(keyOf(object));
     const fields = old ? differingFields(old.data, object.data) : [];
     // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
     const mayLoseFields = isDefinition(object) && (isDowngrade || !fields.length);
     const live = await readLiveObject(api, object);
-    if (!live) return old && !object.resource ? changeOf(name, fields) : [creationOf(name)];
+    if (!live) return old && !object.resource ? changeOf(object, fields) : [creationOf(object)];
     const isFrozen = mayLoseFields && losesFields(live, object.data);
     if (isFrozen) frozen.push(object);
     if (!old) {
       adopted.push({ object, live });
-      return changeOf(name, ['moves into the release']);
+      return changeOf(object, ['moves into the release']);
     }
     if (isFrozen) return [];
     const mayDiffer = state === 'interrupted' || wasChangedOutside(live, releaseName(chart));
     const reverted = mayDiffer ? await patchedFields(api, object, live) : [];
     if (reverted.length) stale.push(object);
-    return changeOf(name, [...new Set([...fields, ...reverted])]);
+    return changeOf(object, [...new Set([...fields, ...reverted])]);
   });
   const foreign = await mapConcurrent(adopted, async ({ object, live }) =>
     (await mayAdopt(context, chart, object, live)) ? [] : [objectName(object)],
@@ -135,7 +135,7 @@ export async function compareRelease(
   if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   for (const object of next.objects) before.delete(keyOf(object));
   const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
-  const started = next.hooks.map((each) => creationOf(`${objectName(each)} (hook)`));
+  const started = next.hooks.map((each) => ({ ...creationOf(each), object: `${objectName(each)} (hook)` }));
   return {
     adopted,
     frozen,
@@ -230,7 +230,7 @@ export const isKeptByHelm = ({ data }: ClusterObject): boolean =>
   textAt(data, 'metadata', 'annotations', 'helm.sh/resource-policy') === 'keep';
 
 export function removalChange(removal: Removal): readonly ObjectChange[] {
-  const name = objectName(removal.object);
-  if (removal.fate === 'moved') return changeOf(name, [`moves to ${removal.to}`]);
-  return removal.fate === 'deleted' ? [deletionOf(name)] : [];
+  const { object } = removal;
+  if (removal.fate === 'moved') return changeOf(object, [`moves to ${removal.to}`]);
+  return removal.fate === 'deleted' ? [deletionOf(object)] : [];
 }

@@ -12,7 +12,7 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isList, isMap, type Json, type JsonMap, sameJson, withEntries } from '../../util/json.ts';
-import type { ObjectChange } from '../plan/types.ts';
+import type { ChangedObject, ObjectChange } from '../plan/types.ts';
 import { fieldsToChange } from './fields-to-change.ts';
 import { missingMarks } from './mark-nodes.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
@@ -23,12 +23,23 @@ import { applyOne, type KeptField } from './server-side-apply.ts';
  */
 export type OnHidden = (object: string) => void;
 
-export const creationOf = (object: string): ObjectChange => ({ kind: 'create', object, fields: [] });
-export const deletionOf = (object: string): ObjectChange => ({ kind: 'delete', object, fields: [] });
+/** An API object, or the name of something else that a plan lists. */
+type Subject = ChangedObject | string;
+
+function rowOf(subject: Subject): Pick<ObjectChange, 'object' | 'ref'> {
+  if (typeof subject === 'string') return { object: subject };
+  // not the object itself: its data may be secret
+  const { apiVersion, kind, namespace, name } = subject;
+  const ref = { ...(apiVersion && { apiVersion }), kind, ...(namespace !== undefined && { namespace }), name };
+  return { object: objectName({ kind, namespace, name }), ref };
+}
+
+export const creationOf = (subject: Subject): ObjectChange => ({ kind: 'create', ...rowOf(subject), fields: [] });
+export const deletionOf = (subject: Subject): ObjectChange => ({ kind: 'delete', ...rowOf(subject), fields: [] });
 
 /** Empty if no field changes. */
-export const changeOf = (object: string, fields: readonly string[]): readonly ObjectChange[] =>
-  fields.length ? [{ kind: 'change', object, fields }] : [];
+export const changeOf = (subject: Subject, fields: readonly string[]): readonly ObjectChange[] =>
+  fields.length ? [{ kind: 'change', ...rowOf(subject), fields }] : [];
 
 /**
  * Finds out what `applyObjects` would do: compares the result of a server-side dry run with the live objects. Nodes that have not
@@ -44,7 +55,7 @@ export async function diffObjects(
   const objects = await mapConcurrent(wanted.objects, (object) => diffObject(api, object, retry, onHidden));
   const deletions = await mapConcurrent(wanted.unused ?? [], async (object): Promise<readonly ObjectChange[]> => {
     const live = await readLive(api, object, retry, onHidden);
-    return live && live !== 'hidden' ? [deletionOf(objectName(object))] : [];
+    return live && live !== 'hidden' ? [deletionOf(object)] : [];
   });
   const unregistered: string[] = [];
   const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
@@ -54,7 +65,7 @@ export async function diffObjects(
     if (!change) return [];
     const fields = Object.keys(change.labels).map((key) => childPath('metadata.labels', key));
     if (change.taints) fields.push('spec.taints');
-    return [{ kind: 'change', object: `Node ${marks.node}`, fields }];
+    return [{ kind: 'change', ...rowOf({ apiVersion: 'v1', kind: 'Node', name: marks.node }), fields }];
   });
   return {
     changes: [...objects.flatMap(({ changes }) => changes), ...deletions.flat(), ...nodes.flat()],
@@ -71,16 +82,15 @@ export async function diffObject(
   onHidden?: OnHidden,
   overridesHelm?: (live: JsonMap) => boolean,
 ): Promise<{ readonly changes: readonly ObjectChange[]; readonly kept: readonly KeptField[] }> {
-  const name = objectName(object);
   const live = await readLive(api, object, retry, onHidden);
   if (live === 'hidden') {
-    onHidden?.(name);
+    onHidden?.(objectName(object));
     return { changes: [], kept: [] };
   }
-  if (!live) return { changes: [creationOf(name)], kept: [] };
-  if (onHidden) return { changes: changeOf(name, fieldsToChange(live, object)), kept: [] };
+  if (!live) return { changes: [creationOf(object)], kept: [] };
+  if (onHidden) return { changes: changeOf(object, fieldsToChange(live, object)), kept: [] };
   const { object: after, kept } = await applyOne(api, object, true, retry, overridesHelm?.(live) ? 'helm' : undefined);
-  return { changes: changeOf(name, differingFields(live, after)), kept };
+  return { changes: changeOf(object, differingFields(live, after)), kept };
 }
 
 /** Reads the live object. With read-only access (`onHidden`), Secrets are not requested and forbidden objects are `hidden`. */

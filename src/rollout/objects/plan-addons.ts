@@ -195,13 +195,13 @@ async function compareObjects(planning: Planning, objects: readonly AddonObject[
     try {
       const found = await resolveObject(object, find);
       // its CustomResourceDefinition may be in another addon
-      if (!found) return [creationOf(objectName(object))];
+      if (!found) return [creationOf(object)];
       const retry = retryFor(Math.max(0, (end - performance.now()) / 1000));
       return (await diffObject(api, found, retry, onHidden, (live) => isFromRelease(planning, found, live))).changes;
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       // a broken webhook, for example, must not prevent repairs of the control plane
-      return changeOf(objectName(object), [notCompared(error)]);
+      return changeOf(object, [notCompared(error)]);
     }
   });
   return changes.flat();
@@ -239,11 +239,11 @@ async function planPruning(
     const [what, hint] = keptObjectWarning(object, protectedObject, 'no file in addons/ contains it');
     warn(what, prunes(name) ? hint : `${hint}. \`bootstrap apply --prune\` keeps it too, and ends this warning`);
   }
-  const deletable = left.flatMap(({ name, protectedObject }) => (protectedObject ? [] : name));
-  const kept = deletable.filter((name) => !prunes(name));
+  const deletable = left.filter(({ protectedObject }) => !protectedObject);
+  const kept = deletable.map(({ name }) => name).filter((name) => !prunes(name));
   if (kept.length) warn(...keptWarning(kept));
   return {
-    deleted: deletable.filter(prunes).map(deletionOf),
+    deleted: deletable.filter(({ name }) => prunes(name)).map(({ object }) => deletionOf(object)),
     released: left.flatMap(({ line, name, protectedObject }) => (protectedObject && prunes(name) ? line : [])),
   };
 }

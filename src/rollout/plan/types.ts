@@ -161,10 +161,19 @@ export interface CertificatesChange {
   readonly at: number;
 }
 
+export interface ChangedObject {
+  readonly apiVersion?: string;
+  readonly kind: string;
+  readonly namespace?: string | undefined;
+  readonly name: string;
+}
+
 export interface ObjectChange {
   readonly kind: 'create' | 'change' | 'delete';
   /** E.g. `ConfigMap kube-system/kubeadm-config`. */
   readonly object: string;
+  /** The API object. Left out for rows about something else, such as a Helm release or a file in `addons/`. Not part of any output. */
+  readonly ref?: ChangedObject;
   /** Changed fields as dotted paths; never values of Secrets. */
   readonly fields: readonly string[];
   /** The object is a kubelet's certificate request that is approved. */

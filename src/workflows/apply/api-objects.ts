@@ -12,7 +12,7 @@ import { type LockedApi, lockedApi } from '../../operation/object-lock.ts';
 import type { Run } from '../../operation/run.ts';
 import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
-import { type ClusterObject, type ClusterObjects, objectPath } from '../../render/cluster/object.ts';
+import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
 import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
@@ -216,8 +216,9 @@ export async function deliverObjects(
   return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
 }
 
-const PATH = PATHS.roleBindings.named('kube-system', 'kube-vip');
-const BINDING = 'RoleBinding kube-system/kube-vip';
+const BINDING_REF = { kind: 'RoleBinding', namespace: 'kube-system', name: 'kube-vip' };
+const PATH = PATHS.roleBindings.named(BINDING_REF.namespace, BINDING_REF.name);
+const BINDING = objectName(BINDING_REF);
 
 /**
  * If kube-vip no longer holds the virtual IP address, its permission must be removed. Otherwise a machine that was offline would
@@ -227,7 +228,7 @@ export async function formerRights(api: ObjectApi): Promise<readonly ObjectChang
   const binding = await readObject(api, PATH, BINDING, retryFor(10));
   // other installers create their own kube-vip objects
   const isOurs = binding?.subjects?.some(({ name }) => name?.startsWith(KUBE_VIP_USERS));
-  return isOurs ? [deletionOf(BINDING)] : [];
+  return isOurs ? [deletionOf(BINDING_REF)] : [];
 }
 
 /** Deletes the RoleBinding if the plan says so. @returns what was deleted */

@@ -116,24 +116,25 @@ async function copyImages(
  * @throws BootstrapError `refused` with each image that cannot be pulled, and each container runtime that does not respond
  */
 export async function pullImages(machines: readonly ChangingNode[], warn: (text: string) => void): Promise<void> {
-  const problems = machines.map(async (machine): Promise<readonly string[]> => {
+  const problems = machines.map(async (machine): Promise<readonly { text: string; image?: string }[]> => {
     const { name, agent, node } = machine.node;
     const images = startingImages(machine);
     if (!images.length) return [];
     const { missing, problem } = await agent.pull(images, node.kubelet.criSocket);
-    if (problem !== undefined) return [silentRuntime(machine.node, problem)];
+    if (problem !== undefined) return [{ text: silentRuntime(machine.node, problem) }];
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
-      if (!IS_DENIED.test(why)) return [text];
+      if (!IS_DENIED.test(why)) return [{ text, image }];
       warn(`${text}; the kubelet may have credentials for it`);
       return [];
     });
   });
-  const lines = (await Promise.all(problems)).flat();
-  if (!lines.length) return;
+  const failed = (await Promise.all(problems)).flat();
+  if (!failed.length) return;
+  const lines = failed.map(({ text }) => text);
   const isIPv6Only = machines.some(({ node }) => node.node.addresses.every((address) => familyOf(address) === 6));
   const hint =
-    isIPv6Only && lines.some((line) => line.includes(': ghcr.io/'))
+    isIPv6Only && failed.some(({ image }) => image?.startsWith('ghcr.io/'))
       ? 'ghcr.io has no IPv6 address: set spec.imageRepository to a registry that has one and these images'
       : 'fix this, or the version or image in cluster.yaml, and run the command again';
   throw new BootstrapError('refused', ['pods could not start, so nothing was changed', ...lines].join('\n'), { hint });

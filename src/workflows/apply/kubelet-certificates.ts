@@ -174,6 +174,7 @@ export const approveKubelets: Task = async (input) => {
       (each): ObjectChange => ({
         kind: 'change',
         object: requestName(each),
+        ref: { kind: 'CertificateSigningRequest', name: nameOf(each.object) },
         fields: ['status.conditions'],
         isApproval: true,
       }),

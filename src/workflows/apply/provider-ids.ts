@@ -42,7 +42,7 @@ export const providerIds: Task = async ({ loaded: { cluster }, api, machines, su
   const warning = `${listed(lacking, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
   return {
     warnings: cluster.hasCloudProvider && lacking.length ? [warning] : [],
-    objects: replaced.map((name) => deletionOf(`Node ${name}`)),
+    objects: replaced.map((name) => deletionOf({ apiVersion: 'v1', kind: 'Node', name })),
     run: async () => {
       for (const name of replaced) await removeNodeObject(client, name, signal);
     },

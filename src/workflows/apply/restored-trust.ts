@@ -17,7 +17,7 @@ export const restoredTrust: Task = async (input) => {
   if (
     !api ||
     changing.length ||
-    !(await objectDiff(input))?.changes.some(({ object }) => object.endsWith('/cluster-info'))
+    !(await objectDiff(input))?.changes.some(({ ref }) => ref?.kind === 'ConfigMap' && ref.name === 'cluster-info')
   )
     return undefined;
   const { bundle, certificate } = authorityOf(rendered.identities, 'kubernetes');
