@@ -1,7 +1,7 @@
 import { errorTextOn, isTimeout } from './errors.ts';
 
 /** Why a check does not pass. */
-export type CheckCode =
+type CheckCode =
   /** The check itself failed, so the state is unknown. */
   | 'unchecked'
   /** A process does not respond, or reports a problem. */

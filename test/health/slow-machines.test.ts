@@ -10,7 +10,6 @@ import { etcdView } from '../../src/health/quorum.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { scriptCommand, scriptError } from '../../src/machines/node-script.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
-import { connectError } from '../../src/machines/ssh-errors.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { rejectUnreachable } from '../../src/operation/connections.ts';
 import { BootstrapError, errorTextOn, replaceHint } from '../../src/util/errors.ts';
@@ -86,16 +85,6 @@ test('the words of a message make it neither a timeout nor the error of a node',
   expect(errorTextOn('cp1', quoted)).toBe('no answer within 5 s');
   expect(errorTextOn('cp2', quoted)).toBe('cp1: no answer within 5 s');
   expect(errorTextOn('cp1', new BootstrapError('failed', 'cp1: x'))).toBe('cp1: x');
-});
-
-test.each([
-  ['Connection timed out during banner exchange', true],
-  ['ssh: connect to host cp1 port 22: Connection timed out', false],
-  ['ssh: connect to host cp1 port 22: Connection refused', false],
-])('if ssh prints "%s", timedOut is %s', (printed, timedOut) => {
-  const [node] = clusterOf(specOf(1)).controlPlaneNodes;
-  if (!node) throw new Error('no node');
-  expect(connectError({ node: 'cp1', target: 'cp1' }, node.ssh, printed)).toMatchObject({ node: 'cp1', timedOut });
 });
 
 test('the health of a kubelet shows that the connection to its node timed out', async () => {

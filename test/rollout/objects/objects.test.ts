@@ -68,10 +68,16 @@ describe('applying objects', () => {
     await applyObjects(api, await wanted());
     const changed = await wanted({ dns: { imageTag: 'v9.9.9' } });
     const expected = [
-      { kind: 'change', object: 'ConfigMap kube-system/kubeadm-config', fields: ['data.ClusterConfiguration'] },
+      {
+        kind: 'change',
+        object: 'ConfigMap kube-system/kubeadm-config',
+        ref: { apiVersion: 'v1', kind: 'ConfigMap', namespace: 'kube-system', name: 'kubeadm-config' },
+        fields: ['data.ClusterConfiguration'],
+      },
       {
         kind: 'change',
         object: 'Deployment kube-system/coredns',
+        ref: { apiVersion: 'apps/v1', kind: 'Deployment', namespace: 'kube-system', name: 'coredns' },
         fields: ['spec.template.spec.containers[0].image'],
       },
     ];
@@ -204,6 +210,7 @@ describe('labeling and tainting control-plane nodes', () => {
       {
         kind: 'change',
         object: 'Node cp1',
+        ref: { apiVersion: 'v1', kind: 'Node', name: 'cp1' },
         fields: [
           'metadata.labels["node-role.kubernetes.io/control-plane"]',
           'metadata.labels["node.kubernetes.io/exclude-from-external-load-balancers"]',

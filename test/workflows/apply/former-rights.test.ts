@@ -11,7 +11,14 @@ test('the permission of kube-vip is removed if another load balancer holds the a
   expect(await formerRights(api)).toEqual([]);
   put(PATH, bindingOf('bootstrap:kube-vip:cp3'));
   const planned = await formerRights(api);
-  expect(planned).toEqual([{ kind: 'delete', object: 'RoleBinding kube-system/kube-vip', fields: [] }]);
+  expect(planned).toEqual([
+    {
+      kind: 'delete',
+      object: 'RoleBinding kube-system/kube-vip',
+      ref: { kind: 'RoleBinding', namespace: 'kube-system', name: 'kube-vip' },
+      fields: [],
+    },
+  ]);
   expect(await removeFormerRights(api, [], retryFor(0))).toEqual([]);
   expect(stored.has(PATH)).toBe(true);
   expect(await removeFormerRights(api, planned, retryFor(0))).toEqual(['RoleBinding kube-system/kube-vip']);
