@@ -10,7 +10,7 @@ import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { isMap, parseJson } from '../util/json.ts';
 import { listed, oneLine } from '../util/text.ts';
-import type { ClusterProblem } from './problem.ts';
+import { type Finding, finding } from './causes/table.ts';
 import { hasSchedulableNode } from './schedulable.ts';
 import { rolloutOf, type WorkloadObject } from './workload-rollout.ts';
 
@@ -101,14 +101,12 @@ export function unlessRejected(error: unknown): undefined {
 }
 
 /** Addons and charts that never became ready. Skips releases that are no longer in the cluster file. */
-export async function addonProblems(api: ReadingApi, { charts }: Cluster): Promise<readonly ClusterProblem[]> {
+export async function addonFindings(api: ReadingApi, { charts }: Cluster): Promise<readonly Finding[]> {
   const records = (await readInventory(api).catch(unlessRejected))?.records ?? [];
-  const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly ClusterProblem[]> => {
+  const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly Finding[]> => {
     if (record.helm && !charts.map(releaseName).includes(name)) return [];
     const why = record.isUnfinished ? ['Helm did not finish'] : await unreadyIn(api, record);
-    const what = oneLine(`${name} has not become ready: ${listed(why)}`, 500);
-    const hint = '`bootstrap apply` resumes it, or shows why it fails';
-    return why.length ? [{ severity: 'warning', what, hint }] : [];
+    return why.length ? [finding('warning', 'addon', { name: oneLine(name), why: oneLine(listed(why), 450) })] : [];
   });
   return found.flat();
 }

@@ -1,6 +1,7 @@
 import type { ClusterNode } from '../config/cluster.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
+import type { Records } from '../machines/node-script.ts';
 import type { MachinePackages, MachineUpdates } from '../machines/packages.ts';
 import type { MachineReport, PreflightQuestions } from '../machines/preflight.ts';
 import type { ProbeResult, ProbeTarget } from '../machines/probe.ts';
@@ -23,6 +24,8 @@ export interface ManagedNode {
   readonly updates: MachineUpdates;
   /** Inspects the machine before it becomes a node. */
   readonly look: (questions: PreflightQuestions) => Promise<MachineReport>;
+  /** Inspects the machine of a running cluster; see `recheckMachine`. */
+  readonly recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) => Promise<Records>;
   /** The health of its kubelet, at this loopback port. Never throws. */
   readonly kubeletHealth: (port: number) => Promise<Health>;
   readonly monitor: Transport['monitor'];

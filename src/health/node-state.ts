@@ -1,7 +1,9 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
-import { PATHS } from '../kubernetes/objects.ts';
+import { type Node, PATHS } from '../kubernetes/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
+import type { Records } from '../machines/node-script.ts';
+import type { PreflightQuestions } from '../machines/preflight.ts';
 import { REVISIONS } from '../machines/revisions.ts';
 import type { RuntimePods } from '../machines/runtime-pods.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
@@ -13,6 +15,7 @@ import { oneLine } from '../util/text.ts';
 import { KUBELET_OWN } from './certificates/inventory.ts';
 import { type ServedCertificate, servedToClients } from './certificates/served.ts';
 import type { Health } from './component-health.ts';
+import { type Containers, isBalancer, NO_CONTAINERS, readContainers } from './containers.ts';
 import { type Drift, driftOf, unmanagedManifests } from './drift.ts';
 import { factsRequest, type ManagedNode } from './managed-node.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
@@ -55,6 +58,11 @@ export interface NodeState {
   readonly strays: readonly string[];
   /** The version in the Node object, such as `v1.36.2`; undefined if it could not be read. */
   readonly kubeletVersion: string | undefined;
+  /** Its Node object; undefined if it could not be read. */
+  readonly object: Node | 'missing' | undefined;
+  readonly containers: Containers;
+  /** The report of `preflight.sh recheck`, and of `diagnose` if something is unhealthy. */
+  readonly machine: Records;
 }
 
 type Contact =
@@ -92,10 +100,13 @@ export interface CertificateSeen extends Pick<Certificate, 'notBefore' | 'notAft
 }
 
 export interface NodeParts {
+  /** Facts that were just read. */
+  readonly facts?: NodeFacts | undefined;
   /** Files to check, in addition to those of its file set and its current revision. */
   readonly paths?: readonly string[];
   /** Files whose contents to read, depending on the facts; must not contain secrets. */
   readonly contents?: (facts: NodeFacts) => readonly string[];
+  /** The certificate of the kubelet, and those that the processes serve. */
   readonly identity?: boolean;
   readonly runtime?: boolean;
   /** Check the processes, also through the API. */
@@ -107,6 +118,7 @@ interface Processes {
   readonly nodeClient: NodeClient | undefined;
   /** Undefined if no API server responds. */
   readonly api: ApiClient | undefined;
+  readonly questions: PreflightQuestions;
 }
 
 /** Reads the state of a node. @throws BootstrapError if it cannot be read */
@@ -115,13 +127,17 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
   const request = factsRequest(node);
   const readFacts = async () => {
     const sent = Date.now();
-    const facts = await agent.facts({ ...request, paths: [...new Set([...request.paths, ...(parts.paths ?? [])])] });
+    const paths = [...new Set([...request.paths, ...(parts.paths ?? [])])];
+    const facts = parts.facts ?? (await agent.facts({ ...request, paths }));
     return { kind: 'reached', facts, clock: { sent, received: Date.now() } } as const;
   };
-  const [contact, runtime] = await Promise.all([readFacts(), parts.runtime ? runtimeOf(node) : undefined]);
+  const contact = await readFacts();
   const { facts } = contact;
   const paths = [...new Set(parts.contents?.(facts))];
-  const [contents, kubeletIdentity, processes] = await Promise.all([
+  const { nodeClient } = parts.processes ?? {};
+  const [served, runtime, contents, kubeletIdentity, processes] = await Promise.all([
+    nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
+    parts.runtime ? runtimeOf(node) : undefined,
     paths.length ? agent.read(paths) : new Map<string, Buffer>(),
     parts.identity ? agent.kubeletIdentity() : '',
     parts.processes ? checkProcesses(node, facts, parts.processes) : undefined,
@@ -143,6 +159,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     manifests,
     kubeletIdentity,
     runtime,
+    served,
     certificates: certificatesSeen(new Map([...used, [KUBELET_OWN, Buffer.from(kubeletIdentity)]])),
     drift: driftOf(facts),
     strays: unmanagedManifests(fileSet, facts),
@@ -165,6 +182,9 @@ export const NOTHING_SEEN = {
   drift: [],
   strays: [],
   kubeletVersion: undefined,
+  object: undefined,
+  containers: NO_CONTAINERS,
+  machine: new Map(),
 } as const;
 
 export interface NodesReached {
@@ -223,43 +243,73 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
   });
 }
 
-async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient, api }: Processes) {
-  const { agent, fileSet, name } = node;
-  const [kubelet, ofPods, pods, served, object] = await Promise.all([
+async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient, api, questions }: Processes) {
+  const { fileSet, name } = node;
+  const isNode = facts.current !== undefined;
+  const [kubelet, ofPods, pods, object, containers, machine] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
-    nodeClient ? servedToClients(fileSet, nodeClient) : [],
-    api?.get(PATHS.nodes.named(name)).catch(() => undefined),
+    api?.get(PATHS.nodes.named(name.toLowerCase())).then(
+      (found) => found ?? ('missing' as const),
+      () => undefined,
+    ),
+    isNode ? readContainers(node).catch(() => NO_CONTAINERS) : NO_CONTAINERS,
+    isNode ? node.recheck('recheck', questions).catch(() => NOTHING_SEEN.machine) : NOTHING_SEEN.machine,
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];
-  const unhealthy = components.filter(
-    (component) =>
-      (component !== 'etcd' && !health[component]?.ok) || (component !== 'kubelet' && !pods?.get(component)?.ready),
-  );
-  const withLogs = facts.current === undefined ? [] : unhealthy;
-  const logs = await Promise.all(withLogs.map(async (each) => [each, await agent.logs(each, 5)] as const));
-  const kubeletVersion = object?.status?.nodeInfo?.kubeletVersion || undefined;
-  return { state: { health, pods, served, logs: new Map(logs.filter(([, text]) => text)), kubeletVersion }, unhealthy };
+  // the kubelet cannot report the state of etcd while its API server is down
+  const isUnhealthy = (component: NodeComponent) =>
+    !health[component === 'etcd' ? 'kube-apiserver' : component]?.ok ||
+    (component !== 'kubelet' && !pods?.get(component)?.ready);
+  const unhealthy = components.filter(isUnhealthy);
+  const logs = await Promise.all((isNode ? unhealthy : []).map((each) => readLog(node, each)));
+  const kubeletVersion = (object !== 'missing' && object?.status?.nodeInfo?.kubeletVersion) || undefined;
+  const state = {
+    health,
+    pods,
+    logs: new Map(logs.filter(([, text]) => text)),
+    kubeletVersion,
+    object,
+    containers,
+    machine,
+  };
+  return { state, unhealthy, questions };
 }
+
+/** The kubelet's log also has the lines of systemd. */
+const readLog = async ({ agent }: ManagedNode, name: string) =>
+  [name, await agent.logs(name, name === 'kubelet' ? 30 : 5, 'fatal')] as const;
 
 /** Why unhealthy pods do not start; removes the logs of earlier pods. */
 async function explainUnhealthyPods(
-  { agent, name }: ManagedNode,
-  { state: { logs }, unhealthy }: Awaited<ReturnType<typeof checkProcesses>>,
+  node: ManagedNode,
+  { state: { logs, machine }, unhealthy, questions }: Awaited<ReturnType<typeof checkProcesses>>,
   manifests: readonly ManifestSeen[],
   runtime: RuntimePods,
 ) {
-  const pods = manifests.flatMap(({ pod, digest, containers }) =>
-    pod !== undefined && unhealthy.some((component) => component === pod)
-      ? [{ pod, name: nameOnNode(pod, name), digest, containers }]
-      : [],
+  const { agent, name } = node;
+  const all = manifests.flatMap(({ pod, digest, containers }) =>
+    pod === undefined ? [] : [{ pod, name: nameOnNode(pod, name), digest, containers }],
   );
-  const found = await podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>());
+  const balancers = all.filter(
+    (each) => isBalancer(each.pod) && !['running', 'unknown'].includes(judgePod(each, { runtime }).state),
+  );
+  const pods = [...all.filter(({ pod }) => unhealthy.some((component) => component === pod)), ...balancers];
+  const isSuspect = machine.size > 0 && (unhealthy.length + balancers.length > 0 || runtime.problem !== undefined);
+  const [found, more, diagnosis] = await Promise.all([
+    podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>()),
+    Promise.all(balancers.map(({ pod }) => readLog(node, pod))),
+    isSuspect ? node.recheck('diagnose', questions).catch(() => []) : [],
+  ]);
   const silent = new Set(pods.flatMap((each) => (hasOwnLog(judgePod(each, { runtime })) ? [] : [each.pod])));
   const errors = pods.map((each) => [each.pod, found.get(each.name) ?? ''] as const).filter(([, why]) => why);
-  return { logs: new Map([...logs].filter(([pod]) => !silent.has(pod))), startErrors: new Map(errors) };
+  return {
+    logs: new Map([...logs, ...more].filter(([pod]) => !silent.has(pod))),
+    startErrors: new Map(errors),
+    machine: new Map([...machine, ...diagnosis]),
+  };
 }
 
 async function readComponentPods(api: ApiClient, fileSet: NodeFiles): Promise<NodeState['pods']> {

@@ -83,6 +83,14 @@ export interface NodeAgent {
   runtimePlaces(): Promise<(word: string) => readonly (readonly string[])[]>;
   /** Signs that the etcd data is damaged; see `do_damage`. @returns the lines by their first word */
   damage(dataDir: string): Promise<(word: string) => readonly (readonly string[])[]>;
+  /** The processes of the control plane; see `do_processes`. @returns the lines by their first word */
+  processes(): Promise<(word: string) => readonly (readonly string[])[]>;
+  /** Terminates the processes of these static pods in this order. Then restarts the kubelet, which ends its back-off. */
+  restartProcesses(pods: readonly string[]): Promise<void>;
+  /** Starts or restarts the systemd unit of the container runtime. Containers keep running. */
+  startRuntime(unit: string): Promise<void>;
+  /** Removes the network devices of flannel, and makes the kubelet connect its pods again. */
+  resetPodNetwork(): Promise<void>;
   /** Stops the etcd member and moves its data aside. @returns the new path of the data; undefined if it had none */
   discardMember(dataDir: string, time: string, damage: string): Promise<string | undefined>;
   /** The SHA-256 of the etcd database. @throws BootstrapError `refused` if etcd is writing to it */
@@ -123,8 +131,11 @@ export interface NodeAgent {
   apiServer(what: 'stop' | 'start'): Promise<void>;
   /** Restarts the kubelet and deletes the state of the restore. */
   endRestore(): Promise<void>;
-  /** The last log lines of a container in this pod, of the `kubelet`, or of the runtime and our units (`journal`); '' if there are none. */
-  logs(pod: string, lines: number): Promise<string>;
+  /**
+   * The last log lines of a container in this pod, of the `kubelet`, or of the runtime and our units (`journal`); '' if there are none.
+   * @param before `fatal`: they follow the line with which the container has crashed, if there is one
+   */
+  logs(pod: string, lines: number, before?: 'fatal'): Promise<string>;
   /** The logs of all containers of this pod, by name; empty if it has not run there or its logs were deleted. */
   containerLogs(pod: string, options: ContainerLogsOptions): Promise<readonly ContainerLog[]>;
 }

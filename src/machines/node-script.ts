@@ -103,7 +103,7 @@ interface ScriptCall {
 }
 
 /** Verbs whose output ends with the line `end`. */
-const REPORTS = ['look', 'probe', 'copied'];
+const REPORTS = ['look', 'recheck', 'diagnose', 'probe', 'copied'];
 
 /** The lines of a script's output by their first word, with their other fields, which are separated by tabs. */
 export type Records = ReadonlyMap<string, readonly (readonly string[])[]>;

@@ -51,6 +51,10 @@ const TIMEOUT_SECONDS = {
   'check-runtime': 900,
   'runtime-places': 60,
   damage: 60,
+  processes: 30,
+  'restart-processes': STOPPING_SECONDS,
+  'start-runtime': 150,
+  'reset-pod-network': 150,
   'discard-member': STOPPING_SECONDS,
   'idle-database': 600,
   'give-snapshot': 600,
@@ -96,6 +100,7 @@ const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set([
   'revert',
   'unlock',
   'apiserver',
+  'restart-processes',
   'manifests',
   'open',
   'close-open',
@@ -224,6 +229,10 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     checkRuntime: async (endpoint) => recordsIn(await call('check-runtime', [endpoint])),
     runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
     damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),
+    processes: async () => recordsIn(await call('processes', [node.toLowerCase()])),
+    restartProcesses: (pods) => change('restart-processes', node.toLowerCase(), ...pods),
+    startRuntime: (unit) => change('start-runtime', unit),
+    resetPodNetwork: () => change('reset-pod-network'),
     discardMember: async (...args) => String(await call('discard-member', [token, ...args])).trimEnd() || undefined,
     idleDatabase: async (dataDir) => String(await call('idle-database', [dataDir])).trimEnd(),
     async *giveSnapshot(path) {
@@ -276,9 +285,9 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     moveManifests: (how, paths) => change('manifests', how, ...paths),
     apiServer: (what) => change('apiserver', what),
     endRestore: () => change('end-restore'),
-    async logs(pod, lines) {
+    async logs(pod, lines, before) {
       const podName = pod === 'kubelet' || pod === 'journal' ? pod : `${pod}-${node.toLowerCase()}`;
-      return cleanLog(String((await run('logs', [podName, String(lines)])).stdout));
+      return cleanLog(String((await run('logs', [podName, String(lines), ...(before ? [before] : [])])).stdout));
     },
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
       // up to where each log was already read

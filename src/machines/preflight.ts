@@ -31,17 +31,29 @@ export async function inspectMachine(
   { criSocket, name, ports, peers, etcdDataDir }: PreflightQuestions,
   options: ScriptOptions,
 ): Promise<MachineReport> {
-  const args = [
-    criSocket.replace(/^unix:\/\//, ''),
-    name ?? '',
-    ports.join(' '),
-    peers.map(({ host, port }) => `${host}@${port}`).join(' '),
-    etcdDataDir ?? '',
-  ];
+  const args = [socketPath(criSocket), name ?? '', ports.join(' '), peerList(peers), etcdDataDir ?? ''];
   const sent = Date.now();
   const lines = await runScript(transport, options, { name: 'preflight.sh', verb: 'look', args, seconds: 60 });
   // the clock is the first line, so that it is compared immediately
   const [seconds, nanoseconds] = lines.get('clock')?.[0] ?? [];
   const clock = Number(seconds) * 1000 + Number(nanoseconds) / 1e6;
   return { node: transport.node, lines, skew: clock - sent, uncertainty: Date.now() - sent };
+}
+
+const socketPath = (endpoint: string): string => endpoint.replace(/^unix:\/\//, '');
+const peerList = (peers: readonly HostPort[]): string => peers.map(({ host, port }) => `${host}@${port}`).join(' ');
+
+/**
+ * Repeats the checks that apply to a node of a running cluster.
+ * @param verb `diagnose` runs only the slow ones, which are needed to find the cause of a problem
+ * @throws BootstrapError if it does not respond
+ */
+export function recheckMachine(
+  transport: Transport,
+  verb: 'recheck' | 'diagnose',
+  { criSocket, name = '', peers, etcdDataDir = '' }: PreflightQuestions,
+  options: ScriptOptions,
+): Promise<Records> {
+  const args = [socketPath(criSocket), ...(verb === 'recheck' ? [name, peerList(peers), etcdDataDir] : [])];
+  return runScript(transport, options, { name: 'preflight.sh', verb, args, seconds: 60 });
 }

@@ -8,7 +8,7 @@ import type { HostPort } from '../kubernetes/addresses.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openTransport } from '../machines/open-transport.ts';
 import { openPackages, openUpdates } from '../machines/packages.ts';
-import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
+import { inspectMachine, type PreflightQuestions, recheckMachine } from '../machines/preflight.ts';
 import { type ProbeTarget, probeFrom } from '../machines/probe.ts';
 import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
@@ -96,6 +96,8 @@ export async function withConnections<T>(
             packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, downloading),
             updates: openUpdates(transport, downloading),
             look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
+            recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>
+              recheckMachine(transport, verb, questions, scripts),
             kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
             monitor: transport.monitor.bind(transport),
             probe: (targets: readonly ProbeTarget[], pods: readonly string[]) =>

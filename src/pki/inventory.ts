@@ -135,7 +135,7 @@ function server(host: string): LeafSpec {
   };
 }
 
-const ADMIN = client('kubernetes', 'kubernetes-admin', 'kubeadm:cluster-admins');
+export const ADMIN = client('kubernetes', 'kubernetes-admin', 'kubeadm:cluster-admins');
 
 function nodeLeaves(
   cluster: Cluster,

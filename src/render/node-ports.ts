@@ -31,15 +31,17 @@ export function portsOf(cluster: Cluster, node: ClusterNode) {
       ? [...listens('listen-client-urls', PORTS.etcdClient), ...listens('listen-peer-urls', PORTS.etcdPeer)]
       : []),
   ];
+  const etcdClient = hasMember ? etcdAt('advertise-client-urls', PORTS.etcdClient) : [];
+  const etcdPeer = hasMember ? etcdAt('initial-advertise-peer-urls', PORTS.etcdPeer) : [];
   return {
     isControlPlane,
     hasMember,
     kubelet,
     controllers,
     apiServer: isControlPlane ? [at(securePort(node))] : [],
-    etcd: hasMember
-      ? [...etcdAt('advertise-client-urls', PORTS.etcdClient), ...etcdAt('initial-advertise-peer-urls', PORTS.etcdPeer)]
-      : [],
+    etcdClient,
+    etcdPeer,
+    etcd: [...etcdClient, ...etcdPeer],
     own: [...new Set(own)],
   };
 }

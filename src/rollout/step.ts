@@ -97,6 +97,8 @@ export interface StepContext {
   readonly confirmSeconds: number;
   /** The user's program that is run before each node (`--gate`). */
   readonly gate?: string | undefined;
+  /** Called when the files of a revision are installed, before the node is checked; again if that is repeated. */
+  readonly afterActivation?: (node: string) => Promise<void>;
 }
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
@@ -237,7 +239,7 @@ export function runtimeActions(
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */
 export function activation(
-  { onEvent, readySeconds, confirmSeconds }: StepContext,
+  { onEvent, readySeconds, confirmSeconds, afterActivation }: StepContext,
   checks: NodeChecks,
   step: Step,
   turn: Turn,
@@ -257,6 +259,7 @@ export function activation(
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
       const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
       if (plan.givesUpIdentity) await agent.renewKubelet();
+      await afterActivation?.(name);
       // the second turn is only reported if it restarts the kubelet
       if (turn === 'kubelet' && plan.kubelet === 'none') return;
       const files = placed.length + removed.length;

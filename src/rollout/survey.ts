@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import type { UnifiedDiff } from '../config/unified-diff.ts';
+import { isEtcdStuck, readContainers } from '../health/containers.ts';
 import { revisionTrustPaths } from '../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/managed-node.ts';
 import { readNode } from '../health/node-state.ts';
@@ -22,6 +23,8 @@ export interface Survey {
   readonly running: ReadonlyMap<string, Running>;
   readonly view: ClusterView;
   readonly situation: Situation;
+  /** Nodes whose etcd member does not respond, and never will without a restart. */
+  readonly stuck: ReadonlySet<string>;
 }
 
 export interface Surveyed {
@@ -56,8 +59,21 @@ export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, obse
     return { node, facts, expired };
   });
   const { readyApis, etcd } = view;
-  const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? etcd : undefined, readyApis };
-  return { nodes: found, running: new Map([...found].map(([name, { running }]) => [name, running])), view, situation };
+  const silent = hasOwnEtcd
+    ? controlPlane.filter(
+        ({ name }) => !etcd.answering.has(name) && !etcd.dead.has(name) && found.get(name)?.facts.current,
+      )
+    : [];
+  const areStuck = await Promise.all(silent.map(async (node) => isEtcdStuck(await readContainers(node))));
+  const stuck = new Set(silent.filter((_, i) => areStuck[i]).map(({ name }) => name));
+  const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? { ...etcd, stuck } : undefined, readyApis };
+  return {
+    nodes: found,
+    running: new Map([...found].map(([name, { running }]) => [name, running])),
+    view,
+    situation,
+    stuck,
+  };
 }
 
 /** The observed state of a control-plane node or worker. */

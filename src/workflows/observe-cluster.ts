@@ -1,16 +1,16 @@
-import { ProbeError } from '../clients/probe-error.ts';
-import { allNodes, type Cluster, s3Of } from '../config/cluster.ts';
-import { addonProblems } from '../health/addons.ts';
+import { type Cluster, s3Of } from '../config/cluster.ts';
+import { addonFindings } from '../health/addons.ts';
+import { checkAggregatedApis } from '../health/api-checks.ts';
+import { finding } from '../health/causes/table.ts';
 import { readyz } from '../health/component-health.ts';
-import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
-import { observePodNetwork, type PodNetwork } from '../health/network/problems.ts';
-import { isReached, type NodeState, readNodes } from '../health/node-state.ts';
-import { type ClusterObservation, observeDamage, observeEtcd, observeNode } from '../health/status/observe.ts';
+import { observePodNetwork } from '../health/network/findings.ts';
+import { isReached, type NodeState } from '../health/node-state.ts';
+import type { ClusterObservation } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll } from '../operation/connections.ts';
+import { readyApi, refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import type { NodeSelection } from '../operation/nodes.ts';
 import type { OpenRequest } from '../operation/open-cluster.ts';
@@ -23,19 +23,19 @@ import { currentRecord } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { openPlainStore } from '../pki/store.ts';
 import { API_SERVER_CERTIFICATE } from '../render/layout.ts';
-import { apiEndpoint } from '../render/view/common.ts';
 import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './apply/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './apply/kubelet-certificates.ts';
+import { endpointOf, networkUnchecked, observeHealth, PODS_USE } from './observe-health.ts';
 
 /** The observed state of the nodes, and their desired files. */
 type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
 
 /** The state of all machines of a cluster, including unreachable ones. */
 export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelection, 'needed'>): Promise<Observed> {
-  const { chosen, machines } = request;
+  const { chosen } = request;
   return withCluster(run, request, async ({ space, loaded, cluster, rendered, connections }) => {
-    const { controlPlane, workers, nodeClients, unreachable } = connections;
+    const { controlPlane, workers } = connections;
     const { signal } = run;
     const reached = [...controlPlane, ...workers];
     // in parallel, so that both share the same request to each machine
@@ -47,36 +47,27 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     ]);
     // without a ready kube-apiserver, only the machines are checked
     const api = await readyApi(connections).catch(() => undefined);
-    const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
-    const [etcd, endpoints, looks, podNetwork, addons, uncertified, held, seen] = await Promise.all([
-      observeEtcd(cluster, machines, nodeClients),
+    const [health, endpoints, addons = [], uncertified, held] = await Promise.all([
+      observeHealth({ space, loaded, rendered, connections, chosen, api }),
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
-      api && probesOf(cluster, connections, rendered, signal),
-      api && observePodNetwork({ cluster, api, signal }, reached).catch(networkUnchecked),
-      api && addonProblems(api, cluster),
+      api && addonFindings(api, cluster),
       api && missingCertificates(cluster, connections, rendered.identities, signal).catch(() => undefined),
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal).catch(() => undefined),
-      readNodes(
-        wanted.map(({ name }) => name),
-        { reached, unreachable, signal },
-        (node) => observeNode(node, { nodeClient: nodeClients.get(node.name), api }),
-      ),
     ]);
-    const nodes = seen.map((state, i) => ({ ...state, isWorker: wanted[i]?.role === 'worker' }));
+    const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {
+      const on = { node: oneLine(node, 63), component: 'kubelet' };
+      return finding('warning', 'kubelet-certificate', { why: oneLine(why), hint: SERVING_CERTIFICATE_HINT }, on);
+    });
+    // a stale directory does not know which objects exist, and what was removed later
+    const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
     return {
-      // a stale directory does not know what was removed later
-      ...(outdated ? { outdated } : { removedTrust: removedTrustOn(nodes, rendered.trust) }),
+      ...health,
+      ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
-      nodes,
-      etcd,
-      damaged: await observeDamage(controlPlane, etcd),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       endpoints,
-      ...(looks && { looks }),
-      ...(uncertified?.size && { uncertified: { nodes: uncertified, hint: SERVING_CERTIFICATE_HINT } }),
+      findings: [...current, ...addons, ...ofKubelets],
       fileSets: (held?.rendered ?? rendered).fileSets,
-      podNetwork,
-      addons,
     };
   });
 }
@@ -93,7 +84,7 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
       since: journal.records[0]?.begun ?? '',
     },
     certValidity: cluster.pki.certValidityHours * 3.6e6,
-    endpoint: cluster.controlPlaneNodes.length ? cluster.endpoint && apiEndpoint(cluster) : undefined,
+    endpoint: endpointOf(cluster),
     members: cluster.controlPlaneNodes.map(({ name }) => name),
   };
 }
@@ -132,38 +123,16 @@ export function observeThroughApi(
           : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(networkUnchecked),
-      addons: await addonProblems(api, cluster),
+      findings: [...(await addonFindings(api, cluster)), ...(await checkAggregatedApis(api, run.signal))],
       unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',
+        'whether the API accepts writes',
         `${PODS_USE}: only the nodes can check that`,
       ],
       fileSets,
     };
   });
-}
-
-function networkUnchecked(error: unknown): PodNetwork {
-  if (!(error instanceof ProbeError)) throw error;
-  return { nodes: [], problems: [], unchecked: [`${PODS_USE}: ${oneLine(error.message)}`] };
-}
-
-const PODS_USE = 'whether pods can use cluster DNS, Services and the pod network';
-
-/** Checks the endpoint, unless no kube-apiserver is ready. */
-async function probesOf(
-  { endpoint, controlPlaneNodes: nodes }: Cluster,
-  { nodeClients }: Connections,
-  { identities }: RenderedDirectory,
-  signal: AbortSignal,
-): Promise<readonly EndpointProbe[]> {
-  if (!endpoint || !nodes.length) return [];
-  const machines = [...nodeClients].map(([name, nodeClient]) => ({
-    name,
-    forward: (address: string, port: number) => nodeClient.reach({ address, port }),
-  }));
-  const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
-  return probeEndpoint(endpoint, [here, ...machines], nodes.length, identities, signal);
 }
 
 function removedTrustOn(nodes: readonly NodeState[], { trust }: DirectoryTrust) {

@@ -20,6 +20,7 @@ import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts'
 import { controlPlaneNodes, controlPlaneTask, generation } from './apply/node-tasks.ts';
 import { missingPackages, newPackages, upgradedPackages } from './apply/packages.ts';
 import { podNetwork } from './apply/pod-network.ts';
+import { checkCluster } from './apply/result.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
@@ -274,6 +275,7 @@ function emptyClusterTasks(sha256: string): TasksFor {
     [upgradedPackages],
     // the data is restored first
     [podNetwork],
+    [checkCluster],
     [skippedCharts],
   );
 }

@@ -32,7 +32,7 @@ async function problemOf(client: NodeClient, component: PodComponent): Promise<F
   return healthFailure(await client.health(component));
 }
 
-async function unhealthyKubelet({ name, fileSet, kubeletHealth }: ManagedNode): Promise<readonly FailedCheck[]> {
+export async function unhealthyKubelet({ name, fileSet, kubeletHealth }: ManagedNode): Promise<readonly FailedCheck[]> {
   const port = kubeletHealthPort(fileSet);
   const failure = port ? healthFailure(await kubeletHealth(port)) : undefined;
   return blame('kubelet', failure).map((check) => prefixed(name, check));

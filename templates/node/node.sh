@@ -231,6 +231,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/open.sh"
 . "${0%/*}/parts/restore.sh"
 . "${0%/*}/parts/damage.sh"
+. "${0%/*}/parts/repair.sh"
 
 # do_await_restore runs the verb `await-restore`.
 run=do_$verb

@@ -3,9 +3,12 @@
 # Requires a POSIX shell and coreutils; checks that need other programs are skipped if these are missing.
 #
 #   look SOCKET NAME PORTS PEERS DATA   a line for each result: a word and its values, separated by tabs; `end` comes last
+#   recheck SOCKET NAME PEERS DATA      the checks that apply to a node of a running cluster; fast, and without writing a file
+#   diagnose SOCKET                     slower checks for a node that has a problem
 #
 # SOCKET: of the container runtime. NAME: must be resolvable. PORTS: must be free. PEERS (ADDRESS@PORT): must be reachable.
 # DATA: the etcd data directory, or ''.
+# shellcheck disable=SC2317 # verbs are called by name
 set -u
 umask 022
 unset CDPATH IFS
@@ -210,10 +213,10 @@ disk() {
   rm -f "$place/.bootstrap-preflight"
 }
 
-# ADDRESS PORT: whether packets arrive there. A refused connection is enough.
+# ADDRESS PORT: whether packets arrive there, and whether the connection is refused.
 reach() {
   # retry after a timeout: a busy machine may need longer to start a process
-  for seconds in 4 8; do
+  for seconds in $patience $((patience * 2)); do
     # shellcheck disable=SC2016 # bash reads them
     why=$(timeout "$seconds" bash -c ': <>"/dev/tcp/$1/$2"' bash "$1" "$2" 2>&1)
     status=$?
@@ -221,6 +224,7 @@ reach() {
   done
   case $status:$why in
     124:* | *'No route'* | *unreachable* | *'not permitted'* | *'timed out'*) say silent "$1" "$2" ;;
+    *refused*) say refused "$1" "$2" ;;
   esac
 }
 
@@ -236,8 +240,10 @@ peers() { # PEERS
   wait
 }
 
+resolves() { [ -z "$1" ] || ! has getent || ! has timeout || timeout 10 getent ahosts "$1" >/dev/null || say unknown-name "$1"; }
+
 look() { # SOCKET NAME PORTS PEERS DATA
-  socket=$1 name=$2 data=$5
+  socket=$1 name=$2 data=$5 patience=4
   # first, because the caller compares it with its own clock
   # shellcheck disable=SC2046 # two fields
   say clock $(date '+%s %N')
@@ -247,7 +253,7 @@ look() { # SOCKET NAME PORTS PEERS DATA
   of_runtime &
   of_kubelet &
   firewalls &
-  [ -z "$name" ] || ! has getent || ! has timeout || timeout 10 getent ahosts "$name" >/dev/null || say unknown-name "$name" &
+  resolves "$name" &
   of_upload_programs &
   of_hardware
   of_kernel
@@ -258,13 +264,69 @@ look() { # SOCKET NAME PORTS PEERS DATA
   say end
 }
 
+# PEERS: usually all connections work, which a single process can show.
+all_connect() {
+  # shellcheck disable=SC2016,SC2046 # bash reads them
+  timeout 1 bash -c 'while [ $# -gt 0 ]; do : <>"/dev/tcp/$1/$2" || exit; shift 2; done' bash $(for peer in $1; do echo "${peer%@*} ${peer##*@}"; done)
+}
+
+# DIRECTORY…: prints the ID of the file system of each, its block size, its blocks and inodes in total and free, and whether it is writable.
+file_systems() {
+  for place; do
+    shift
+    [ ! -d "$root$place/" ] || set -- "$@" "$root$place"
+  done
+  find_program stat && [ $# -gt 0 ] || return 0
+  "$tool" -f -c '%i %S %b %a %c %d %n' -- "$@" | while read -r id size blocks free inodes unused place; do
+    if [ -w "$place" ]; then writable=yes; else writable=no; fi
+    say file-system "${place#"$root"}" "$id" "$size" "$blocks" "$free" "$inodes" "$unused" "$writable"
+  done
+}
+
+of_network() {
+  ! find_program ip || "$tool" -o address show scope global | while read -r _ device _ address _; do say address "$device" "$address"; done
+  for file in /etc/cni/net.d/10-flannel.conflist /opt/cni/bin/flannel /run/flannel/subnet.env; do
+    [ -s "$root$file" ] || say no-flannel-file "$file"
+  done
+}
+
+recheck() { # SOCKET NAME PEERS DATA
+  socket=$1 patience=$((2 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))
+  [ -z "$3" ] || all_connect "$3" || peers "$3" &
+  [ -z "$2" ] || resolves "$2" &
+  case $socket in *containerd*) service=containerd ;; *crio*) service=crio ;; *) service= ;; esac
+  [ -z "$service" ] || { unit "$service" && say runtime-unit "$service" "$load" "$active"; }
+  file_systems ${4:+"$4"} /var/lib/kubelet ${service:+"/var/lib/$service"} /var/lib/bootstrap
+  of_kernel
+  name_servers
+  of_network
+  # reading its settings takes long: only if they have changed since the machine became a node
+  # shellcheck disable=SC3013 # POSIX since 2024
+  [ "$root/var/lib/bootstrap/generations" -nt "$root/etc/containerd/config.toml" ] || [ ! -f "$root/etc/containerd/config.toml" ] || of_runtime
+  wait
+  say end
+}
+
+diagnose() { # SOCKET
+  socket=$1
+  of_runtime &
+  # LISTEN 0 4096 127.0.0.1:10259 0.0.0.0:* users:(("kube-scheduler",pid=812,fd=3))
+  ! find_program ss || "$tool" -Hltnp | while read -r _ _ _ place _ users; do
+    users=${users#*\"}
+    process=${users#*pid=}
+    say listener "${place##*:}" "${users%%\"*}" "${process%%,*}"
+  done
+  wait
+  say end
+}
+
 case ${1:-}:$# in
-  look:6) shift ;;
+  look:6 | recheck:5 | diagnose:2) ;;
   *)
-    echo 'usage: preflight.sh look SOCKET NAME PORTS PEERS DATA' >&2
+    echo 'usage: preflight.sh look SOCKET NAME PORTS PEERS DATA | recheck SOCKET NAME PEERS DATA | diagnose SOCKET' >&2
     exit 64
     ;;
 esac
 # errors of missing files and programs are expected
-look "$@" 2>/dev/null
+"$@" 2>/dev/null
 exit

@@ -73,7 +73,7 @@ test('the metrics show failed members and components, drift, snapshots, and what
     'drifted_files{node="cp3"}': 1,
     'backup_timestamp_seconds{node="cp3"}': taken / 1000,
     'certificate_not_after_seconds{node="cp3",name="ca-bundle",ca="true"}': NOW / 1000 + 20.5 * 86_400,
-    'problems{node="cp3",severity="warning",code="drift"}': 1,
+    'problems{node="cp3",severity="error",code="drift"}': 1,
     'problems{node="cp3",severity="warning",code="backup"}': 1,
   });
 });

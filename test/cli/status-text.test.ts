@@ -219,7 +219,7 @@ test('the JSON data has exactly the recorded keys', () => {
         : [];
   const podNetwork = {
     nodes: [{ node: 'cp1', dns: '', dnsAddress: '10.96.0.10', api: '', pods: new Map() }],
-    problems: [],
+    findings: [],
     unchecked: [],
   };
   const looks = [{ from: 'cp1', tries: 3, failed: [{ seen: 'x' }] }];
@@ -263,8 +263,8 @@ test('the newest etcd snapshot of each node is shown, and why the last one faile
   const time = '2026-11-23T11:00:00Z';
   expect(text).toContain(`\nsnapshots  cp1 ${time} (3 MiB), cp2 ${time} (3 MiB) and cp3 none yet\n`);
   expect(found.problems.map(({ node, what }) => [node, what])).toEqual([
-    ['cp2', `its newest etcd snapshot is from ${time}, and two were due since then`],
     ['cp3', 'its last etcd snapshot failed: restic has failed'],
+    ['cp2', `its newest etcd snapshot is from ${time}, and two were due since then`],
   ]);
   expect(text).toContain('`systemctl start bootstrap-backup` on cp3 takes a new one');
 });

@@ -6,8 +6,9 @@ import { afterEach, describe, expect, test, vi } from 'vitest';
 import { statusText } from '../../src/cli/output/status-text.ts';
 import type { ApiClient } from '../../src/clients/api-client.ts';
 import type { ClusterNode } from '../../src/config/cluster.ts';
+import { diagnose } from '../../src/health/causes/diagnose.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
-import { observePodNetwork, type PodNetwork } from '../../src/health/network/problems.ts';
+import { observePodNetwork, type PodNetwork } from '../../src/health/network/findings.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { dnsQuery, readDnsResponse } from '../../src/kubernetes/dns-message.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
@@ -82,7 +83,7 @@ interface Given {
 }
 
 /** A cluster of three nodes with two pods of CoreDNS, whose checks pass unless told otherwise. */
-async function observe(given: Given = {}): Promise<PodNetwork & { readonly asked: readonly string[] }> {
+async function observe(given: Given = {}) {
   const cluster = clusterOf(specOf(3, given.spec));
   const pods = given.pods ?? [podObject('kube-dns', 'cp1'), podObject('kube-dns', 'cp2')];
   const api: Pick<ApiClient, 'get' | 'list' | 'request'> = {
@@ -114,7 +115,8 @@ async function observe(given: Given = {}): Promise<PodNetwork & { readonly asked
     },
   })) as unknown as readonly ManagedNode[];
   const { settleMs } = given;
-  return { ...(await observePodNetwork({ cluster, api, signal, ...(settleMs && { settleMs }) }, nodes)), asked };
+  const network = await observePodNetwork({ cluster, api, signal, ...(settleMs && { settleMs }) }, nodes);
+  return { ...network, problems: diagnose(network.findings), asked };
 }
 
 const shown = (podNetwork: PodNetwork): string =>
@@ -161,7 +163,7 @@ describe('pods of CoreDNS that have just started and are ready', () => {
 
   test('count as starting while `apply` waits for a new cluster', async () => {
     const { problems } = await observe({ pods: justStarted(0), settleMs: 60_000 });
-    expect(problems).toMatchObject([{ code: 'cluster-dns', isStarting: true }]);
+    expect(problems).toMatchObject([{ code: 'cluster-dns', isTransient: true }]);
   });
 });
 

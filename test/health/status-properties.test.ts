@@ -188,7 +188,7 @@ test('any combination of observations is reported completely, without exceptions
         }
         expect(printed.includes('No problems found.')).toBe(!status.problems.length);
         for (const { what, hint } of status.problems) expect(what && hint).toBeTruthy();
-        const severities = status.problems.map(({ severity }) => severity);
+        const severities = status.problems.filter(({ causedBy }) => !causedBy).map(({ severity }) => severity);
         expect(severities).toEqual([...severities].sort());
       },
     ),

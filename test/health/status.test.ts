@@ -1,7 +1,8 @@
 import { describe, expect, test } from 'vitest';
+import type { Problem } from '../../src/health/causes/diagnose.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
-import type { Problem } from '../../src/health/status/status.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
+import { listed } from '../../src/util/text.ts';
 import {
   BUNDLES,
   bundleOf,
@@ -44,7 +45,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
   [
     'a node that cannot be reached',
     withNode('cp3', { contact: { kind: 'unreachable', timedOut: false, why: 'connection timed out' } }, etcdDown),
-    'error cp3: cannot connect to it: connection timed out',
+    'error cp3: it is unreachable: connection timed out',
   ],
   [
     'a kubelet that was stopped',
@@ -66,7 +67,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
       },
       etcdDown,
     ),
-    'error cp3 kubelet: kubelet.service is failed: "command failed: swap is on"; with it: etcd, kube-apiserver, kube-controller-manager and kube-scheduler',
+    'error cp3 kubelet: it crashes: "command failed: swap is on"; with it: etcd, kube-apiserver, kube-controller-manager and kube-scheduler',
   ],
   [
     'no kubelet at all',
@@ -129,7 +130,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
       health: apiserverGone,
       logs: new Map([['kube-apiserver', 'Error: unknown flag: --nonsense\n']]),
     }),
-    'error cp2 kube-apiserver: connection refused: "Error: unknown flag: --nonsense"',
+    'error cp2 kube-apiserver: it crashes: "Error: unknown flag: --nonsense"',
   ],
   [
     'an apiserver that has lost etcd',
@@ -219,7 +220,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
   [
     'an etcd whose database is full',
     wellCluster(withMember('cp2', { alarms: ['NOSPACE'] })),
-    'error cp2 etcd: alarm NOSPACE',
+    'error cp2 etcd: alarm NOSPACE: the database has reached its quota, so the cluster accepts no writes',
   ],
   [
     'etcd members that take much more room than they need',
@@ -229,7 +230,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
   [
     'an etcd without a leader',
     wellCluster({ etcd: etcdOf(NAMES.map((name) => member(name, { leader: false }))) }),
-    'error etcd: it has no leader, so it is read-only',
+    'error etcd: it has no leader, so the API serves neither reads nor writes',
   ],
   [
     'etcd members that disagree',
@@ -324,17 +325,17 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
   [
     'a disk that is nearly full',
     withNode('cp2', { contact: reached({ disk: { freeBytes: 300 * 1024 ** 2, writable: true } }) }),
-    'warning cp2: only 300 MiB are free on its disk',
+    'warning cp2: the file system of bootstrap (/var/lib/bootstrap) is almost full: 300 MiB free',
   ],
   [
     'a disk that is full',
     withNode('cp2', { contact: reached({ disk: { freeBytes: 0, writable: true } }) }),
-    'error cp2: only 0 bytes are free on its disk',
+    'error cp2: the file system of bootstrap (/var/lib/bootstrap) is full: 0 bytes free',
   ],
   [
     'a file system that is read-only',
     withNode('cp2', { contact: reached({ disk: { freeBytes: 1e10, writable: false } }) }),
-    'error cp2: /var/lib/bootstrap is not writable',
+    'error cp2: the file system of bootstrap (/var/lib/bootstrap) is read-only',
   ],
   [
     'a file changed by hand',
@@ -407,7 +408,14 @@ describe('errors in status', () => {
     // a node's revision is what is wanted of this very node, whichever the table's facts were made for
     const bundles = BUNDLES.map(({ node }) => ({ ...bundleOf('cp1'), node }));
     const problems = problemsOf(observed, bundles);
-    expect(problems.map(told)).toEqual([typeof expected === 'string' ? expected : expect.stringMatching(expected)]);
+    const withIt = listed(
+      problems.flatMap(({ causedBy, component = '' }) => (causedBy ? [component] : [])),
+      4,
+    );
+    const causes = problems
+      .filter(({ causedBy }) => !causedBy)
+      .map((each) => `${told(each)}${withIt && `; with it: ${withIt}`}`);
+    expect(causes).toEqual([typeof expected === 'string' ? expected : expect.stringMatching(expected)]);
     expect(problems[0]?.hint).not.toBe('');
   });
 });
@@ -476,13 +484,13 @@ test('changes of the cluster file that are not applied are a warning for each no
   );
 });
 
-test('a lost quorum is reported first, then each node with the error of its member', () => {
-  const down = { healthy: false, leader: false } as const;
+test('a lost quorum is the cause if its members only lack a leader', () => {
+  const down = { healthy: false, leader: false, version: '3.6.8' } as const;
   const observed = wellCluster({
     etcd: etcdOf(NAMES.map((name) => member(name, down))),
   });
   expect(problemsOf(observed).map(told)).toEqual([
-    'error etcd: quorum lost: 0 of 3 members healthy, 2 needed: etcd is read-only',
+    'error etcd: quorum lost: 0 of 3 members healthy, 2 needed: the API serves neither reads nor writes',
     'error cp1 etcd: its member is unhealthy',
     'error cp2 etcd: its member is unhealthy',
     'error cp3 etcd: its member is unhealthy',
@@ -506,7 +514,11 @@ test('members on unreachable machines are not reported as lost', () => {
     etcd: etcdOf(NAMES.map((name) => member(name, { healthy: name === 'cp1' }))),
   });
   const status = statusOf(observed, BUNDLES, NOW);
-  expect(status.problems.map(({ code }) => code)).toEqual(['unreachable', 'unreachable']);
+  expect(status.problems.filter(({ causedBy }) => !causedBy).map(({ code }) => code)).toEqual([
+    'unreachable',
+    'unreachable',
+  ]);
+  expect(status.problems.map(({ code }) => code)).not.toContain('etcd-quorum');
   expect(status.etcd).toMatchObject({ healthyVoters: 1, unknownVoters: 2, needed: 2 });
 });
 

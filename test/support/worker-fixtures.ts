@@ -150,6 +150,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
     digest: nodeFilesDigest(wanted),
     monitor: async () => {},
     updates: { list: async () => ({ packages: [], warnings: [] }), install: async () => {} },
+    recheck: async () => new Map(),
     look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
     probe: async () => undefined,
     // a kubelet that is not active does not respond
@@ -222,6 +223,10 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       containerLogs: () => act('container-logs', () => []),
       runtimePlaces: async () => () => [],
       damage: async () => () => [],
+      processes: async () => () => [],
+      restartProcesses: () => act('restart processes', () => undefined),
+      startRuntime: () => act('start runtime', () => undefined),
+      resetPodNetwork: () => act('reset pod network', () => undefined),
       discardMember: () => act('discard-member', () => undefined),
       idleDatabase: () => act('idle-database', () => ''),
       giveSnapshot: () => Readable.from([]),

@@ -1,3 +1,4 @@
+import { problemsData } from '../../health/causes/diagnose.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
 import type { NodeStatus, Status } from '../../health/status/status.ts';
 import { statusOf } from '../../health/status/status-of.ts';
@@ -69,7 +70,8 @@ export function statusData(status: Status): Data {
     schedulable: status.schedulable,
     ...(status.uploadedDirectory && { uploadedDirectory: { ...status.uploadedDirectory } }),
     notSeen: unchecked,
-    problems: problems.map((each) => pick(each, 'severity', 'code', 'node', 'component', 'what', 'hint')),
+    notes: status.notes.map((each) => ({ ...each })),
+    problems: problemsData(problems),
   };
 }
 

@@ -1,5 +1,6 @@
 import { join } from 'node:path';
-import { podNetworkHint } from '../../health/network/probe.ts';
+import { problemsData } from '../../health/causes/diagnose.ts';
+import { podNetworkHint } from '../../health/causes/network.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
@@ -7,10 +8,14 @@ import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
 import { machinesIn } from './format.ts';
+import { remainingProblems } from './problem-text.ts';
 
 /** The result of `apply` and of repairs, and the next steps for a new cluster. */
 export function appliedText(applied: Applied, opened: OpenedCluster): string {
-  return [changesText(applied, opened), ...keptLines(applied.kept ?? new Map())].join('\n');
+  return [
+    `${changesText(applied, opened)}${remainingProblems(applied.problems)}`,
+    ...keptLines(applied.kept ?? new Map()),
+  ].join('\n');
 }
 
 function changesText(
@@ -55,7 +60,7 @@ export function revisionsText(revisions: readonly (readonly [node: string, revis
     .join(', ');
 }
 
-export function appliedData({ plan, revisions, objects, unreached, restored, kept }: Applied): {
+export function appliedData({ plan, revisions, objects, unreached, restored, kept, problems = [] }: Applied): {
   readonly [key: string]: Data;
 } {
   return {
@@ -67,6 +72,7 @@ export function appliedData({ plan, revisions, objects, unreached, restored, kep
     })),
     objects,
     unreached: [...unreached.keys()],
+    problems: problemsData(problems),
     ...(restored && { restored }),
     ...(kept && { kept: Object.fromEntries(kept) }),
   };

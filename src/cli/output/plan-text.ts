@@ -7,6 +7,7 @@ import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { wrap } from './format.ts';
 import { nodeSections, PODS_DO } from './plan-nodes-text.ts';
+import { problemLines, remainingProblems } from './problem-text.ts';
 
 /** A plan as text: changes and restarts on each node, their order, and the effect on the etcd quorum. */
 export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yaml'): string {
@@ -39,6 +40,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
   return [
     ...nodeSections(told, plan.unchecked !== undefined, io),
     ...(below.length ? [below.join('\n')] : []),
+    ...(plan.problems.length ? [problemLines(plan.problems, io).join('\n')] : []),
     last,
   ].join('\n\n');
 }
@@ -47,7 +49,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
 function lastLine(plan: Plan, clusterFile: string): string {
   if (plan.outdated)
     return `${outdatedDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${outdatedDirectoryHint(plan.outdated)}`;
-  return planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile);
+  return `${planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile)}${remainingProblems(plan.problems)}`;
 }
 
 /** Leaves out objects that the plan itself switches to the new endpoint. */
@@ -137,7 +139,8 @@ function quorumText(plan: Plan): readonly string[] {
   if (mode === 'first-boot') return [members > 1 ? `${numbers}; they start in parallel` : 'one member starts'];
   if (mode === 'cold-start') return [`${numbers}, none healthy now`];
   if (mode === 'renewal') return [`${numbers}, ${before || 'none'} healthy now; none restarts`];
-  if (!etcdPods.length) return [`${numbers}, ${before} healthy, none restarts`];
+  const isRepaired = plan.parts.some(({ restarts }) => restarts?.includes('etcd'));
+  if (!etcdPods.length) return [`${numbers}, ${before} healthy${isRepaired ? '' : ', none restarts'}`];
   if (members === 1) return ['one member: the API is unavailable while it restarts'];
   if (during >= needed) return [`${numbers}, always at least ${during} healthy`];
   return [`${numbers}, ${before} healthy now; with only ${during} during a restart, etcd would lose its quorum`];
@@ -154,7 +157,10 @@ function summary(plan: Plan): string {
       : plan.unchecked
         ? 'no changes on nodes according to the API'
         : 'no node changes',
-    ...restartSummaries(changed),
+    ...restartSummaries(
+      changed,
+      others.some(({ restarts }) => restarts?.length),
+    ),
     ...members.map(({ kind, name }) =>
       kind === 'moves' ? `${name} gets a new etcd peer URL` : `${name} ${kind} etcd`,
     ),
@@ -177,7 +183,8 @@ export function objectSummaries(objects: readonly ObjectChange[]): readonly stri
   ];
 }
 
-function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
+/** @param hasMore other tasks restart processes too */
+function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonly string[] {
   const found = nodes.flatMap((plan) => processChanges(plan).map((change) => ({ ...change, node: plan.node })));
   const where = (names: readonly string[]) =>
     nodes.length > 1 && names.length === nodes.length ? 'on each' : `on ${names.join(', ')}`;
@@ -187,7 +194,7 @@ function restartSummaries(nodes: readonly NodePlan[]): readonly string[] {
     const list = [...byPlace].map(([place, whats]) => `${whats.join(', ')} ${place}`).join('; ');
     return list ? [`${PODS_DO[kind]}: ${list}`] : [];
   });
-  if (!nodes.length) return [];
+  if (!nodes.length || hasMore) return texts;
   if (found.some(({ kind }) => kind !== 'start')) return [...texts, 'nothing else stops'];
   return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];
 }

@@ -1,6 +1,6 @@
 import type { NodeComponent } from '../../health/node-state.ts';
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import { skewInWords } from '../../health/status/problems.ts';
+import { skewInWords } from '../../health/status/clocks.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/status/status.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
 import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
@@ -39,6 +39,7 @@ export function statusText(status: Status, io: TextOptions): string {
     ...localEndpointLines(status).flatMap((line) => lines(line, 'endpoint')),
     ...endpointLines(status.endpoints, workers, io),
     ...(status.schedulable === false ? lines(withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags), 'pods') : []),
+    ...status.notes.flatMap(({ topic, text }) => lines(withClusterFlags(text, io.clusterFlags), topic)),
     ...status.unchecked.flatMap((line) => lines(line, 'not checked')),
     ...(status.problems.length ? problemLines(status.problems, io) : [none]),
   ].join('\n');
@@ -87,7 +88,7 @@ function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare
 }
 
 function mayFail(spare: number, unknownVoters: number): string {
-  if (spare < 0) return unknownVoters ? 'the state of the others is unknown' : 'no quorum, so etcd is read-only';
+  if (spare < 0) return unknownVoters ? 'the state of the others is unknown' : 'no quorum';
   if (spare === 0) return 'no other member may fail';
   return spare === 1 ? 'one may fail' : `${spare} may fail`;
 }
@@ -239,7 +240,7 @@ function revisionText({ revision, drift, strays, unreachable, isThroughApi }: No
     String(current ?? 'none'),
     ...(unfinished ? [unfinished.live ? `${unfinished.to} in progress` : `${unfinished.to} unconfirmed`] : []),
     ...(reverted && wanted === false ? [`${reverted.revision} rolled back`] : []),
-    ...(drift.length ? [`${count(drift.length, 'file')} changed`] : []),
+    ...(drift.length ? [`${count(new Set(drift.map(({ path }) => path)).size, 'file')} changed`] : []),
     ...(strays.length ? [`${count(strays.length, 'unmanaged file')}`] : []),
     ...(wanted === false && !unfinished && !reverted ? ['changes pending'] : []),
   ].join(', ');

@@ -22,15 +22,6 @@ export function withoutPodNetwork(nodes: readonly Node[]): readonly string[] {
   return nodes.filter((node) => !isReady(node) && lacksPlugin(node)).map(nameOf);
 }
 
-/** How to get a pod network. @param isEverywhere whether all nodes lack it; otherwise the existing one has a problem */
-export function podNetworkHint({ plugin }: Pick<Cluster['networking'], 'plugin'>, isEverywhere = true): string {
-  if (!isEverywhere) return '`kubectl get pods -A -o wide` shows the pods of your network plugin there';
-  if (plugin === 'cilium') return 'Cilium installs it: `kubectl get pods --namespace kube-system` shows its progress';
-  return plugin === 'flannel'
-    ? 'flannel installs it: `kubectl get pods --namespace kube-flannel` shows its progress'
-    : 'set spec.networking.plugin to flannel or cilium, or add a different plugin to spec.charts or addons/, then run `bootstrap apply`';
-}
-
 /** What pods of one node can use. Each error is '' if the check passed, and undefined if it was not checked. */
 export interface NodeNetwork {
   readonly node: string;

@@ -116,31 +116,45 @@ const COREDNS = /^\[([A-Z]+)\] (.+?)(, see https:.*)?$/;
 
 interface Line {
   readonly text: string;
-  readonly bad: boolean;
+  /** `fatal`: the process exits after it. */
+  readonly level: 'fatal' | 'error' | 'other';
 }
 
-/**
- * The line of a log that explains why its process exited: the last error, or else the last line.
- * @returns '' for an empty log
- */
-export function lastMessage(log: string): string {
-  const lines = log
+const linesIn = (log: string): readonly Line[] =>
+  log
     .split('\n')
     .filter((line) => line.trim() !== '')
     .map(parseLine);
-  const found = lines.findLast((line) => line.bad) ?? lines.at(-1);
-  return oneLine(found?.text ?? '');
+
+/** The error with which a process has exited; '' if its log has none. Other errors and stack traces can follow that line. */
+export const fatalMessage = (log: string): string =>
+  oneLine(linesIn(log).findLast(({ level }) => level === 'fatal')?.text ?? '', 300);
+
+/**
+ * The line of a log that explains why its process exited: the fatal error, or else the last error, or else the last line.
+ * @returns '' for an empty log
+ */
+export function lastMessage(log: string): string {
+  const lines = linesIn(log);
+  return fatalMessage(log) || oneLine((lines.findLast(({ level }) => level === 'error') ?? lines.at(-1))?.text ?? '');
 }
+
+/** kube-vip: `2026/12/29 13:02:25 ERROR lost leadership, restarting`. */
+const GO_LOG = /^\d{4}\/\d\d\/\d\d [\d:.]+ ([A-Z]+) (.*)$/;
 
 /** The message in a line of a log, without time, source and other fields. */
 function parseLine(line: string): Line {
-  const klog = KLOG.exec(line);
-  if (klog) return { text: structuredMessage(klog[2] ?? ''), bad: klog[1] === 'E' || klog[1] === 'F' };
+  const [, letter, message = ''] = KLOG.exec(line) ?? [];
+  if (letter) {
+    const isFatal = letter === 'F' || message.startsWith('"command failed"');
+    return { text: structuredMessage(message), level: isFatal ? 'fatal' : letter === 'E' ? 'error' : 'other' };
+  }
   const entry = etcdEntry(line);
   if (entry) return entry;
-  const [, level = '', text = ''] = COREDNS.exec(line) ?? [];
-  if (text) return { text, bad: level === 'ERROR' || level === 'FATAL' };
-  return { text: line, bad: /^(Error|error|panic|fatal|F\d{4})\b/.test(line.trimStart()) };
+  const [, level = '', text = ''] = COREDNS.exec(line) ?? GO_LOG.exec(line) ?? [];
+  if (text) return { text, level: level === 'FATAL' ? 'fatal' : level === 'ERROR' ? 'error' : 'other' };
+  if (/^(Error|panic|fatal error): /.test(line)) return { text: line, level: 'fatal' };
+  return { text: line, level: /^(Error|error|panic|fatal|F\d{4})\b/.test(line.trimStart()) ? 'error' : 'other' };
 }
 
 /** `"command failed" err="…"` becomes `command failed: …`; other fields are omitted. */
@@ -159,6 +173,7 @@ function etcdEntry(line: string): Line | undefined {
   const entry = line.startsWith('{') ? parseJson(line) : undefined;
   const [message, error] = [textAt(entry, 'msg'), textAt(entry, 'error')];
   if (!message) return undefined;
-  const bad = ['error', 'fatal', 'panic', 'dpanic'].includes(textAt(entry, 'level'));
-  return { text: error ? `${message}: ${error}` : message, bad };
+  const given = textAt(entry, 'level');
+  const level = ['fatal', 'panic', 'dpanic'].includes(given) ? 'fatal' : given === 'error' ? 'error' : 'other';
+  return { text: error ? `${message}: ${error}` : message, level };
 }

@@ -4,6 +4,7 @@ import { FLEX_VOLUME } from '../../kubernetes/facts.ts';
 import { registryOf } from '../../kubernetes/manifest.ts';
 import { isVersion, releaseOf, skewOf } from '../../kubernetes/version.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
+import type { Records } from '../../machines/node-script.ts';
 import type { MachineReport } from '../../machines/preflight.ts';
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import type { OfflineBundle } from '../../offline/bundle.ts';
@@ -19,7 +20,8 @@ import {
 } from '../../render/machine-options.ts';
 import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
 import { below } from '../../util/json.ts';
-import { groupByKey, listed } from '../../util/text.ts';
+import { groupByKey, listed, oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
 import type { ClusterProblem } from '../problem.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
@@ -54,6 +56,7 @@ const CHECKS = [
   checkPrograms,
   checkUploadPrograms,
   checkKernel,
+  checkEndpointName,
   checkConflictsAndNetwork,
   checkFirewalls,
   checkHardware,
@@ -77,6 +80,42 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
   }
   found.push(...findDuplicates(looks, 'machine-id'), ...findDuplicates(looks, 'mac'));
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
+}
+
+/** The errors of `preflight` that a node of a running cluster has now. @param lines of `recheckMachine` */
+export function brokenRequirements(cluster: Cluster, node: ClusterNode, lines: Records): readonly Finding[] {
+  const found: Finding[] = [];
+  const report = { node: node.name, lines, skew: 0, uncertainty: 0 };
+  const areas = [
+    ['runtime', checkContainerdFile],
+    ['runtime', checkContainerd],
+    ['kernel', checkKernel],
+    ['names', checkEndpointName],
+  ] as const;
+  for (const [area, check] of areas) {
+    const error: Report = (what, hint, fix) =>
+      void found.push(
+        finding(
+          'warning',
+          'requirement',
+          { area, what: oneLine(what, 400), hint, isFixable: fix !== undefined },
+          { node: node.name },
+        ),
+      );
+    const say: ReportWithSeverity = (severity, ...rest) => (severity === 'error' ? error(...rest) : undefined);
+    check({
+      ...report,
+      ...reportReader(report),
+      cluster,
+      node,
+      isRunning: true,
+      opening: new Set(),
+      say,
+      error,
+      warn: () => undefined,
+    });
+  }
+  return found;
 }
 
 /**
@@ -116,6 +155,8 @@ type ReportWithSeverity = (severity: PreflightFinding['severity'], ...finding: P
 interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reportReader> {
   readonly cluster: Cluster;
   readonly node: ClusterNode;
+  /** It is a node of a running cluster. */
+  readonly isRunning?: boolean;
 }
 
 interface CheckContext extends Machine {
@@ -137,8 +178,8 @@ function reportReader({ lines }: MachineReport) {
 }
 
 /** Whether spec.packages will still install the kubelet or containerd, so that missing parts are not a problem. */
-function willInstallPackages({ cluster: { packages }, node, value }: Machine): boolean {
-  if (!packages) return false;
+function willInstallPackages({ cluster: { packages }, node, value, isRunning }: Machine): boolean {
+  if (!packages || isRunning) return false;
   return value('kubelet', 2) === '' || (node.kubelet.criSocket.includes('containerd') && value('runtime') === '');
 }
 
@@ -157,8 +198,7 @@ function checkPrograms(context: CheckContext): void {
   const [unit, version] = [value('kubelet'), value('kubelet', 2)];
   const isContainerd = criSocket.includes('containerd');
   checkContainerd(context);
-  for (const [file, problem] of context.all('containerd-invalid'))
-    context.warn(`containerd cannot start with ${file}: ${problem}`, 'correct the file, or move it away');
+  checkContainerdFile(context);
   // spec.packages replaces it by the version that it sets
   const wanted = (isContainerd && cluster.packages?.containerdVersion) || '';
   const effective = isVersion(containerd, wanted) ? containerd : wanted;
@@ -179,6 +219,16 @@ function checkPrograms(context: CheckContext): void {
       skew === 'too old' ? 'error' : 'warning',
       `its kubelet ${version} is ${skew} for Kubernetes ${cluster.version.text}`,
       `install ${cluster.version.text.slice(1)}`,
+    );
+}
+
+/** On a new machine, installing packages can replace the file. */
+function checkContainerdFile({ all, say, isRunning }: CheckContext): void {
+  for (const [file, problem] of all('containerd-invalid'))
+    say(
+      isRunning ? 'error' : 'warning',
+      `containerd cannot start with ${file}: ${problem}`,
+      'correct the file, or move it away',
     );
 }
 
@@ -346,8 +396,6 @@ function checkConflictsAndNetwork({ cluster, node, value, has, all, say, error, 
       );
     if (has('bridge')) warn('there is a bridge cni0 of an earlier pod network', '`ip link delete cni0`');
   }
-  for (const [name = ''] of all('unknown-name'))
-    error(`it cannot resolve ${name}, the name of the API endpoint`, 'add it to DNS or /etc/hosts');
   const silent = groupByKey(all('silent').map(([host = '', port = '']) => [host, port]));
   const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
   for (const [host, unsorted] of silent) {
@@ -360,6 +408,11 @@ function checkConflictsAndNetwork({ cluster, node, value, has, all, say, error, 
       'allow the connection in the firewall or security group',
     );
   }
+}
+
+function checkEndpointName({ all, error }: CheckContext): void {
+  for (const [name = ''] of all('unknown-name'))
+    error(`it cannot resolve ${name}, the name of the API endpoint`, 'add it to DNS or /etc/hosts');
 }
 
 /** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */

@@ -1,12 +1,13 @@
 import { hasCertificate } from '../../pki/certificate.ts';
-import { daysLeft, lifeInWords, lifeState, renewalWindow } from '../../pki/life.ts';
+import { daysLeft, lifeState, renewalWindow } from '../../pki/life.ts';
 import { PKI } from '../../render/layout.ts';
-import { groupByKey, isoTime, listed, oneLine } from '../../util/text.ts';
-import { certificateName } from '../certificates/inventory.ts';
+import { groupByKey, isoTime, oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import { certificateName, KUBELET_OWN } from '../certificates/inventory.ts';
 import { SERVING } from '../certificates/served.ts';
-import type { CertificateSeen, NodeComponent, NodeState } from '../node-state.ts';
+import type { CertificateSeen, NodeState } from '../node-state.ts';
 import type { ClusterObservation } from './observe.ts';
-import { type CertificateStatus, type Problem, problem } from './status.ts';
+import type { CertificateStatus } from './status.ts';
 
 /** All certificates of all nodes without duplicates, the first to expire on top. */
 export function certificateStatuses(
@@ -42,21 +43,19 @@ export function certificateStatuses(
   return [...found.values()].sort((a, b) => (a.notAfter < b.notAfter ? -1 : a.notAfter > b.notAfter ? 1 : 0));
 }
 
-const RENEW = 'run `bootstrap render` to renew certificates that expire soon, then `bootstrap apply` to install them';
-
 /** The certificate problems of one node, or of several with a shared certificate. */
-export function certificateProblems(
+export function certificateFindings(
   statuses: readonly CertificateStatus[],
   nodes: readonly NodeState[],
   now: number,
-): readonly Problem[] {
+): readonly Finding[] {
   const several = expiredOnSeveral(statuses, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   // shared certificates belong to no node
   const groups = groupByKey(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
   const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
     .flatMap((node) => ofGroup(node, groups.get(node) ?? [], ends, now))
-    .filter(({ code }) => code !== 'certificate-expired' || !several.length);
+    .filter(({ cause }) => cause !== 'certificate-expired' || !several.length);
   return [...several, ...ofGroups, ...nodes.flatMap((node) => inMemory(node, now))];
 }
 
@@ -67,25 +66,15 @@ const isCurrent = ({ servedBy, path }: CertificateStatus): boolean => servedBy =
 const isExpiredLeaf = (each: CertificateStatus): boolean =>
   each.state === 'expired' && !isAuthority(each) && isCurrent(each);
 
-/** Nodes with expired certificates that only need to be renewed. */
-export function nodesWithExpired(statuses: readonly CertificateStatus[]): ReadonlySet<string> {
-  return new Set(statuses.filter(isExpiredLeaf).flatMap(({ nodes }) => nodes));
-}
-
 /** If certificates have expired on several nodes, this is reported as one problem. */
-function expiredOnSeveral(statuses: readonly CertificateStatus[], now: number): readonly Problem[] {
+function expiredOnSeveral(statuses: readonly CertificateStatus[], now: number): readonly Finding[] {
   const expired = statuses.filter((each) => each.state === 'expired' && isCurrent(each));
   const nodes = [...new Set(expired.flatMap(({ nodes: on }) => on))].sort();
   const [first] = expired;
   if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
   const names = [...new Set(expired.map(({ name }) => name))].sort();
-  const ago = lifeInWords(now - Date.parse(first.notAfter));
-  const what = `certificates of ${listed(nodes, 5)} have expired, the first ${ago} ago: ${listed(names, 5)}`;
-  return [problem('error', 'certificate-expired', what, `components that use them cannot connect. ${RENEW_ALL}`)];
+  return [finding('error', 'certificates-expired', { nodes, names, agoMs: now - Date.parse(first.notAfter) })];
 }
-
-const RENEW_ALL =
-  '`bootstrap apply` issues new ones and installs them on all control-plane nodes in parallel, without restarting pods; change nothing else before';
 
 /** @param ends expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time */
 function ofGroup(node: string | undefined, all: readonly CertificateStatus[], ends: ReadonlySet<string>, now: number) {
@@ -93,23 +82,15 @@ function ofGroup(node: string | undefined, all: readonly CertificateStatus[], en
     const some = all.filter((each) => each.state === state && isCurrent(each));
     const [first] = some;
     if (!first) return [];
-    const left = lifeInWords(Date.parse(first.notAfter) - now);
-    const names = listed(some.map(({ name }) => name));
-    const isOne = some.length === 1;
-    const when = {
-      expired: `expired ${left} ago`,
-      ending: `${isOne ? 'expires' : 'expire'} in ${left}`,
-      'not-yet-valid': `${isOne ? 'is' : 'are'} not valid yet`,
+    const evidence = {
+      names: some.map(({ name }) => name),
+      leftMs: Date.parse(first.notAfter) - now,
+      expireWithCa: some.some(({ notAfter }) => ends.has(notAfter)),
+      areOfKubelet: some.every(({ path }) => path === KUBELET_OWN),
     };
-    const what = `the ${isOne ? 'certificate' : 'certificates'} ${names} ${when[state]}`;
-    const hint =
-      state === 'not-yet-valid' ? EARLY : some.some(({ notAfter }) => ends.has(notAfter)) ? AUTHORITY : RENEW;
-    return [problem(state === 'ending' ? 'warning' : 'error', `certificate-${state}`, what, hint, { node })];
+    return [finding(state === 'ending' ? 'warning' : 'error', `certificate-${state}`, evidence, { node })];
   });
 }
-
-const EARLY = 'check the clocks of this machine and of the machine that issued it';
-const AUTHORITY = '`bootstrap apply` does not replace CAs, and their certificates expire with them: plan a CA rotation';
 
 const AUTHORITY_NAME = /(^|\/)(front-proxy-)?ca(-bundle)?$/;
 
@@ -118,23 +99,13 @@ export function isAuthority({ name }: Pick<CertificateStatus, 'name'>): boolean 
 }
 
 /** A process that still uses an old certificate, although its file was renewed. */
-function inMemory({ node, certificates, served }: NodeState, now: number): readonly Problem[] {
+function inMemory({ node, certificates, served }: NodeState, now: number): readonly Finding[] {
   return served.flatMap(({ server, port, path, certificate }) => {
     const onDisk = certificates.filter((each) => each.path === path);
     if (typeof certificate === 'string' || path === undefined || !onDisk.length) return [];
     if (hasCertificate(onDisk, certificate)) return [];
-    const { notAfter } = certificate;
-    const { component } = SERVING[server];
-    const over = notAfter <= now;
-    const end = over ? `expired ${lifeInWords(now - notAfter)} ago` : `expires in ${lifeInWords(notAfter - now)}`;
-    const what = `on port ${port}, it still uses an old certificate, which ${end}; ${oneLine(path)} contains a different one`;
-    const hint = `it reloads the file within a minute; if it does not, ${restart(component)} on ${node}`;
-    return [problem(over ? 'error' : 'warning', 'certificate-in-memory', what, hint, { node, component })];
+    const evidence = { port, path: oneLine(path), leftMs: certificate.notAfter - now };
+    const on = { node, component: SERVING[server].component };
+    return [finding(evidence.leftMs > 0 ? 'warning' : 'error', 'certificate-in-memory', evidence, on)];
   });
-}
-
-function restart(component: NodeComponent): string {
-  return component === 'kubelet'
-    ? '`systemctl restart kubelet`'
-    : `\`crictl stop $(crictl ps -q --name ${component})\` (the kubelet restarts it)`;
 }

@@ -3,11 +3,11 @@ import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layou
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { Health } from '../component-health.ts';
 import { type Damage, damageText } from '../etcd-damage.ts';
-import { digestIn } from '../manifest.ts';
+import { digestIn, nameOnNode } from '../manifest.ts';
 import type { NodeState } from '../node-state.ts';
 import type { MirrorPod } from '../pods/mirror-pod.ts';
-import { lastMessage } from '../pods/problems.ts';
-import { mirrorState } from '../pods/verdict.ts';
+import { fatalMessage, lastMessage } from '../pods/problems.ts';
+import { judgePod, mirrorState } from '../pods/verdict.ts';
 import { MAX_LAG_ENTRIES } from '../quorum.ts';
 import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';
@@ -15,8 +15,24 @@ import type { ComponentStatus } from './status.ts';
 /** `starting`: in progress, without errors. `unknown`: could not be checked. */
 export type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
 
-/** Why a component is unhealthy, as far as it matters for the solution. */
-type Cause = 'none' | 'no-manifest' | 'older-manifest' | 'image' | 'no-space' | 'damaged' | 'unhealthy' | 'unchecked';
+/** Why a component is unhealthy; see the table of causes. */
+type Cause =
+  | 'none'
+  | 'kubelet-missing'
+  | 'kubelet-stopped'
+  | 'manifest-missing'
+  | 'older-manifest'
+  | 'image'
+  | 'crashes'
+  | 'hangs'
+  | 'slow'
+  | 'unhealthy'
+  | 'starting'
+  | 'unchecked'
+  | 'etcd-damaged'
+  | 'etcd-removed'
+  | 'quota-exceeded'
+  | 'member-isolated';
 
 export interface Verdict {
   readonly state: State;
@@ -25,10 +41,8 @@ export interface Verdict {
   readonly cause: Cause;
 }
 
-const NOT_READY_YET = 'not ready yet';
-
 const OK: Verdict = { state: 'ok', detail: '', cause: 'none' };
-const starting = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'starting', detail, cause });
+const starting = (detail: string, cause: Cause = 'starting'): Verdict => ({ state: 'starting', detail, cause });
 const failing = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'failing', detail, cause });
 const unknown = (detail: string): Verdict => ({ state: 'unknown', detail, cause: 'unchecked' });
 
@@ -47,31 +61,38 @@ export function componentsOf(
     ...pods.map((component) => ({
       component,
       ...(component === 'etcd' && damage
-        ? failing(damageText(damage), 'damaged')
+        ? failing(damageText(damage), 'etcd-damaged')
         : componentVerdict(node, component, etcd, now)),
       restarts: node.pods?.get(component)?.restarts,
     })),
   ];
 }
 
-function kubeletVerdict({ contact, health, logs }: NodeState): Verdict {
+function kubeletVerdict(node: NodeState): Verdict {
+  const { contact, health, logs } = node;
   const asked = health.kubelet;
-  const own = healthVerdict(asked);
+  const own = healthVerdict(asked, node);
   if (contact.kind === 'api' && own) return own;
   if (contact.kind !== 'reached') return unknown('');
   const { active } = contact.facts.kubelet;
-  if (active === 'absent') return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'no-manifest' };
-  if (active === 'activating' || active === 'reloading') return starting(`kubelet.service is ${active}`);
-  if (active !== 'active' && active !== 'unknown')
-    return failing(withLog(`kubelet.service is ${oneLine(active, 40)}`, logs.get('kubelet')));
-  if (asked && !asked.ok) return failing(withLog(healthText(asked), logs.get('kubelet')));
+  if (active === 'absent')
+    return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'kubelet-missing' };
+  const [service, fatal] = [`kubelet.service is ${oneLine(active, 40)}`, fatalMessage(logs.get('kubelet') ?? '')];
+  if (active === 'inactive' || active === 'deactivating') return failing(service, 'kubelet-stopped');
+  // systemd restarts it every ten seconds, so it is active in between
+  if (fatal && (active === 'failed' || (!asked?.ok && asked?.problem !== 'timeout')))
+    return failing(`it crashes: "${fatal}"`, 'crashes');
+  if (active === 'activating' || active === 'reloading') return starting(service);
+  if (active !== 'active' && active !== 'unknown') return failing(service, 'kubelet-stopped');
+  if (own && own.state !== 'ok')
+    return own.cause === 'unhealthy' ? failing(withLog(own.detail, logs.get('kubelet'))) : own;
   if (active === 'active' || asked) return OK;
   return unknown('systemd does not report its state');
 }
 
 /** Combines the component's own health check with the state of its pod in the API. */
 function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdObservation, now: number): Verdict {
-  const own = component === 'etcd' ? etcdVerdict(node.node, etcd) : healthVerdict(node.health[component]);
+  const own = component === 'etcd' ? etcdVerdict(node, etcd) : healthVerdict(node.health[component], node);
   const pod = node.pods?.get(component);
   const log = node.logs.get(component) ?? '';
   const { contact } = node;
@@ -89,36 +110,52 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
   const files = ['yaml', 'yml', 'json'].map((extension) => `${component}.${extension}`);
   if (!contact.facts.manifests.some((name) => files.includes(name))) {
     const still = own?.state === 'ok' ? ', but it still responds' : '';
-    return { state: 'absent', detail: `${MANIFESTS}/${component}.yaml is missing${still}`, cause: 'no-manifest' };
+    return { state: 'absent', detail: `${MANIFESTS}/${component}.yaml is missing${still}`, cause: 'manifest-missing' };
   }
   const isApiCurrent = node.pods !== undefined && canReport(node.health['kube-apiserver']);
   if (own?.state === 'ok') {
     // the kubelet probes the same /readyz, and reports its result seconds later
-    if (!isApiCurrent || (component === 'kube-apiserver' && reported?.detail === NOT_READY_YET)) return own;
+    if (!isApiCurrent || (component === 'kube-apiserver' && reported?.cause === 'starting' && !pod?.restarts))
+      return own;
     return reported ?? starting('responds, but the kubelet has not reported its pod to the API');
   }
+  if (own?.cause === 'etcd-removed' || own?.cause === 'quota-exceeded' || own?.cause === 'member-isolated') return own;
   const startError = node.startErrors.get(component);
+  const { state: inRuntime, restarts } = judgePod(
+    { name: nameOnNode(component, node.node), digest, containers: [] },
+    node,
+  );
   // if the container has run before, the API and its log have more information
   if (startError !== undefined && (!isApiCurrent || reported?.state !== 'failing' || reported.cause === 'image'))
-    return failing(startError, /^\w*Image/.test(startError) ? 'image' : 'unhealthy');
+    return failing(
+      startError,
+      /^\w*Image/.test(startError) ? 'image' : inRuntime === 'exited' ? 'crashes' : 'unhealthy',
+    );
   if (own) {
-    if (reported?.state === 'failing') return reported;
+    if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
+    // between two crashes, its container runs for a moment
+    const hasCrashed = inRuntime === 'exited' || (fatalMessage(log) !== '' && own.cause === 'unhealthy');
+    if (hasCrashed && !isBusy(contact.facts))
+      return failing(withLog(`it crashes${restarts ? ` (${count(restarts, 'restart')})` : ''}`, log), 'crashes');
     if (isApiCurrent && reported && reported.state !== 'ok')
       return { ...reported, detail: `${reported.detail}; ${own.detail}` };
     if (isApiCurrent && !reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
     return own.state === 'failing' && isBusy(contact.facts)
-      ? { ...own, state: 'starting' }
-      : { ...own, detail: withLog(own.detail, log) };
+      ? starting(own.detail)
+      : { ...own, detail: own.cause === 'unhealthy' ? withLog(own.detail, log) : own.detail };
   }
   if (isApiCurrent) return reported ?? starting('the kubelet has not started its pod');
   return unknown('neither it nor an API server responds');
 }
 
 /** Undefined if the health endpoint was not checked. */
-function healthVerdict(health: Health | undefined): Verdict | undefined {
+function healthVerdict(health: Health | undefined, node: NodeState): Verdict | undefined {
   if (!health) return undefined;
-  return health.ok ? OK : failing(healthText(health));
+  return health.ok ? OK : failing(healthText(health), health.problem === 'timeout' ? hangsOrSlow(node) : 'unhealthy');
 }
+
+/** A process that does not respond in time hangs if others on its machine do. */
+const hangsOrSlow = ({ health }: NodeState): Cause => (Object.values(health).some(({ ok }) => ok) ? 'hangs' : 'slow');
 
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
 function canReport(apiserver: Health | undefined): boolean {
@@ -156,17 +193,16 @@ function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now
   if (state === 'running') return OK;
   const { waitingReason: reason, phase, restarts } = pod;
   const isPlain = !restarts && state !== 'exited' && (state === 'starting' || reason === undefined);
-  const unready = state === 'waiting' ? 'started long ago, but not ready' : NOT_READY_YET;
+  const unready = state === 'waiting' ? 'started long ago, but not ready' : 'not ready yet';
   const ended = phase === 'Failed' ? 'its pod has failed' : 'has terminated';
   const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
-  return {
-    state: state === 'starting' ? 'starting' : 'failing',
-    detail: isPlain ? what : crashText(what, pod, log),
-    cause: /Image/.test(reason ?? '') ? 'image' : 'unhealthy',
-  };
+  const detail = isPlain ? what : crashText(what, pod, log);
+  if (state === 'starting') return starting(detail);
+  if (reason === 'CrashLoopBackOff' || state === 'exited') return failing(detail, 'crashes');
+  return failing(detail, /Image/.test(reason ?? '') ? 'image' : 'unhealthy');
 }
 
-/** `CrashLoopBackOff, exit 1 (7 restarts): "the last line"`. */
+/** `CrashLoopBackOff, exit 1 (7 restarts): "the fatal line"`. */
 function crashText(what: string, pod: MirrorPod, log: string): string {
   const { lastTermination: last, restarts } = pod;
   const reason = last?.reason && last.reason !== 'Error' && last.reason !== 'Completed' ? oneLine(last.reason, 40) : '';
@@ -178,19 +214,38 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
 }
 
 /** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
-function etcdVerdict(node: string, etcd: EtcdObservation): Verdict | undefined {
+function etcdVerdict(seen: NodeState, etcd: EtcdObservation): Verdict | undefined {
+  const { node, contact } = seen;
   if (etcd.kind === 'silent') {
     const own = etcd.slow?.get(node);
-    if (own === undefined) return failing('no etcd member responds');
-    return failing(`its member is slow or hangs: ${oneLine(own, 120)}`);
+    return own === undefined
+      ? failing('no etcd member responds')
+      : failing(`its member is slow or hangs: ${oneLine(own, 120)}`, 'slow');
   }
   if (etcd.kind !== 'seen') return undefined;
-  const member = etcd.view.members.find(({ name }) => name === node);
-  if (!member) return failing('it is not a member of the etcd cluster');
-  const { alarms, healthy, problem, learner, voter, lag = 0 } = member;
-  const cause = alarms.includes('NOSPACE') ? 'no-space' : 'unhealthy';
-  if (alarms.length) return failing(`alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`, cause);
-  if (!healthy) return failing(`its member is unhealthy${problem ? `: ${oneLine(problem, 120)}` : ''}`);
+  const { members, leader, slowNodes } = etcd.view;
+  const member = members.find(({ name }) => name === node);
+  if (!member) {
+    const hasData = contact.kind === 'reached' && contact.facts.etcdData.length > 0;
+    const isRemoved =
+      hasData &&
+      leader !== undefined &&
+      members.every(({ name, endpointNode }) => name !== '' && endpointNode !== node);
+    return failing('it is not a member of the etcd cluster', isRemoved ? 'etcd-removed' : 'unhealthy');
+  }
+  const { alarms, healthy, problem, learner, voter, version, lag = 0 } = member;
+  if (alarms.length)
+    return failing(
+      `alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`,
+      alarms.includes('NOSPACE') ? 'quota-exceeded' : 'unhealthy',
+    );
+  if (!healthy) {
+    const silent = slowNodes.includes(node) ? hangsOrSlow(seen) : 'unhealthy';
+    return failing(
+      `its member is unhealthy${problem ? `: ${oneLine(problem, 120)}` : ''}`,
+      version === undefined ? silent : 'member-isolated',
+    );
+  }
   if (learner || !voter) return starting('its member is still a learner');
   return lag > MAX_LAG_ENTRIES ? starting(`its member is ${lag} entries behind`) : OK;
 }

@@ -1,8 +1,10 @@
-import { bytesInWords, listed, oneLine } from '../../util/text.ts';
-import { slowHint } from '../../util/timeouts.ts';
+import { argValue } from '../../render/flag-use.ts';
+import { oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import { isReached } from '../node-state.ts';
 import { type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
 import type { ClusterObservation } from './observe.ts';
-import { type EtcdStatus, type MemberStatus, type Problem, problem } from './status.ts';
+import type { EtcdStatus, MemberStatus } from './status.ts';
 
 /** The members, and how many of them may fail. Undefined with an external etcd. */
 export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdStatus | undefined {
@@ -24,7 +26,6 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
     leader: view.leader && oneLine(view.leader, 60),
     disagreements: view.disagreements.map((each) => oneLine(each)),
     silent: etcd.kind === 'silent' ? oneLine(etcd.why) : undefined,
-    ...(etcd.kind === 'silent' && Boolean(etcd.slow?.size) && { isSlow: true }),
   };
 }
 
@@ -38,66 +39,63 @@ function memberStatus(member: EtcdMemberView, nodes: readonly string[]): MemberS
   };
 }
 
-const EXPIRED =
-  'certificates have expired: members connect again when they have new ones; do not remove members or data';
+const OF_ETCD = { component: 'etcd' };
 
-/**
- * Problems of etcd as a whole; a single unhealthy member is a problem of its node.
- * @param expired whether certificates have expired
- * @param damaged the number of members with damaged data
- */
-export function etcdProblems(etcd: EtcdStatus, anyReached: boolean, expired: boolean, damaged = 0): readonly Problem[] {
-  const recover = damaged ? 'run `bootstrap recover`' : undefined;
-  const lost = (what: string, hint: string) => problem('error', 'etcd-quorum', what, hint, { component: 'etcd' });
-  const odd = (what: string, hint: string) => problem('warning', 'etcd-member', what, hint, { component: 'etcd' });
-  const foreign = etcd.members
-    .filter((member) => member.foreign)
-    .map(({ name, id }) => {
-      const unknown = `member ${name} (${id}) is not in the cluster file, but counts for the quorum`;
-      return odd(name ? unknown : `a new member has never started (${id})`, '`bootstrap apply` removes it from etcd');
-    });
-  if (etcd.silent !== undefined) {
-    const isSlow = !expired && etcd.isSlow;
-    const what = `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${etcd.silent}`;
-    const restart = 'if the control-plane nodes are running, `bootstrap apply` starts all members in parallel';
-    const hint = expired ? EXPIRED : `${recover ?? (isSlow ? slowHint() : restart)}; never delete their data`;
-    return anyReached && etcd.voters > 1 ? [lost(what, hint), ...foreign] : foreign;
+/** Findings about etcd as a whole, and about the size of its databases; an unhealthy member is a finding of its node. */
+export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): readonly Finding[] {
+  const unknown = etcd.members
+    .filter(({ foreign }) => foreign)
+    .map(({ name, id }) => finding('warning', 'member-unknown', { name, id }, OF_ETCD));
+  const quorum = quorumFinding(etcd, observed);
+  return [...(quorum ? [{ ...quorum, ...OF_ETCD }] : sizeFindings(etcd, observed)), ...unknown];
+}
+
+function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding | undefined {
+  const { healthyVoters, unknownVoters, voters, needed, members, disagreements } = etcd;
+  if (observed.etcd.kind === 'silent') {
+    const evidence = { why: etcd.silent ?? '', isSlow: Boolean(observed.etcd.slow?.size) };
+    return observed.nodes.some(isReached) && voters > 1 ? finding('error', 'etcd-silent', evidence) : undefined;
   }
-  const { healthyVoters, unknownVoters, voters, needed } = etcd;
   if (voters > 1 && healthyVoters + unknownVoters < needed) {
     // these members have a quorum: recovering the missing ones would create a second cluster
-    const readers = etcd.members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
-    if (readers.length) {
-      const seen = `${listed(readers)} ${readers.length === 1 ? 'has' : 'have'} a quorum, but ${voters - readers.length} of ${voters} members cannot be found at their addresses in the cluster file`;
-      const moved =
-        'if addresses of nodes were changed in the cluster file, restore the old ones; then replace one machine at a time';
-      return [lost(seen, moved), ...foreign];
-    }
-    const what = `quorum lost: ${healthyVoters} of ${voters} members healthy, ${needed} needed: etcd is read-only`;
-    const repair = recover ?? 'repair the members as described for their nodes';
-    const hint = expired ? EXPIRED : `${repair}; do not remove members or data`;
-    return [lost(what, hint), ...foreign];
+    const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
+    return serving.length
+      ? finding('error', 'members-moved', { serving, voters })
+      : finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
   }
   // with pods as the only source, the leader is unknown
-  if (etcd.members.length && etcd.leader === undefined && healthyVoters >= needed) {
-    const hint =
-      'an election takes a second: run `bootstrap status` again; if there is still no leader, check the network between the control-plane nodes';
-    return [lost('it has no leader, so it is read-only', hint), ...foreign];
-  }
-  if (etcd.disagreements.length) {
-    const hint =
-      'this may be temporary after an election: run `bootstrap status` again; `apply` changes nothing in this state';
-    return [odd(listed(etcd.disagreements), hint), ...foreign];
-  }
+  if (members.length && etcd.leader === undefined && healthyVoters >= needed)
+    return finding('error', 'no-leader', undefined);
+  return disagreements.length ? finding('warning', 'members-disagree', { disagreements }) : undefined;
+}
+
+/** etcd, server/storage/quota.go. */
+const DEFAULT_QUOTA = 2 * 1024 ** 3;
+
+/** The part of the quota at which there is a warning. */
+const NEAR_QUOTA = 0.8;
+
+function sizeFindings({ members }: EtcdStatus, { cluster }: ClusterObservation): readonly Finding[] {
+  const databases = members.map(({ name, endpointNode, alarms, dbSize = 0, dbSizeInUse = dbSize, dbSizeQuota }) => {
+    const node = cluster?.controlPlaneNodes.find((each) => each.name === endpointNode);
+    // etcd reports its quota from 3.6 on; a negative one disables it
+    const quota = dbSizeQuota || Number(node && argValue(node.etcd.extraArgs, 'quota-backend-bytes')) || DEFAULT_QUOTA;
+    return {
+      name,
+      node: endpointNode ?? name,
+      bytes: dbSize,
+      bytesInUse: dbSizeInUse,
+      quota,
+      hasAlarm: alarms.length > 0,
+    };
+  });
+  if (databases.some(({ hasAlarm }) => hasAlarm)) return [];
+  const near = databases.filter(({ bytes, quota }) => quota > 0 && bytes > NEAR_QUOTA * quota);
+  if (near.length)
+    return near.map(({ node, ...database }) => finding('warning', 'quota-near', database, { node, ...OF_ETCD }));
   // the database file never shrinks automatically, and is read completely at startup; OpenShift uses the same limits
-  const loose = etcd.members.filter(
-    ({ dbSize = 0, dbSizeInUse = dbSize }) => dbSize > 100 * 1024 ** 2 && dbSize - dbSizeInUse > 0.45 * dbSize,
+  const loose = databases.filter(
+    ({ bytes, bytesInUse }) => bytes > 100 * 1024 ** 2 && bytes - bytesInUse > 0.45 * bytes,
   );
-  if (!loose.length) return foreign;
-  const sizes = loose.map(
-    ({ name, dbSize = 0, dbSizeInUse = 0 }) =>
-      `${name} ${bytesInWords(dbSize - dbSizeInUse)} of ${bytesInWords(dbSize)}`,
-  );
-  const hint = '`bootstrap etcd defrag` releases it, one member at a time';
-  return [odd(`much of the database is free space: ${listed(sizes, 5)}`, hint), ...foreign];
+  return loose.length ? [finding('warning', 'fragmented', { members: loose }, OF_ETCD)] : [];
 }

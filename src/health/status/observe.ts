@@ -1,18 +1,19 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
+import type { Finding } from '../causes/table.ts';
+import { BALANCER_PODS } from '../containers.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import { type DamagedMembers, findDamage } from '../etcd-damage.ts';
 import { etcdReports } from '../etcd-report.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../generations.ts';
 import type { ManagedNode } from '../managed-node.ts';
-import type { PodNetwork } from '../network/problems.ts';
+import type { PodNetwork } from '../network/findings.ts';
 import type { NodeClient } from '../node-client.ts';
 import { type NodeParts, type NodeState, readNode } from '../node-state.ts';
-import type { ClusterProblem } from '../problem.ts';
 import { type EtcdView, etcdView } from '../quorum.ts';
-import type { ClusterSummary } from './status.ts';
+import type { ClusterSummary, Note } from './status.ts';
 
 /** Everything that `status` has observed. Errors are part of the data, not exceptions. */
 export interface ClusterObservation extends ClusterSummary {
@@ -36,12 +37,19 @@ export interface ClusterObservation extends ClusterSummary {
   readonly looks?: readonly EndpointProbe[];
   /** Whether pods can use the cluster; undefined if no API server responds. */
   readonly podNetwork?: PodNetwork | undefined;
-  /** Addons and charts that never became ready. */
-  readonly addons?: readonly ClusterProblem[] | undefined;
+  /** The results of checks in the API. */
+  readonly findings?: readonly Finding[];
+  readonly notes?: readonly Note[];
+  /** For checks of the machines; left out if only the API was used. */
+  readonly cluster?: Cluster;
+  /** The kubeconfig for suggested commands. */
+  readonly kubeconfig?: string;
+  /** When the pods of flannel that are ready became so, in milliseconds since the epoch; by the name of their Node. */
+  readonly flannel?: ReadonlyMap<string, number> | undefined;
+  /** The last error of the pod that should hold the virtual IP; only read if the endpoint does not work. */
+  readonly balancerError?: string | undefined;
   /** What could not be checked through the API, as text. */
   readonly unchecked?: readonly string[];
-  /** Nodes whose kubelet has no certificate that API servers can verify, although they must. */
-  readonly uncertified?: { readonly nodes: ReadonlyMap<string, string>; readonly hint: string };
 }
 
 export type EtcdObservation =
@@ -55,7 +63,7 @@ export type EtcdObservation =
 
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
 export function observeNode(node: ManagedNode, processes: NonNullable<NodeParts['processes']>): Promise<NodeState> {
-  const manifests = POD_COMPONENTS.map((component) => `${component}.yaml`);
+  const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
   return readNode(node, {
     // must not contain secrets
     contents: (facts) => [

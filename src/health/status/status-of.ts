@@ -1,34 +1,25 @@
-import { releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
-import { count, isoSeconds, listed, oneLine } from '../../util/text.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { isoSeconds, oneLine } from '../../util/text.ts';
+import type { Place } from '../causes/cause.ts';
+import { type Advice, diagnose } from '../causes/diagnose.ts';
+import { type Finding, finding } from '../causes/table.ts';
 import { isRecorded } from '../drift.ts';
-import { haveQuorumWithout } from '../etcd-damage.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../generations.ts';
 import { ETCD_MANIFEST } from '../managed-node.ts';
-import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
+import { isReached, type NodeState } from '../node-state.ts';
 import { isOfControlPlane } from '../through-api.ts';
 import { directoryStatus } from './backups.ts';
-import { certificateProblems, certificateStatuses, nodesWithExpired } from './certificates.ts';
+import { certificateFindings, certificateStatuses } from './certificates.ts';
+import { clockFindings, clockSkew } from './clocks.ts';
 import { componentsOf } from './components.ts';
-import { etcdProblems, etcdStatus } from './etcd.ts';
+import { clientFindings, directServer, endpointFindings } from './endpoint.ts';
+import { etcdFindings, etcdStatus } from './etcd.ts';
+import { nodeFindings } from './nodes.ts';
 import type { ClusterObservation } from './observe.ts';
-import {
-  type ClusterCondition,
-  clientProblems,
-  clockProblems,
-  clockSkew,
-  endpointProblems,
-  nodeProblems,
-} from './problems.ts';
-import {
-  type NodeStatus,
-  type Problem,
-  type ProblemCode,
-  problem,
-  type RevisionStatus,
-  type Status,
-} from './status.ts';
+import { portFindings } from './ports.ts';
+import type { NodeStatus, Note, RevisionStatus, Status } from './status.ts';
 
 /**
  * Derives the state and the problems, worst first, from observations. Pure; never throws, whatever is missing.
@@ -45,28 +36,30 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
   const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
-  const expired = nodesWithExpired(certificates);
   const { podNetwork } = observed;
   const directory = directoryStatus(observed);
-  const problems = [
+  const findings = [
     ...(applied ? [] : [nothingApplied(observed.nodes)]),
-    ...trustProblems(observed),
-    ...(etcd && applied
-      ? etcdProblems(etcd, observed.nodes.some(isReached), expired.size > 0, observed.damaged?.size)
-      : []),
+    ...trustFindings(observed),
+    ...(etcd && applied ? etcdFindings(etcd, observed) : []),
     ...pairs
-      .flatMap(([status, node]) => nodeProblems(status, node, conditionFor(observed, node, expired.has(node.node))))
-      .filter(({ code }) => applied || code !== 'never-applied'),
-    ...certificateProblems(certificates, observed.nodes, now),
-    ...clockProblems(nodes),
-    ...directory.problems,
-    ...nodes.flatMap((node) => kubeletVersionProblem(node, observed.kubernetesVersion)),
-    ...(observed.endpoints ? clientProblems(observed.endpoints) : []),
-    ...(podNetwork?.problems ?? []).map(({ isStarting: _, ...found }) => found),
-    ...(observed.addons ?? []).map(({ severity, what, hint }) => problem(severity, 'addon', what, hint)),
-    ...kubeletCertificateProblems(observed),
-    ...(applied && observed.looks?.length ? endpointProblems(observed.endpoint, observed.looks, observed.nodes) : []),
+      .flatMap(([status, node]) => nodeFindings(status, node, observed, wanted.get(node.node)))
+      .filter(({ cause }) => applied || cause !== 'never-applied'),
+    ...portFindings(observed),
+    ...certificateFindings(certificates, observed.nodes, now),
+    ...clockFindings(nodes),
+    ...directory.findings,
+    ...(observed.endpoints ? clientFindings(observed.endpoints) : []),
+    ...(podNetwork?.findings ?? []),
+    ...(observed.findings ?? []),
+    ...(applied ? endpointFindings(observed) : []),
   ];
+  const workers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
+  const advice = adviceFor(observed);
+  const meanwhile: Note = {
+    topic: 'endpoint',
+    text: `until it works again, use \`${advice(undefined).kubectl} get nodes\``,
+  };
   const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
   const { kind } = observed.etcd;
   const etcdKind = kind === 'external' || kind === 'none' ? kind : 'local';
@@ -82,41 +75,42 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     schedulable: podNetwork?.schedulable,
     unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
     uploadedDirectory: directory.status,
-    problems: worstFirst(problems),
+    notes: [...(directServer(observed) ? [meanwhile] : []), ...(observed.notes ?? [])],
+    problems: diagnose(findings, advice, workers),
   };
 }
 
-function kubeletCertificateProblems({ uncertified }: ClusterObservation): readonly Problem[] {
-  return [...(uncertified?.nodes ?? [])].map(([name, why]) => {
-    const what = `API servers cannot verify its certificate, so logs and exec do not work there: ${oneLine(why)}`;
-    const on = { node: oneLine(name, 63), component: 'kubelet' } as const;
-    return problem('warning', 'kubelet-certificate', what, uncertified?.hint ?? '', on);
-  });
-}
-
-function conditionFor(observed: ClusterObservation, state: NodeState, expired: boolean): ClusterCondition {
-  const { nodes, etcd } = observed;
-  const hasOwnEtcd = etcd.kind === 'seen' || etcd.kind === 'silent';
-  // if no etcd member is running, all must start in parallel, like in a new cluster: `apply` rejects a single node
-  const isAlone = state.isWorker || etcd.kind !== 'silent';
-  const isEmpty = hasOwnEtcd && !state.isWorker && isReached(state) && !state.contact.facts.etcdData.length;
-  const hasData = ({ contact: { facts } }: ReachedNode) => facts.etcdData.length > 0 && facts.current !== undefined;
-  const withData = isEmpty ? nodes.filter(isReached).filter(hasData) : [];
-  const apply = `\`bootstrap apply${isAlone ? ` --node ${state.node}` : ''}\``;
-  return {
-    expired,
-    apply,
-    nodesWithData: withData.map(({ node }) => node),
-    rebuild: rebuildHint(observed, state.node),
+function adviceFor(observed: ClusterObservation): Advice {
+  const { nodes, etcd, kubeconfig } = observed;
+  const server = directServer(observed);
+  const kubectl = `kubectl${kubeconfig ? ` --kubeconfig ${shellQuoted(kubeconfig)}` : ''}${server ? ` --server ${shellQuoted(server)}` : ''}`;
+  // without a quorum, one node cannot become healthy before the others
+  const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
+  return (node) => {
+    const seen = nodes.find((each) => each.node === node);
+    const isAlone = seen !== undefined && (seen.isWorker || hasQuorum);
+    return {
+      apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : ''}\``,
+      kubectl,
+      change: seen && recentChange(seen),
+    };
   };
 }
 
-function rebuildHint({ etcd, damaged = new Map() }: ClusterObservation, node: string): string {
-  const kept = 'the damaged data is moved aside';
-  if (etcd.kind !== 'seen' || !haveQuorumWithout(damaged, etcd.view.members))
-    return `\`bootstrap recover\` restores etcd from the best undamaged member, or else from the newest snapshot; ${kept}`;
-  const command = damaged.size > 1 ? 'recover' : `nodes replace ${node}`;
-  return `\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
+/** Milliseconds for which a revision that has passed its health checks is still the likely cause of a problem. */
+const RECENT_MS = 60 * 60_000;
+
+/** A repair also creates a revision, but with the same files. */
+function recentChange({ contact }: NodeState): Place['change'] {
+  if (contact.kind !== 'reached') return undefined;
+  const { revisions, current, clock } = contact.facts;
+  const [before, last] = revisions
+    .filter(({ number, takenBack }) => number === current || (number < (current ?? 0) && !takenBack))
+    .slice(-2);
+  const ageMs = clock - Date.parse(last?.at ?? '');
+  return last && before?.digest !== last.digest && ageMs < RECENT_MS
+    ? { revision: last.number, ageMs: Math.max(0, ageMs) }
+    : undefined;
 }
 
 /** Clusters created by kubeadm count too. */
@@ -126,13 +120,12 @@ function isApplied({ contact, pods }: NodeState): boolean {
   return current !== undefined || revisions.length > 0 || [transaction, reverted].some(Boolean) || manifests.length > 0;
 }
 
-function nothingApplied(nodes: readonly NodeState[]): Problem {
+function nothingApplied(nodes: readonly NodeState[]): Finding {
   const reached = nodes.filter(isReached);
-  const names = reached.map(({ node }) => node);
-  const hint = reached.every(({ isWorker }) => isWorker)
-    ? '`bootstrap apply` installs what the cluster file specifies'
-    : '`bootstrap apply` creates the control plane';
-  return problem('error', 'nothing-applied', `nothing has been applied to ${listed(names, 5)} yet`, hint);
+  return finding('error', 'nothing-applied', {
+    nodes: reached.map(({ node }) => node),
+    areWorkers: reached.every(({ isWorker }) => isWorker),
+  });
 }
 
 function nodeStatus(
@@ -203,48 +196,14 @@ function runsAsDesired({ files }: NodeFiles, seen: ReadonlyMap<string, Buffer>):
   );
 }
 
-const CODES_FIRST: readonly ProblemCode[] = [
-  'nothing-applied',
-  'outdated',
-  // most other problems follow from this one
-  'certificate-expired',
-  'etcd-damaged',
-  'etcd-quorum',
-  'unreachable',
-  'runtime',
-  'component',
-];
-
-/** Errors first; then by importance, then in the order of the nodes. */
-function worstFirst(problems: readonly Problem[]): readonly Problem[] {
-  const rank = ({ severity, code }: Problem) => {
-    const place = CODES_FIRST.indexOf(code);
-    return (severity === 'error' ? 0 : 100) + (place < 0 ? CODES_FIRST.length : place);
-  };
-  return [...problems].sort((a, b) => rank(a) - rank(b));
-}
-
-function kubeletVersionProblem(
-  { node, kubeletVersion: kubelet = '' }: NodeStatus,
-  cluster: string,
-): readonly Problem[] {
-  const [theirs, ours] = [releaseOf(kubelet), releaseOf(cluster)];
-  const skew = theirs && ours && skewOf('kubelet', theirs, ours);
-  if (!skew) return [];
-  const why = skew === 'too new' ? 'it must not be newer' : 'it may be at most three minor versions older';
-  const what = `it is ${oneLine(kubelet, 40)} and the cluster ${oneLine(cluster, 40)}: ${why}`;
-  const hint = `install a kubelet of ${oneLine(cluster, 40)} on ${node}, then \`systemctl restart kubelet\` there`;
-  return [problem('warning', 'kubelet-version', what, hint, { node, component: 'kubelet' })];
-}
-
 /** Whether this cluster directory is out of date, and which nodes still store a removed CA or key. */
-function trustProblems({ outdated, removedTrust = new Map() }: ClusterObservation): readonly Problem[] {
-  const stored = [...removedTrust].map(([node, revisions]) => {
-    const what = `keeps ${count(revisions.length, 'revision')} (${listed(revisions.map(String), 5)}) with a removed CA or key`;
-    const hint = `\`bootstrap apply --node ${node}\` deletes ${revisions.length === 1 ? 'it' : 'them'}`;
-    return problem('warning', 'given-up', what, hint, { node });
-  });
+function trustFindings({ outdated, removedTrust = new Map() }: ClusterObservation): readonly Finding[] {
+  const stored = [...removedTrust].map(([node, revisions]) =>
+    finding('warning', 'removed-trust', { revisions }, { node }),
+  );
   if (!outdated) return stored;
-  const what = `${outdatedDirectoryLines(outdated).join('; ')}. The reported state of the API and etcd may be wrong`;
-  return [problem('error', 'outdated', what, outdatedDirectoryHint(outdated)), ...stored];
+  return [
+    finding('error', 'outdated', { lines: outdatedDirectoryLines(outdated), hint: outdatedDirectoryHint(outdated) }),
+    ...stored,
+  ];
 }

@@ -1,11 +1,11 @@
 import type { LifeState } from '../../pki/life.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
+import type { Problem } from '../causes/diagnose.ts';
 import type { Server } from '../certificates/served.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeNetwork } from '../network/probe.ts';
 import type { NodeComponent } from '../node-state.ts';
-import type { ClusterProblem } from '../problem.ts';
 import type { EtcdMemberView } from '../quorum.ts';
 import type { Verdict } from './components.ts';
 
@@ -45,8 +45,15 @@ export interface Status {
   readonly schedulable?: boolean | undefined;
   /** The newest copy of the cluster directory in the bucket; undefined without a bucket, or if no node was checked. */
   readonly uploadedDirectory?: { readonly at: string | undefined; readonly current: boolean } | undefined;
-  /** Worst first. */
+  /** Advice, which is not a problem. */
+  readonly notes: readonly Note[];
+  /** Each cause is followed by its consequences; errors first. */
   readonly problems: readonly Problem[];
+}
+
+export interface Note {
+  readonly topic: 'endpoint' | 'admission' | 'policies';
+  readonly text: string;
 }
 
 export interface ComponentStatus extends Verdict {
@@ -118,13 +125,12 @@ export interface EtcdStatus {
   /** Voting members on unreachable nodes. */
   readonly unknownVoters: number;
   readonly needed: number;
-  /** How many more members may fail before etcd becomes read-only; negative if it already is. */
+  /** How many more members may fail before etcd loses its quorum; negative if it already has. */
   readonly spare: number;
   readonly leader: string | undefined;
   readonly disagreements: readonly string[];
   /** Why its state is unknown. */
   readonly silent: string | undefined;
-  readonly isSlow?: boolean;
 }
 
 export interface MemberStatus extends EtcdMemberView {
@@ -144,55 +150,4 @@ export interface CertificateStatus {
   readonly state: LifeState;
   /** The server that still uses this certificate, if it differs from the one in the file. */
   readonly servedBy: Server | undefined;
-}
-
-export type ProblemCode =
-  | 'nothing-applied'
-  | 'outdated'
-  | 'given-up'
-  | 'unreachable'
-  | 'never-applied'
-  | 'component'
-  | 'runtime'
-  | 'endpoint'
-  | 'pod-network'
-  | 'service-network'
-  | 'cluster-dns'
-  | 'cloud-provider'
-  | 'addon'
-  | 'boot'
-  | 'etcd-quorum'
-  | 'etcd-member'
-  | 'etcd-damaged'
-  | 'certificate-expired'
-  | 'certificate-ending'
-  | 'certificate-not-yet-valid'
-  | 'certificate-in-memory'
-  | 'clock'
-  | 'disk'
-  | 'backup'
-  | 'backup-restore'
-  | 'backup-upload'
-  | 'backup-directory'
-  | 'drift'
-  | 'stray'
-  | 'unfinished'
-  | 'reverted'
-  | 'not-applied'
-  | 'kubelet-certificate'
-  | 'kubelet-version';
-
-export interface Problem extends ClusterProblem {
-  readonly code: ProblemCode;
-  readonly component?: NodeComponent | undefined;
-}
-
-export function problem(
-  severity: Problem['severity'],
-  code: ProblemCode,
-  what: string,
-  hint: string,
-  on: Pick<Problem, 'node' | 'component'> = {},
-): Problem {
-  return { severity, code, ...on, what, hint };
 }

@@ -35,6 +35,8 @@ export interface Gates {
   readonly keepsMembers?: boolean | undefined;
   /** Nodes that an earlier run has started together with this one: one of them has to be first. */
   readonly startedTogether?: ReadonlySet<string>;
+  /** Its member accepts no connection until it is restarted, so waiting for a safer moment cannot help. */
+  readonly isStuck?: boolean | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
 }
@@ -46,7 +48,7 @@ export interface Gates {
 export async function passGates(
   context: ApplyContext,
   node: string,
-  { controlPlane, nodes, keepsMembers, startedTogether, joining }: Gates,
+  { controlPlane, nodes, keepsMembers, startedTogether, joining, isStuck }: Gates,
 ): Promise<void> {
   const { observer } = context;
   const others = controlPlane.filter(({ name }) => name !== node);
@@ -63,9 +65,10 @@ export async function passGates(
     const isLeaderless = etcd.members.length > 0 && etcd.leader === undefined;
     leaderlessSince = isLeaderless ? (leaderlessSince ?? performance.now()) : undefined;
     const mayElect = leaderlessSince !== undefined && performance.now() - leaderlessSince < ELECTION_MS;
+    const mayNotLose = isStuck && !etcd.answering.has(node) ? [] : etcd.mayNotLose(node, keepsMembers);
     return checkResult<Pending>([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
-      ...quorumChecks(joining ? etcd.mayNotAdd(joining.peerUrls) : etcd.mayNotLose(node, keepsMembers), etcd.slow),
+      ...quorumChecks(joining ? etcd.mayNotAdd(joining.peerUrls) : mayNotLose, etcd.slow),
       ...(isLast ? [`the apiserver of ${node} is the only one that is ready`] : []),
       ...unrest.flat(),
     ]);

@@ -84,7 +84,8 @@ async function stageRevisions(
         !onlyReplacesExpired(planned) &&
         !onlyRestoresFiles(planned);
       const joining = members.joining.find(({ node }) => node === name);
-      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(name), joining };
+      const isStuck = survey.stuck.has(name) && planned.plan.recorded;
+      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(name), joining, isStuck };
     }),
   );
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
@@ -246,6 +247,8 @@ export interface ControlPlaneStep extends Step {
   readonly minorUpgrade?: EtcdMinorUpgrade | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
+  /** The step only restores the files of a member that needs them and a restart; see `Gates`. */
+  readonly isStuck?: boolean;
 }
 
 /** @param heartbeat after a rollback, the kubelet must connect to the API again */
@@ -277,7 +280,7 @@ export function rollingSteps(
   steps: readonly ControlPlaneStep[],
 ): readonly NodeStep[] {
   return steps.map((step, i) => {
-    const { node, plan, hasBefore, minorUpgrade, joining } = step;
+    const { node, plan, hasBefore, minorUpgrade, joining, isStuck } = step;
     // because there was no quorum to lose
     const begun = steps.slice(i + 1).filter((each) => isInProgress(each.plan));
     const gates = { controlPlane, nodes, keepsMembers, startedTogether: new Set(begun.map((each) => each.node.name)) };
@@ -297,7 +300,13 @@ export function rollingSteps(
     };
     const disruption: Disruption = {
       node: node.name,
-      controlPlane: { ...gates, context, joining, stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start' },
+      controlPlane: {
+        ...gates,
+        context,
+        joining,
+        isStuck,
+        stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start',
+      },
       isMade,
       verify: async () => rejectChangedNode(step, await node.agent.facts(factsRequest(node))),
       begin,

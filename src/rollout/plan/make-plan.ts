@@ -69,6 +69,7 @@ export function emptyPlan(cluster: string): Plan {
     quorum: { members: 0, needed: 0, before: 0, during: 0 },
     members: [],
     warnings: [],
+    problems: [],
     leader: undefined,
     unhealthy: new Map(),
     expired: new Map(),

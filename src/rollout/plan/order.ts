@@ -16,7 +16,10 @@ export interface NodeSituation {
   readonly expired: Expired;
 }
 
-export type EtcdSeen = Pick<ClusterView['etcd'], 'answering' | 'dead' | 'healthy' | 'leader' | 'slow'>;
+export type EtcdSeen = Pick<ClusterView['etcd'], 'answering' | 'dead' | 'healthy' | 'leader' | 'slow'> & {
+  /** See `Survey`. */
+  readonly stuck?: ReadonlySet<string>;
+};
 
 export interface Situation {
   /** All control-plane nodes in the order of the cluster file, including those that are not updated. */
@@ -88,6 +91,9 @@ export function modeOf(
   }
   if (etcd.answering.size) return 'rolling';
   if (allDead) return 'cold-start';
+  // they cannot return one at a time, because none of them accepts a connection from a restarted one
+  const areStuck = nodes.every(({ node }) => etcd.dead.has(node) || etcd.stuck?.has(node));
+  if (areStuck && plans.every(({ recorded }) => recorded)) return 'cold-start';
   // members with new certificates may not have connected to each other yet; checking that restarts nothing
   if (isAllInPlace(nodes, plans)) return 'renewal';
   if (etcd.slow) {

@@ -1,4 +1,5 @@
 import type { ClusterNode } from '../../config/cluster.ts';
+import { problemsData } from '../../health/causes/diagnose.ts';
 import { octal } from '../../health/drift.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
 import { outdatedDirectoryLines } from '../../health/generations.ts';
@@ -15,7 +16,7 @@ type Data = { readonly [key: string]: Json };
 export function planData(plan: Plan) {
   const { cluster, mode, quorum, leader, unhealthy, expired, nodes, workers, endpoints, objects } = plan;
   return {
-    ...{ forgets: {}, departs: [], packages: [], served: [] },
+    ...{ forgets: {}, departs: [], packages: [], served: [], repairs: [] },
     ...Object.fromEntries(plan.parts.flatMap(({ data }) => Object.entries(data))),
     cluster,
     mode,
@@ -45,6 +46,7 @@ export function planData(plan: Plan) {
     unknown: plan.unknown,
     notSeen: plan.unchecked ?? [],
     warnings: plan.warnings,
+    problems: problemsData(plan.problems),
     leaves: plan.emulationEnd?.from ?? null,
   };
 }

@@ -30,6 +30,7 @@ export interface PlanDocument
     Pick<ReturnType<typeof planData>, 'cluster' | 'mode' | 'nodes' | 'objects'> {
   /** Missing in plan files of older versions. */
   readonly packages?: readonly { readonly node: string }[];
+  readonly repairs?: readonly { readonly node: string }[];
 }
 
 type DocumentNode = PlanDocument['nodes'][number];
@@ -67,6 +68,9 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const updated = new Map(document.nodes.map((node) => [node.node, node]));
   const names = new Set(now.nodes.map(({ node }) => node));
   const packages = differing(packagesIn(document), packagesIn(now));
+  const added = (now.repairs ?? []).filter(
+    (repair) => !document.repairs?.some((each) => isDeepStrictEqual(each, repair)),
+  );
   const moved = [
     ...(now.mode === document.mode ? [] : [`the update was ${document.mode}, and is now ${now.mode}`]),
     ...[...updated.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`),
@@ -76,6 +80,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
     }),
     ...objectsMoved(document.objects, now.objects),
     ...(packages.length ? [`package changes differ on ${listed(packages, 6)}`] : []),
+    ...new Set(added.map(({ node }) => `${node}: needs a repair that is not in the plan`)),
   ];
   // the plan names the fields of objects, but not their values
   const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;

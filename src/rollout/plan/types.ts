@@ -1,3 +1,4 @@
+import type { Problem } from '../../health/causes/diagnose.ts';
 import type { Drift } from '../../health/drift.ts';
 import type { EndpointReport } from '../../health/endpoints/report.ts';
 import type { OutdatedDirectory } from '../../health/generations.ts';
@@ -50,6 +51,8 @@ export interface Plan {
   readonly emulationEnd?: EmulationEnd | undefined;
   /** Possible problems during the rollout, as sentences. */
   readonly warnings: readonly string[];
+  /** What fails in the cluster, and is not repaired by this plan. */
+  readonly problems: readonly Problem[];
   /** Other changes, described by the tasks of `apply`. */
   readonly parts: readonly PlanPart[];
   /** Previous endpoints whose names are kept in the certificates, and names that are removed; left out if there are none. */
@@ -75,6 +78,8 @@ export interface PlanPart {
   readonly rows: readonly string[];
   /** For the last line of the plan. */
   readonly summary: readonly string[];
+  /** The processes that it restarts. */
+  readonly restarts?: readonly string[];
   /** For the last line of `apply`. */
   readonly done?: string;
   /** Keys of `-o json` and of the plan file. */

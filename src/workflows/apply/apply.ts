@@ -11,7 +11,9 @@ import type { Run } from '../../operation/run.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { count } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
 import {
   bucketTest,
   createdInstance,
@@ -51,7 +53,9 @@ import { podNetwork } from './pod-network.ts';
 import { providerIds } from './provider-ids.ts';
 import { publishedIntoVolume, publishedPods } from './published-pods.ts';
 import { removedNodes } from './removed-nodes.ts';
+import { restartFailing, restartWorking, startRuntimes } from './repairs.ts';
 import { restoredTrust } from './restored-trust.ts';
+import { checkCluster } from './result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { runtimePlaces } from './runtime-places.ts';
 import { storedDirectory } from './stored-directory.ts';
@@ -75,6 +79,7 @@ export const APPLY: TasksFor = (cluster) => [
   wholeFirstBoot,
   earlierCluster,
   preflightChecks,
+  startRuntimes,
   runtimePlaces,
   issuers,
   bucketTest,
@@ -83,10 +88,12 @@ export const APPLY: TasksFor = (cluster) => [
   createdInstance,
   directoryBeforeChange,
   generation,
+  restartFailing,
   snapshot,
   providerIds,
   kubeVipServices,
   controlPlaneNodes,
+  restartWorking,
   ...(areWorkersFirst(cluster) ? [workers, ...API_OBJECTS] : [...API_OBJECTS, workers]),
   coreDns,
   upgradedPackages,
@@ -101,6 +108,7 @@ export const APPLY: TasksFor = (cluster) => [
   verifyKubelets,
   skippedCharts,
   podNetwork,
+  checkCluster,
 ];
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
@@ -185,8 +193,11 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     if (request.kept)
       rejectOutdatedPlan(request.kept, planned.plan, planDigest(opened.loaded, desired.rendered.fileSets));
     for (const [node, error] of connections.unreachable)
-      if (!planned.input.unreached.has(node)) warn(`${node}: ${error.message}`);
+      if (!planned.input.unreached.has(node))
+        warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
     for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
+    const failing = planned.plan.problems.filter(({ causedBy }) => !causedBy).length;
+    if (failing) warn(`the cluster has ${count(failing, 'problem')} that this plan does not repair`);
     if (desired.unverified && !planChanges(planned.plan)) warnOfUncertified(run, desired.unverified.uncertified);
     return { ...planned, isComplete: desired.rendered === rendered };
   });

@@ -93,6 +93,7 @@ function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
     ...plan,
     parts: tasks.flatMap(({ part }) => part ?? []),
     objects: objects.every((each) => each !== 'unknown') ? objects.flat() : undefined,
+    problems: tasks.flatMap(({ problems = [] }) => problems),
     warnings: [...plan.warnings, ...tasks.flatMap(({ warnings = [] }) => warnings)],
   };
 }

@@ -2,9 +2,10 @@ import { type ObjectApi, pendingIfSilent, type RetryOptions, readObject, retryFo
 import { watchObjects } from '../../clients/api-watch.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
+import { DNS_PODS, observePodNetwork } from '../../health/network/findings.ts';
 import { withoutPodNetwork } from '../../health/network/probe.ts';
-import { DNS_PODS, type NetworkProblem, observePodNetwork } from '../../health/network/problems.ts';
 import { hasSchedulableNode, isSchedulable } from '../../health/schedulable.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
@@ -76,23 +77,24 @@ async function awaitPodNetwork(
     await annotateRecord(api, PENDING, undefined, retry);
     return true;
   }
-  let problems: readonly NetworkProblem[] = [];
+  let problems: readonly Problem[] = [];
   const since = new Map<string, number>();
   const look = async (): Promise<CheckResult<Pending>> => {
     const nodes = [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: SETTLE_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
     if ('kind' in found) return found;
-    problems = found.problems.filter(({ severity }) => severity === 'error');
+    // each on its own: one that follows from a pod that is starting may last
+    problems = found.findings.filter(({ severity }) => severity === 'error').flatMap((each) => diagnose([each]));
     if (!problems.length) {
       if (found.unchecked.length) run.warn(`not checked: ${found.unchecked.join('; ')}`);
       return { kind: 'good' };
     }
-    const lasting = problems.filter(({ isStarting }) => !isStarting).map(({ code, node = '' }) => `${code} ${node}`);
+    const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
     for (const key of since.keys()) if (!lasting.includes(key)) since.delete(key);
     for (const key of lasting) since.set(key, since.get(key) ?? performance.now());
     const isOver = [...since.values()].some((time) => performance.now() - time > GIVE_UP_SECONDS * 1000);
-    return { kind: isOver ? 'failed' : 'pending', pending: problems.map(textOf) };
+    return { kind: isOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
   };
   let said = '';
   await run.step('waiting until pods can use the cluster', async () => {
@@ -111,7 +113,7 @@ async function awaitPodNetwork(
     });
     if (pending.length) {
       const lines = problems.length
-        ? problems.flatMap((each) => [`  ${textOf(each)}`, `    ${each.hint}`])
+        ? problems.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`])
         : pending.map(pendingText);
       const problem = `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
       const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
@@ -122,5 +124,3 @@ async function awaitPodNetwork(
   });
   return false;
 }
-
-const textOf = ({ node, what }: NetworkProblem): string => `${node === undefined ? '' : `${node}: `}${what}`;

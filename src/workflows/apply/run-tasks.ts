@@ -57,6 +57,9 @@ export async function runTasks(
         for (const map of [revisions, results.revisions]) map.set(event.node, event.revision);
       run.onEvent(event);
     },
+    afterActivation: async (node) => {
+      for (const { afterActivation } of planned.tasks) await afterActivation?.(node);
+    },
     gate: times.gate,
     gateSeconds: GATE_SECONDS,
     readySeconds: plan.mode === 'rolling' ? times.readySeconds : times.bootSeconds,

@@ -1,5 +1,6 @@
 import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
+import type { Problem } from '../../health/causes/diagnose.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
@@ -57,6 +58,8 @@ export interface PlannedTask<Context = TaskContext> {
   /** Like `obstacles`, but `--force` ignores them. */
   readonly failedChecks?: readonly string[];
   readonly warnings?: readonly string[];
+  /** What fails in the cluster, and is not repaired by the plan. */
+  readonly problems?: readonly Problem[];
   /** Machines that run no pods yet. */
   readonly newMachines?: readonly string[];
   /** Called before the plan is shown, unless the command only plans. @throws if it must not be carried out */
@@ -66,6 +69,8 @@ export interface PlannedTask<Context = TaskContext> {
   /** It changes nothing that runs. Such tasks come first, and the history entry begins after them. */
   readonly onlyPrepares?: boolean;
   readonly run?: (context: Context) => Promise<unknown>;
+  /** Runs when another task has installed the files of a node, before that node is checked. */
+  readonly afterActivation?: (node: string) => Promise<void>;
   /** Runs if this task or another one fails. */
   readonly afterFailure?: (context: Context) => Promise<unknown>;
 }
@@ -135,6 +140,8 @@ export interface TaskResults {
   /** There is no pod network, and the cluster file does not install one. */
   lacksPodNetwork?: boolean;
   lacksSchedulableNode?: boolean;
+  /** What still fails in the end. */
+  problems?: readonly Problem[];
 }
 
 /** The context for running an `ApiTask`. */

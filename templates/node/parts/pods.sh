@@ -14,7 +14,11 @@ do_pods() {
   done
 }
 
-# POD LINES; always succeeds. POD includes the node's name: etcd-cp1, default/static-web-cp1
+# How Go, klog, cobra and etcd report the error with which a process exits.
+FATAL=' [FP] (panic: |fatal error: |Error: |F[0-9]{4} |E[0-9]{4} .*"command failed"|\{"level":"(fatal|panic)")'
+
+# POD LINES [fatal]; always succeeds. POD includes the node's name: etcd-cp1, default/static-web-cp1. With `fatal`, the last lines come after
+# the first one that reports a panic or a fatal error, because a stack trace or a list of flags can follow that.
 do_logs() {
   is_number "${2:-}" || usage
   if [ "$1" = kubelet ]; then
@@ -28,7 +32,7 @@ do_logs() {
     } 2>/dev/null
     exit 0
   fi
-  lines=$2
+  lines=$2 which=${3:-}
   case $1 in */*) pod=${1%%/*}_${1#*/} ;; *) pod=kube-system_$1 ;; esac
   set -- "$root/var/log/pods/${pod}_"*/*/*.log
   # shellcheck disable=SC2012 # newest first, which no glob does; the names are those of the container runtime
@@ -39,6 +43,10 @@ do_logs() {
   # shellcheck disable=SC2012
   before=$(ls -1t -- "$@" 2>/dev/null | head -n 2 | tail -n 1)
   [ "$before" != "$newest" ] || before=
+  # of the previous run only if this one has just begun
+  [ "$which" != fatal ] || grep -aE -m 1 "$FATAL" -- "$newest" || {
+    [ -z "$before" ] || [ $(($(date +%s) - $(stat -L -c %Y -- "$before"))) -gt 330 ] || grep -aE -m 1 "$FATAL" -- "$before"
+  } 2>/dev/null
   cat -- ${before:+"$before"} "$newest" 2>/dev/null | tail -n "$lines"
   exit 0
 }

@@ -76,8 +76,9 @@ describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
     renameSync(`${data}.old`, data);
     await node.start();
     await awaitCrash(node, starts);
-    expect(damagedIn(given())).toEqual([expect.stringContaining('it has returned with older data')]);
-    bootstrap(0, 'nodes', 'replace', node.name, '--yes');
+    // after each restart, it responds until the first heartbeat of the leader
+    await eventually('it is reported', () => /it has returned with older data/.test(damagedIn(given()).join()));
+    await eventually('it is rebuilt', () => run(given().dir, ['nodes', 'replace', node.name, '--yes']).status === 0);
     expect(await marksOn(given(), node.name)).toEqual(['a', 'b']);
   });
 
@@ -101,16 +102,11 @@ describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
     expect(await marksOn(given(), 'cp1')).toEqual(['a', 'b', 'c']);
   });
 
-  test('a member that hangs keeps its data, and no repair reports success', async () => {
+  test('a member that hangs is restarted, and keeps its data', async () => {
     const [{ pid = 0 } = {}, before] = [given().node('cp2').pods()['etcd'], movedAside(given(), 'cp2')];
     execFileSync('kill', ['-STOP', String(pid)]);
-    try {
-      const { status, stderr } = run(given().dir, ['nodes', 'replace', 'cp2', '--yes', '--timeout', '2s']);
-      expect([status, stderr]).toEqual([1, expect.stringMatching(/the cluster is not healthy.*cp2: etcd/s)]);
-      expect(movedAside(given(), 'cp2')).toBe(before);
-    } finally {
-      execFileSync('kill', ['-CONT', String(pid)]);
-    }
+    bootstrap(0, 'nodes', 'replace', 'cp2', '--yes');
+    expect([await marksOn(given(), 'cp2'), movedAside(given(), 'cp2')]).toEqual([['a', 'b', 'c'], before]);
     await expectHealthy(given());
   });
 

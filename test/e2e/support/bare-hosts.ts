@@ -1,9 +1,11 @@
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, mkdirSync, readdirSync } from 'node:fs';
+import { copyFileSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { NAMES } from './cluster.ts';
+import { bootstrap } from './bootstrap.ts';
+import { edit, must, NAMES, sshToRig } from './cluster.ts';
 import { needNetworkImages } from './network-images.ts';
-import { RIG } from './places.ts';
+import { CLUSTER, RIG } from './places.ts';
+import { forRig, QUICK_START } from './quick-start.ts';
 import { rig } from './rig.ts';
 
 /** Creates a flat apt repository with Debian's package of containerd. */
@@ -30,4 +32,26 @@ export async function bareHosts(): Promise<void> {
   } finally {
     delete process.env['RIG_NO_CNI'];
   }
+}
+
+/**
+ * Creates the cluster of the README's quick start, with kube-vip and flannel, in the directory of the scenarios.
+ * @param changes of its cluster file
+ * @param prepare changes the running hosts before
+ */
+export async function readmeCluster(
+  changes: Parameters<typeof edit>[0],
+  prepare: () => Promise<unknown>,
+): Promise<void> {
+  await bareHosts();
+  await rig('start', ...NAMES);
+  await prepare();
+  rmSync(CLUSTER, { recursive: true, force: true });
+  mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
+  const [, ...init] = forRig(QUICK_START[0] ?? '')
+    .replace('--dir prod ', '')
+    .split(/[\s\\]+/);
+  must(await bootstrap(...init));
+  edit({ 'spec.ssh': { ...sshToRig(), user: 'ubuntu' }, ...changes });
+  must(await bootstrap('apply', '--yes'));
 }

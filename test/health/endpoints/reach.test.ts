@@ -1,10 +1,13 @@
 import { connect } from 'node:net';
 import { describe, expect, test } from 'vitest';
+import { diagnose } from '../../../src/health/causes/diagnose.ts';
+import type { EndpointProbe } from '../../../src/health/endpoints/reach.ts';
 import { type ApiIdentity, type Forward, probeEndpoint } from '../../../src/health/endpoints/reach.ts';
-import { endpointProblems } from '../../../src/health/status/problems.ts';
+import type { NodeState } from '../../../src/health/node-state.ts';
+import { endpointFindings } from '../../../src/health/status/endpoint.ts';
 import { testAuthority } from '../../support/probe-pki.ts';
 import { httpsServer, tcpServer } from '../../support/probe-servers.ts';
-import { nodeOf, REFUSED } from '../../support/status-fixtures.ts';
+import { nodeOf, REFUSED, wellCluster } from '../../support/status-fixtures.ts';
 
 const direct: Forward = async (host, port) => ({ host, port });
 const nowhere: Forward = async () => tcpServer((socket) => socket.destroy());
@@ -44,6 +47,9 @@ async function site(behind: readonly ('ready' | 'dead')[], names: readonly strin
     ]);
   };
 }
+
+const endpointProblems = (endpoint: string, looks: readonly EndpointProbe[], nodes: readonly NodeState[]) =>
+  diagnose(endpointFindings(wellCluster({ endpoint, looks, nodes })));
 
 describe('the check of the endpoint', () => {
   test('reports no problem if it always leads to a ready API server, even if only nodes can connect', async () => {

@@ -4,8 +4,11 @@ import {
   existsSync,
   mkdirSync,
   openSync,
+  readdirSync,
   readFileSync,
   renameSync,
+  rmSync,
+  symlinkSync,
   writeFileSync,
   writeSync,
 } from 'node:fs';
@@ -90,6 +93,8 @@ export function createRuntime(settings: MachineSettings) {
     write(join(settings.state, 'crictl-ps.json'), said.containers);
   }
   tellCrictl();
+  for (const name of readdirSync(onNode(settings, '/proc')).filter(Number))
+    rmSync(onNode(settings, `/proc/${name}`), { recursive: true, force: true });
 
   return {
     list: (): readonly Container[] => [...containers.values()].map(({ container }) => container),
@@ -113,12 +118,14 @@ export function createRuntime(settings: MachineSettings) {
       };
       const entry = { container: container as Container, child };
       containers.set(pod.name, entry);
+      const proc = showInProc(settings, container);
       starts.set(pod.name, (starts.get(pod.name) ?? 0) + 1);
       child.stdout?.on('data', (data: Buffer) => log.write('stdout', data));
       child.stderr?.on('data', (data: Buffer) => log.write('stderr', data));
       child.on('error', (error) => log.write('stderr', Buffer.from(`${error.message}\n`)));
       child.on('close', (code) => {
         log.close();
+        rmSync(proc, { recursive: true, force: true });
         entry.container = { ...container, exited: { code: code ?? 137, at: Date.now() } };
         save();
       });
@@ -147,6 +154,17 @@ export function createRuntime(settings: MachineSettings) {
       for (const { child } of containers.values()) child.kill('SIGKILL');
     },
   };
+}
+
+/** Adds the process to /proc of its machine, with the name and cgroup that it has on a real node. Its state is the real one. */
+function showInProc(settings: MachineSettings, { pid, name, pod }: Container): string {
+  const dir = onNode(settings, `/proc/${pid}`);
+  rmSync(dir, { recursive: true, force: true });
+  mkdirSync(dir);
+  writeFileSync(join(dir, 'cgroup'), `0::/kubepods.slice/kubepods-pod${pod.uid}.slice/cri-containerd-${pid}.scope\n`);
+  symlinkSync(`/proc/${pid}/stat`, join(dir, 'stat'));
+  writeFileSync(join(dir, 'comm'), `${name.slice(0, 15)}\n`);
+  return dir;
 }
 
 function write(path: string, text: string): void {

@@ -1,0 +1,223 @@
+import { listed } from '../../util/text.ts';
+import { cause, type Part, type Place, rollbackOr } from './cause.ts';
+
+/** A webhook or a policy, and the object that activates it. */
+export interface Admission {
+  readonly kind:
+    | 'ValidatingWebhookConfiguration'
+    | 'MutatingWebhookConfiguration'
+    | 'ValidatingAdmissionPolicyBinding'
+    | 'MutatingAdmissionPolicyBinding';
+  readonly object: string;
+  /** Of the webhook or the policy. */
+  readonly name: string;
+}
+
+interface RejectedWrites {
+  /** Plural names of the resources. */
+  readonly resources: readonly string[];
+  readonly message: string;
+}
+
+export const admissionText = ({ kind, name }: Admission): string =>
+  `the ${kind.endsWith('Binding') ? 'admission policy' : 'webhook'} ${name}`;
+
+const deletion = ({ kind, object }: Admission, { kubectl }: Place): string =>
+  `\`${kubectl} delete ${kind.toLowerCase()} ${object}\``;
+
+const brokenByRejection = ({ resources }: RejectedWrites): readonly Part[] =>
+  resources.includes('leases') ? ['writes', 'workloads'] : ['workloads'];
+
+interface Objects {
+  readonly objects: readonly string[];
+  /** What needs them. */
+  readonly users: readonly Part[];
+}
+
+const NAME_HINT = '`bootstrap apply` adds that name to the certificates of all control-plane nodes';
+
+interface EndpointFailure {
+  readonly endpoint: string;
+  readonly why: string;
+  /** The certificate is for other names. */
+  readonly lacksName: boolean;
+}
+
+/** Causes in the API, its objects and its endpoint. */
+export const API_CAUSES = {
+  'webhook-fails': cause<Admission & RejectedWrites>({
+    code: 'admission',
+    what: (all) =>
+      `${admissionText(all)} fails, so the API rejects writes of ${listed(all.resources, 4)}: ${all.message}`,
+    repair: (all, place) =>
+      `${deletion(all, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
+    breaks: brokenByRejection,
+    // while it rejects Leases, nothing else can be repaired
+    follows: ({ resources }) => (resources.includes('leases') ? [] : ['services', 'pod-network']),
+    leavesBackOff: true,
+  }),
+  'writes-denied': cause<Admission & RejectedWrites>({
+    code: 'admission',
+    what: (all) =>
+      `${admissionText(all)} denies writes that the cluster needs, of ${listed(all.resources, 4)}: ${all.message}`,
+    repair: (all, place) =>
+      `${deletion(all, place)} disables it. To keep it, exempt the namespaces kube-system and kube-node-lease`,
+    breaks: brokenByRejection,
+    leavesBackOff: true,
+  }),
+  'writes-fail': cause<RejectedWrites>({
+    code: 'admission',
+    what: ({ resources, message }) => `the API rejects writes of ${listed(resources, 4)}: ${message}`,
+    repair: () => 'correct what it reports; the log of kube-apiserver has the details',
+    breaks: brokenByRejection,
+    follows: ['writes', 'etcd'],
+  }),
+  'webhook-without-server': cause<Admission & { readonly service: string }>({
+    code: 'admission',
+    what: (all) =>
+      `${admissionText(all)} has no server, so the API rejects the writes that it checks: the Service ${all.service} has no ready pod`,
+    repair: (all, place) =>
+      `if its program was uninstalled, ${deletion(all, place)} removes it; otherwise repair the pods of that Service`,
+    follows: ['workloads'],
+  }),
+  'objects-missing': cause<Objects>({
+    code: 'api-object',
+    what: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'does' : 'do'} not exist`,
+    repair: ({ objects }) => `\`bootstrap apply\` creates ${objects.length === 1 ? 'it' : 'them'}`,
+    action: 'plan',
+    breaks: ({ users }) => users,
+    follows: ['writes'],
+  }),
+  'objects-changed': cause<Objects>({
+    code: 'api-object',
+    what: ({ objects }) => `${listed(objects)} ${objects.length === 1 ? 'differs' : 'differ'} from the cluster file`,
+    repair: ({ objects }) => `\`bootstrap apply\` restores ${objects.length === 1 ? 'it' : 'them'}`,
+    action: 'plan',
+    breaks: ({ users }) => users,
+    // `plan` shows such differences
+    isOnlyCause: true,
+  }),
+  'objects-edited': cause<
+    Objects & { readonly kind: string; readonly namespace: string | undefined; readonly name: string }
+  >({
+    code: 'api-object',
+    what: ({ objects }) => `another client has changed ${listed(objects)}`,
+    repair: ({ kind, namespace, name }, { kubectl }) =>
+      `\`${kubectl}${namespace ? ` --namespace ${namespace}` : ''} delete ${kind.toLowerCase()} ${name}\` discards that change, then \`bootstrap apply\` creates the object again. To keep the change, correct it instead`,
+    breaks: ({ users }) => users,
+    isOnlyCause: true,
+  }),
+  'admin-denied': cause<{ readonly reason: string }>({
+    code: 'api-object',
+    what: ({ reason }) => `admin.conf has lost its rights${reason && `: ${reason}`}`,
+    repair: () =>
+      'use super-admin.conf to restore the ClusterRole cluster-admin, or to correct the authorizer that denies the group kubeadm:cluster-admins',
+    follows: ['admins'],
+  }),
+  'node-missing': cause({
+    code: 'node',
+    what: () => 'its Node object does not exist, and a kubelet registers only when it starts',
+    repair: (_, { apply }) => `${apply} makes it register again`,
+    action: 'restart-kubelet',
+    breaks: ['node', 'pod-network', 'services', 'workloads'],
+    follows: ['kubelet', 'kube-apiserver', 'writes', 'node'],
+  }),
+  'no-virtual-ip': cause<{ readonly address: string; readonly holder: string; readonly why: string }>({
+    code: 'endpoint',
+    what: ({ address, holder, why }) => `no node has the virtual IP ${address}${why && `; ${holder} reports "${why}"`}`,
+    repair: ({ holder }) =>
+      `\`crictl logs $(crictl ps -aq --name ${holder} | head -1)\` on a control-plane node shows why`,
+    breaks: ['endpoint'],
+    follows: ['writes', 'quorum', 'kube-vip', 'keepalived', 'haproxy', 'kube-apiserver'],
+  }),
+  'virtual-ip-twice': cause<{ readonly address: string; readonly nodes: readonly string[] }>({
+    code: 'endpoint',
+    what: ({ address, nodes }) => `${listed(nodes)} have the virtual IP ${address} at the same time`,
+    repair: ({ address }) =>
+      `check that these nodes can connect to each other; with keepalived, allow VRRP. If the address was left behind, remove it there with \`ip address del ${address} dev DEVICE\``,
+    breaks: ['endpoint'],
+    follows: ['kube-vip', 'keepalived', 'kube-apiserver'],
+    isOnlyCause: true,
+  }),
+  'endpoint-down': cause<EndpointFailure & { readonly ready: readonly string[]; readonly holder: string | undefined }>({
+    code: 'endpoint',
+    what: ({ endpoint, ready, why }) =>
+      `no machine can connect to the API at ${endpoint}, but the API server of ${listed(ready)} is ready: ${why}`,
+    repair: ({ lacksName, holder }) => {
+      if (lacksName) return NAME_HINT;
+      return holder
+        ? `${holder} has the virtual IP: check its firewall, and that no other machine uses this address`
+        : 'check that the name resolves to the load balancer, that it is running, and that it has the addresses and port of the control-plane nodes';
+    },
+    action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
+    breaks: ['endpoint'],
+    follows: ({ holder }) => ['endpoint', ...(holder ? (['kube-apiserver', 'haproxy'] as const) : [])],
+  }),
+  'endpoint-unreliable': cause<EndpointFailure & { readonly failed: number; readonly tries: number }>({
+    code: 'endpoint',
+    what: ({ failed, tries, endpoint, why }) =>
+      `${failed} of ${tries} connections to the API at ${endpoint} do not lead to a ready API server: ${why}`,
+    repair: ({ lacksName }) =>
+      lacksName ? NAME_HINT : 'the load balancer must only use API servers that respond to `/readyz` with 200',
+    action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
+    follows: ['endpoint'],
+  }),
+  'endpoint-partly': cause<EndpointFailure & { readonly nodes: readonly string[] }>({
+    code: 'endpoint',
+    what: ({ nodes, endpoint, why }) =>
+      `${listed(nodes, 5)} cannot connect to the API at ${endpoint}, but others can: ${why}`,
+    repair: () =>
+      'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends',
+    follows: ['endpoint'],
+  }),
+  'endpoint-name-missing': cause<{
+    readonly endpoint: string;
+    readonly workers: readonly string[];
+    readonly controlPlane: readonly string[];
+  }>({
+    code: 'endpoint',
+    what: ({ endpoint, workers, controlPlane }) => {
+      const [use, they] = workers.length > 1 ? ['use', 'they lose'] : ['uses', 'it loses'];
+      return `${listed(workers, 5)} ${use} the API endpoint ${endpoint}, which is missing in the certificate of ${listed(controlPlane, 5)}: ${they} access when the kubelet restarts`;
+    },
+    repair: () => '`bootstrap apply` adds that name to the certificates again',
+    action: 'plan',
+  }),
+  'workers-disconnected': cause<{ readonly workers: readonly string[]; readonly endpoint: string }>({
+    code: 'endpoint',
+    what: ({ workers }) =>
+      `${workers.length > 1 ? 'the kubelets' : 'the kubelet'} of ${listed(workers, 5)} cannot connect to the API`,
+    repair: ({ endpoint }) =>
+      `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run \`bootstrap apply\`; or set https://${endpoint} there and restart the kubelet`,
+    follows: ['endpoint', 'writes', 'kubelet'],
+  }),
+  'node-not-ready': cause<{ readonly message: string }>({
+    code: 'node',
+    what: ({ message }) => `its Node is not ready: ${message}`,
+    repair: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
+    breaks: ['pod-network', 'services', 'workloads'],
+    follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'],
+  }),
+  'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
+    code: 'node',
+    what: ({ resource }) => `it is short of ${resource}, so the kubelet evicts pods and accepts no new ones`,
+    repair: ({ resource }, { node, kubectl }) =>
+      `free ${resource} on ${node}: \`${kubectl} describe node ${node.toLowerCase()}\` lists its pods and events. The kubelet accepts pods five minutes later`,
+    breaks: ['workloads'],
+    follows: ({ resource }) => (resource === 'disk space' ? ['space'] : []),
+  }),
+  'aggregated-api': cause<{ readonly name: string; readonly service: string; readonly why: string }>({
+    code: 'aggregated-api',
+    what: ({ name, why }) => `the aggregated API ${name} does not respond, so namespaces cannot be deleted: ${why}`,
+    repair: ({ name, service }, { kubectl }) =>
+      `if its program was uninstalled, \`${kubectl} delete apiservice ${name}\` removes it; otherwise repair the pods of the Service ${service}`,
+    follows: ['workloads', 'services', 'pod-network'],
+  }),
+  addon: cause<{ readonly name: string; readonly why: string }>({
+    code: 'addon',
+    what: ({ name, why }) => `${name} has not become ready: ${why}`,
+    repair: () => '`bootstrap apply` resumes it, or shows why it fails',
+    action: 'plan',
+    follows: ['workloads'],
+  }),
+};

@@ -1,0 +1,89 @@
+import { lifeInWords } from '../../pki/life.ts';
+import { listed } from '../../util/text.ts';
+import { cause, type Part } from './cause.ts';
+
+interface Certificates {
+  readonly names: readonly string[];
+  /** Until the first one expires; negative if it has. */
+  readonly leftMs: number;
+  /** Renewing them does not help. */
+  readonly expireWithCa: boolean;
+  /** The kubelet has requested them, and should have renewed them. */
+  readonly areOfKubelet: boolean;
+}
+
+const subject = ({ names }: Certificates): string =>
+  `the ${names.length === 1 ? 'certificate' : 'certificates'} ${listed(names)}`;
+
+const renewal = ({ expireWithCa }: Certificates): string =>
+  expireWithCa
+    ? 'their CA expires, and renewing them does not replace it: plan a CA rotation with `bootstrap certs rotate-ca`'
+    : '`bootstrap apply` renews certificates that expire soon, and installs them';
+
+const USERS: readonly Part[] = [
+  'kubelet',
+  'etcd',
+  'kube-apiserver',
+  'kube-controller-manager',
+  'kube-scheduler',
+  'node',
+  'endpoint',
+];
+
+export const CERTIFICATE_CAUSES = {
+  'certificates-expired': cause<{
+    readonly nodes: readonly string[];
+    readonly names: readonly string[];
+    readonly agoMs: number;
+  }>({
+    code: 'certificate-expired',
+    what: ({ nodes, names, agoMs }) =>
+      `certificates of ${listed(nodes, 5)} have expired, the first ${lifeInWords(agoMs)} ago: ${listed(names, 5)}`,
+    repair: () =>
+      '`bootstrap apply` issues new ones and installs them on all control-plane nodes in parallel, without restarting pods; change nothing else before, and do not remove etcd members or data',
+    action: 'plan',
+    breaks: USERS,
+  }),
+  'certificate-expired': cause<Certificates>({
+    code: 'certificate-expired',
+    what: (all) => `${subject(all)} expired ${lifeInWords(all.leftMs)} ago`,
+    repair: renewal,
+    action: ({ expireWithCa }) => (expireWithCa ? undefined : 'plan'),
+    breaks: USERS,
+  }),
+  'certificate-not-yet-valid': cause<Certificates>({
+    code: 'certificate-not-yet-valid',
+    what: (all) => `${subject(all)} ${all.names.length === 1 ? 'is' : 'are'} not valid yet`,
+    repair: () => 'check the clocks of this machine and of the machine that issued it',
+    breaks: USERS,
+  }),
+  'certificate-ending': cause<Certificates>({
+    code: 'certificate-ending',
+    what: (all) => `${subject(all)} ${all.names.length === 1 ? 'expires' : 'expire'} in ${lifeInWords(all.leftMs)}`,
+    repair: (all, { node }) =>
+      all.areOfKubelet && !all.expireWithCa
+        ? `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`
+        : renewal(all),
+    action: ({ expireWithCa, areOfKubelet }) => (expireWithCa || areOfKubelet ? undefined : 'plan'),
+  }),
+  'certificate-in-memory': cause<{ readonly port: number; readonly path: string; readonly leftMs: number }>({
+    code: 'certificate-in-memory',
+    what: ({ port, path, leftMs }) => {
+      const end = leftMs <= 0 ? `expired ${lifeInWords(-leftMs)} ago` : `expires in ${lifeInWords(leftMs)}`;
+      return `on port ${port}, it still uses an old certificate, which ${end}; ${path} contains a different one`;
+    },
+    repair: (_, { node, component }) => {
+      const restart =
+        component === 'kubelet'
+          ? '`systemctl restart kubelet`'
+          : `\`crictl stop $(crictl ps -q --name ${component})\` (the kubelet restarts it)`;
+      return `it reloads the file within a minute; if it does not, ${restart} on ${node}`;
+    },
+  }),
+  'kubelet-certificate': cause<{ readonly why: string; readonly hint: string }>({
+    code: 'kubelet-certificate',
+    what: ({ why }) => `API servers cannot verify its certificate, so logs and exec do not work there: ${why}`,
+    repair: ({ hint }) => hint,
+    follows: ['kubelet'],
+  }),
+};

@@ -1,0 +1,178 @@
+import { listed } from '../../util/text.ts';
+import { slowHint } from '../../util/timeouts.ts';
+import { cause, OWN_PODS, type Part, type Place, rollbackOr, WHOLE_NODE } from './cause.ts';
+
+interface Detail {
+  /** What was observed, with the words of the component. */
+  readonly detail: string;
+}
+
+const detail = (evidence: Detail): string => evidence.detail;
+
+/** Processes use the API server of their own node, and leaders exit if they cannot renew their Lease. */
+const NEEDS: Readonly<Record<string, readonly Part[]>> = {
+  kubelet: ['runtime'],
+  etcd: ['runtime', 'kubelet'],
+  'kube-apiserver': ['runtime', 'kubelet', 'etcd', 'quorum'],
+  haproxy: ['runtime', 'kubelet'],
+  keepalived: ['runtime', 'kubelet'],
+};
+
+const LEADER_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'etcd', 'quorum', 'kube-apiserver', 'writes'];
+
+const itself = (_: unknown, { component }: Pick<Place, 'component'>): readonly Part[] =>
+  component === 'kubelet'
+    ? WHOLE_NODE.filter((part) => part !== 'runtime')
+    : OWN_PODS.filter((pod) => pod === component);
+
+const itselfOrItsNeeds = (_: unknown, place: Pick<Place, 'component'>): readonly Part[] => [
+  ...(place.component === 'kubelet' ? (['kubelet'] as const) : itself(_, place)),
+  ...(NEEDS[place.component] ?? LEADER_NEEDS),
+];
+
+/** A symptom, which can have any cause in the component or in what it needs. */
+const SYMPTOM = { code: 'component', what: detail, breaks: itself, follows: itselfOrItsNeeds } as const;
+
+const logCommand = ({ node, component }: Place): string =>
+  component === 'kubelet'
+    ? `\`journalctl -u kubelet\` on ${node}`
+    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
+
+const correctIt = (_: Detail, place: Place): string =>
+  rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
+
+/** Causes in the kubelet, or in a static pod that is not the user's. Those that are certain come first. */
+export const COMPONENT_CAUSES = {
+  'kubelet-missing': cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, { node, apply }) => `install a kubelet and a container runtime on ${node}, then ${apply}`,
+    breaks: itself,
+  }),
+  'kubelet-identity': cause({
+    code: 'component',
+    what: () =>
+      'its client certificate, /var/lib/kubelet/pki/kubelet-client-current.pem, is damaged: the kubelet cannot start with it',
+    repair: (_, { apply }) => `${apply} replaces it`,
+    action: 'renew-kubelet',
+    breaks: itself,
+  }),
+  'kubelet-stopped': cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, { apply }) => `${apply} starts it`,
+    action: 'plan',
+    breaks: itself,
+    follows: ['runtime', 'kubelet'],
+  }),
+  'manifests-missing': cause<{ readonly components: readonly Part[] }>({
+    code: 'component',
+    what: ({ components }) => `the manifests of ${listed(components, 4)} are missing`,
+    repair: (_, { apply }) => `${apply} restores them`,
+    action: 'plan',
+    breaks: ({ components }) => components,
+    follows: ({ components }) => components,
+  }),
+  'manifest-missing': cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, { apply }) => `${apply} restores it`,
+    action: 'plan',
+    breaks: itself,
+    follows: itself,
+  }),
+  frozen: cause({
+    code: 'component',
+    what: () => 'it hangs: its process was stopped by a signal, or its container was paused',
+    repair: (_, { apply }) => `${apply} restarts it`,
+    action: 'restart-process',
+    breaks: itself,
+  }),
+  'stale-mount': cause<{ readonly path: string; readonly areFilesMissing: boolean }>({
+    code: 'component',
+    what: ({ path }) => `its container still mounts ${path}, which was deleted or replaced`,
+    repair: (_, { apply }) => `${apply} restarts it`,
+    action: 'restart-process',
+    breaks: itself,
+    follows: ({ areFilesMissing }, place) => (areFilesMissing ? itself(undefined, place) : []),
+  }),
+  'port-in-use': cause<{ readonly port: number; readonly process: string; readonly id: string }>({
+    code: 'component',
+    what: ({ port, process, id }) =>
+      `it cannot start, because its port ${port} is in use${process && ` by ${process} (process ${id})`}`,
+    repair: ({ port, id }, { node }) =>
+      `stop that program on ${node}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
+    breaks: itself,
+    leavesBackOff: true,
+  }),
+  image: cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, place) =>
+      rollbackOr(
+        place,
+        `check that ${place.node} can connect to the registry (spec.imageRepository), and that the registry has the image`,
+      ),
+    breaks: itself,
+    follows: ['runtime'],
+  }),
+  'out-of-memory': cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, place) =>
+      rollbackOr(
+        place,
+        `give ${place.node} more memory, or raise the limit in the \`resources\` of ${place.component}`,
+      ),
+    breaks: itself,
+  }),
+  hangs: cause<Detail>({
+    ...SYMPTOM,
+    what: (evidence) => `it hangs: ${evidence.detail}`,
+    repair: (_, { apply }) => `${apply} restarts it; ${slowHint()}`,
+    action: (_, { component }) => (component === 'kubelet' ? 'restart-kubelet' : 'restart-process'),
+  }),
+  'back-off': cause<Detail>({
+    ...SYMPTOM,
+    repair: (_, { apply }) =>
+      `what made it exit is no longer found, but the kubelet waits up to five minutes: ${apply} restarts it now`,
+    action: 'restart-kubelet',
+  }),
+  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt }),
+  slow: cause<Detail>({ ...SYMPTOM, repair: slowHint }),
+  unhealthy: cause<Detail>({
+    ...SYMPTOM,
+    repair: (_, place) => rollbackOr(place, `${logCommand(place)} shows why`),
+  }),
+  'older-manifest': cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, { node }) =>
+      `this can take up to a minute; \`journalctl -u kubelet\` on ${node} shows the reason if it takes longer`,
+    follows: (_, place) => ['runtime', 'kubelet', 'node', 'writes', ...itself(_, place)],
+    isTransient: true,
+  }),
+  starting: cause<Detail>({
+    ...SYMPTOM,
+    repair: (_, place) => `run \`bootstrap status\` again in a minute; ${logCommand(place)} shows its log`,
+    // the kubelet reports its pods as mirror pods, which need the Node
+    follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver', 'node', 'writes'],
+    isTransient: true,
+  }),
+  unchecked: cause<Detail>({
+    code: 'component',
+    what: detail,
+    repair: (_, { node, component }) =>
+      component === 'kubelet'
+        ? `check that ${node} uses systemd`
+        : 'run `bootstrap status` again when an API server responds',
+    follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver'],
+  }),
+  'kubelet-version': cause<{ readonly kubelet: string; readonly cluster: string; readonly isTooNew: boolean }>({
+    code: 'kubelet-version',
+    what: ({ kubelet, cluster, isTooNew }) =>
+      `it is ${kubelet} and the cluster ${cluster}: ${isTooNew ? 'it must not be newer' : 'it may be at most three minor versions older'}`,
+    repair: ({ cluster }, { node }) =>
+      `install a kubelet of ${cluster} on ${node}, then \`systemctl restart kubelet\` there`,
+  }),
+};

@@ -1,0 +1,138 @@
+import { bytesInWords, listed } from '../../util/text.ts';
+import { slowHint } from '../../util/timeouts.ts';
+import { cause } from './cause.ts';
+
+interface Database {
+  readonly bytes: number;
+  readonly bytesInUse: number;
+  readonly quota: number;
+}
+
+/** Defragmenting helps if the data needs less than this part of the quota. */
+const WITH_HEADROOM = 0.7;
+
+const needsQuota = ({ bytesInUse, quota }: Database): boolean => bytesInUse > WITH_HEADROOM * quota;
+
+const RAISE_QUOTA = 'raise quota-backend-bytes in spec.etcd.local.extraArgs and run `bootstrap apply`';
+
+/** Causes in the data and the members of etcd. */
+export const ETCD_CAUSES = {
+  'etcd-damaged': cause<{ readonly detail: string; readonly source: 'members' | 'members-for-several' | 'best-copy' }>({
+    code: 'etcd-damaged',
+    what: ({ detail }) => detail,
+    repair: ({ source }, { node }) => {
+      const kept = 'the damaged data is moved aside';
+      if (source === 'best-copy')
+        return `\`bootstrap recover\` restores etcd from the best undamaged member, or else from the newest snapshot; ${kept}`;
+      const command = source === 'members' ? `nodes replace ${node}` : 'recover';
+      return `\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
+    },
+    breaks: ['etcd', 'writes'],
+  }),
+  'etcd-data-missing': cause<{ readonly others: readonly string[]; readonly hasRevision: boolean }>({
+    code: ({ hasRevision }) => (hasRevision ? 'component' : 'never-applied'),
+    what: ({ others, hasRevision }) => {
+      const but = others.length ? `, but ${listed(others)} ${others.length > 1 ? 'do' : 'does'}` : '';
+      return `${hasRevision ? '' : 'it has no revision, and '}it has no etcd data${but}`;
+    },
+    repair: ({ others }, { node }) => {
+      const lost = others.length
+        ? '`bootstrap apply` to add it to etcd as a new member'
+        : '`bootstrap recover` to restore a snapshot';
+      return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${lost}`;
+    },
+    action: ({ others }) => (others.length ? 'plan' : undefined),
+    breaks: ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'],
+  }),
+  'etcd-removed': cause({
+    code: 'component',
+    what: () => 'it was removed from the etcd cluster, and cannot return with its data',
+    repair: (_, { node }) => `\`bootstrap nodes replace ${node}\` adds it as a new member; its old data is moved aside`,
+    breaks: ['etcd'],
+  }),
+  'quota-exceeded': cause<{ readonly quota: number | undefined }>({
+    code: 'component',
+    what: ({ quota }) =>
+      `alarm NOSPACE: the database has reached its quota${quota ? ` of ${bytesInWords(quota)}` : ''}, so the cluster accepts no writes`,
+    repair: () =>
+      `\`bootstrap etcd defrag\` releases space, then \`bootstrap etcd alarms --disarm\` enables writes again. If too little is released, ${RAISE_QUOTA}`,
+    breaks: ['etcd', 'writes'],
+    leavesBackOff: true,
+  }),
+  'quota-near': cause<Database>({
+    code: 'etcd-member',
+    what: ({ bytes, quota }) =>
+      `its database has ${bytesInWords(bytes)}, ${Math.floor((100 * bytes) / quota)} % of its quota of ${bytesInWords(quota)}; at the quota, the cluster accepts no writes`,
+    repair: (database) =>
+      needsQuota(database)
+        ? `delete objects that you no longer need, or ${RAISE_QUOTA}`
+        : '`bootstrap etcd defrag` releases its free space, one member at a time',
+  }),
+  'etcd-silent': cause<{ readonly why: string; readonly isSlow: boolean }>({
+    code: 'etcd-quorum',
+    what: ({ why, isSlow }) => `${isSlow ? 'members are slow or hang' : 'no member responds'}: ${why}`,
+    repair: ({ isSlow }) =>
+      `${isSlow ? slowHint() : 'check that the control-plane nodes are running'}; never delete their data`,
+    breaks: ['quorum', 'writes'],
+    follows: ['etcd'],
+  }),
+  'no-quorum': cause<{ readonly healthy: number; readonly voters: number; readonly needed: number }>({
+    code: 'etcd-quorum',
+    what: ({ healthy, voters, needed }) =>
+      `quorum lost: ${healthy} of ${voters} members healthy, ${needed} needed: the API serves neither reads nor writes`,
+    repair: () => 'check that the control-plane nodes can connect to each other; do not remove members or data',
+    breaks: ['quorum', 'writes'],
+    follows: ['etcd'],
+  }),
+  'members-moved': cause<{ readonly serving: readonly string[]; readonly voters: number }>({
+    code: 'etcd-quorum',
+    what: ({ serving, voters }) =>
+      `${listed(serving)} ${serving.length === 1 ? 'has' : 'have'} a quorum, but ${voters - serving.length} of ${voters} members cannot be found at their addresses in the cluster file`,
+    repair: () =>
+      'if addresses of nodes were changed in the cluster file, restore the old ones; then replace one machine at a time',
+    breaks: ['etcd'],
+  }),
+  'no-leader': cause({
+    code: 'etcd-quorum',
+    what: () => 'it has no leader, so the API serves neither reads nor writes',
+    repair: () =>
+      'an election takes a second: run `bootstrap status` again; if there is still no leader, check the network between the control-plane nodes',
+    breaks: ['quorum', 'writes'],
+    follows: ['etcd'],
+  }),
+  'member-isolated': cause<{ readonly detail: string }>({
+    code: 'component',
+    what: ({ detail }) => detail,
+    repair: (_, { node }) =>
+      `check the network between ${node} and the other control-plane nodes; \`crictl logs $(crictl ps -aq --name etcd | head -1)\` on ${node} shows its errors`,
+    // it has no part in the loss of the quorum
+    breaks: ['kube-apiserver'],
+    follows: ['etcd', 'quorum', 'peers'],
+  }),
+  'members-disagree': cause<{ readonly disagreements: readonly string[] }>({
+    code: 'etcd-member',
+    what: ({ disagreements }) => listed(disagreements),
+    repair: () => 'this may be temporary after an election: run `bootstrap status` again',
+    follows: ['etcd', 'kube-apiserver'],
+    isTransient: true,
+  }),
+  'member-unknown': cause<{ readonly name: string; readonly id: string }>({
+    code: 'etcd-member',
+    what: ({ name, id }) =>
+      name
+        ? `member ${name} (${id}) is not in the cluster file, but counts for the quorum`
+        : `a new member has never started (${id})`,
+    repair: () => '`bootstrap apply` removes it from etcd',
+    action: 'plan',
+  }),
+  fragmented: cause<{ readonly members: readonly (Omit<Database, 'quota'> & { readonly name: string })[] }>({
+    code: 'etcd-member',
+    what: ({ members }) => {
+      const sizes = members.map(
+        ({ name, bytes, bytesInUse }) => `${name} ${bytesInWords(bytes - bytesInUse)} of ${bytesInWords(bytes)}`,
+      );
+      return `much of the database is free space: ${listed(sizes, 5)}`;
+    },
+    repair: () => '`bootstrap etcd defrag` releases it, one member at a time',
+  }),
+};

@@ -1,0 +1,194 @@
+import { bytesInWords, listed } from '../../util/text.ts';
+import { slowHint } from '../../util/timeouts.ts';
+import { cause, type Part, WHOLE_NODE } from './cause.ts';
+
+export type DiskUser = 'etcd' | 'the kubelet' | 'the container runtime' | 'bootstrap';
+
+interface FileSystem {
+  readonly path: string;
+  readonly users: readonly DiskUser[];
+}
+
+interface Space extends FileSystem {
+  readonly freeBytes: number;
+  /** Set if the inodes are scarce, not the bytes. */
+  readonly freeInodes?: number | undefined;
+}
+
+const fileSystemText = ({ path, users }: FileSystem): string => `the file system of ${listed(users, 4)} (${path})`;
+
+const freeText = ({ freeBytes, freeInodes }: Space): string =>
+  freeInodes === undefined ? `${bytesInWords(freeBytes)} free` : `${freeInodes} free inodes`;
+
+function freeSpaceHint({ path, users, freeInodes }: Space, node: string): string {
+  const du = `\`du -x${freeInodes === undefined ? 'h' : ' --inodes'} -d 2 $(findmnt -no TARGET -T ${path})\` shows what uses it`;
+  const images = users.includes('the container runtime') ? ', `crictl rmi --prune` deletes unused images' : '';
+  const keep = users.includes('etcd') ? `. Do not delete anything in ${path}/member` : '';
+  return `free space on ${node}, or enlarge the file system: ${du}${images}${keep}`;
+}
+
+const brokenByDisk = ({ users }: FileSystem): readonly Part[] => [
+  ...(users.includes('etcd') ? (['etcd'] as const) : []),
+  ...(users.includes('the kubelet') || users.includes('the container runtime')
+    ? (['space', ...WHOLE_NODE] as const)
+    : []),
+];
+
+const PORT_USERS = {
+  'etcd-peer': { name: 'etcd peers', breaks: ['etcd'] },
+  'etcd-client': { name: 'etcd clients', breaks: [] },
+  'kube-apiserver': { name: 'API server', breaks: ['endpoint', 'services'] },
+  kubelet: { name: 'kubelet, for logs and exec', breaks: [] },
+} as const;
+
+export type PortUser = keyof typeof PORT_USERS;
+
+const BROKEN_BY_AREA = {
+  runtime: WHOLE_NODE,
+  kernel: ['kubelet', 'pod-network', 'services', 'dns'],
+  names: ['endpoint', 'node', 'pod-network', 'services'],
+} as const;
+
+export type RequirementArea = keyof typeof BROKEN_BY_AREA;
+
+/** Causes in the machine, below Kubernetes. */
+export const MACHINE_CAUSES = {
+  unreachable: cause<{ readonly why: string; readonly hint: string | undefined; readonly timedOut: boolean }>({
+    code: 'unreachable',
+    what: ({ why }) => `it is unreachable: ${why}`,
+    repair: ({ hint, timedOut }, { node }) =>
+      `${hint ?? `check that ${node} is running and has its address, and that \`ssh\` works with the settings in spec.nodes[].ssh`}${timedOut ? `; ${slowHint()}` : ''}`,
+    breaks: [...WHOLE_NODE, 'peers'],
+  }),
+  'address-missing': cause<{ readonly address: string; readonly others: readonly string[] }>({
+    code: 'machine',
+    what: ({ address, others }) =>
+      `it no longer has its address ${address}${others.length ? `, but ${listed(others)}` : ''}`,
+    repair: ({ address }, { node }) =>
+      `give ${node} the address ${address} again, as a static address or a DHCP reservation: certificates and etcd depend on it`,
+    breaks: [...WHOLE_NODE, 'endpoint'],
+    // behind NAT, a machine does not have the address that others use
+    isOnlyCause: true,
+    leavesBackOff: true,
+  }),
+  'disk-read-only': cause<FileSystem>({
+    code: 'disk',
+    what: (disk) => `${fileSystemText(disk)} is read-only`,
+    repair: (_, { node }) =>
+      `a file system becomes read-only when its disk fails: \`dmesg\` on ${node} shows why. Repair it, and mount it again`,
+    breaks: brokenByDisk,
+    leavesBackOff: true,
+  }),
+  'disk-full': cause<Space>({
+    code: 'disk',
+    what: (space) => `${fileSystemText(space)} is full: ${freeText(space)}`,
+    repair: (space, { node }) => freeSpaceHint(space, node),
+    breaks: brokenByDisk,
+    leavesBackOff: true,
+  }),
+  'disk-low': cause<Space>({
+    code: 'disk',
+    what: (space) => `${fileSystemText(space)} is almost full: ${freeText(space)}`,
+    repair: (space, { node }) => freeSpaceHint(space, node),
+    breaks: ['space'],
+  }),
+  requirement: cause<{
+    readonly area: RequirementArea;
+    readonly what: string;
+    readonly hint: string;
+    readonly isFixable: boolean;
+  }>({
+    code: 'machine',
+    what: ({ what }) => what,
+    repair: ({ hint, isFixable }, { node }) =>
+      isFixable
+        ? `\`bootstrap preflight --fix --node ${node}\` repairs it. To do that manually: ${hint}`
+        : `on ${node}: ${hint}`,
+    breaks: ({ area }) => BROKEN_BY_AREA[area],
+  }),
+  'runtime-stopped': cause<{ readonly unit: string; readonly state: string }>({
+    code: 'runtime',
+    what: ({ unit, state }) =>
+      `its container runtime is stopped, so no pod can start there: ${unit}.service is ${state}`,
+    repair: (_, { apply }) => `${apply} starts it`,
+    action: 'start-runtime',
+    breaks: WHOLE_NODE,
+    follows: ['runtime'],
+  }),
+  'runtime-hangs': cause<{ readonly unit: string; readonly why: string }>({
+    code: 'runtime',
+    what: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
+    repair: (_, { apply }) => `${apply} restarts it; containers keep running`,
+    action: 'start-runtime',
+    breaks: WHOLE_NODE,
+    follows: ['runtime'],
+  }),
+  'runtime-fails': cause<{ readonly unit: string; readonly why: string; readonly isMasked: boolean }>({
+    code: 'runtime',
+    what: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
+    repair: ({ unit, isMasked }, { node }) =>
+      isMasked
+        ? `run \`systemctl unmask ${unit} && systemctl enable --now ${unit}\` on ${node}`
+        : `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then start it`,
+    breaks: WHOLE_NODE,
+    follows: ['runtime'],
+  }),
+  'port-blocked': cause<{
+    readonly user: PortUser;
+    readonly port: number;
+    /** Nodes that cannot connect to this one, and those that it cannot connect to. */
+    readonly from: readonly string[];
+    readonly to: readonly string[];
+  }>({
+    code: 'port',
+    what: ({ user, port, from, to }) => {
+      const ways = [
+        ...(from.length ? [`${listed(from)} cannot connect to it`] : []),
+        ...(to.length ? [`it cannot connect to ${listed(to)}`] : []),
+      ];
+      return `port ${port} (${PORT_USERS[user].name}) is blocked: ${ways.join(', and ')}`;
+    },
+    repair: ({ port }, { node }) =>
+      `allow TCP port ${port} between the nodes, in the security group and in the firewall: \`iptables-save; nft list ruleset\` on ${node} shows its rules`,
+    breaks: ({ user }) => PORT_USERS[user].breaks,
+    leavesBackOff: true,
+  }),
+  'external-etcd': cause<{ readonly endpoints: readonly string[]; readonly isAll: boolean }>({
+    code: 'port',
+    what: ({ endpoints }) => `it cannot connect to the external etcd at ${listed(endpoints)}`,
+    repair: (_, { node }) => `start those etcd members, and allow the connections from ${node} in their firewall`,
+    breaks: ({ isAll }) => (isAll ? ['etcd'] : []),
+    leavesBackOff: true,
+  }),
+  'forwarding-off': cause<{ readonly setting: 'ip_forward' | 'br_netfilter'; readonly isSetByKubelet: boolean }>({
+    code: 'machine',
+    what: ({ setting }) =>
+      setting === 'ip_forward'
+        ? 'IP forwarding is disabled (net.ipv4.ip_forward = 0), so it forwards no packets of pods'
+        : 'the kernel module br_netfilter is not loaded, so Services do not work between its pods',
+    repair: ({ setting, isSetByKubelet }, { node, apply }) => {
+      const command = setting === 'ip_forward' ? 'sysctl -w net.ipv4.ip_forward=1' : 'modprobe br_netfilter';
+      const check = setting === 'ip_forward' ? `. If it returns, a file in /etc/sysctl.d on ${node} disables it` : '';
+      return `${isSetByKubelet ? `${apply} enables it` : `run \`${command}\` on ${node}`}${check}`;
+    },
+    action: ({ isSetByKubelet }) => (isSetByKubelet ? 'restart-kubelet' : undefined),
+    breaks: ['pod-network', 'services', 'dns', 'workloads'],
+    isOnlyCause: ({ isSetByKubelet }) => !isSetByKubelet,
+  }),
+  'not-at-boot': cause<{ readonly state: string }>({
+    code: 'boot',
+    what: ({ state }) => `kubelet.service is ${state}: it does not start at boot`,
+    repair: (_, { node }) => `\`systemctl enable kubelet\` on ${node}`,
+  }),
+  clock: cause<{ readonly skew: string }>({
+    code: 'clock',
+    what: ({ skew }) => `its clock is ${skew}: etcd leases and certificates depend on it`,
+    repair: (_, { node }) =>
+      `synchronize it with chrony or systemd-timesyncd; \`timedatectl status\` on ${node} shows which one is running`,
+  }),
+  'local-clock': cause<{ readonly skew: string }>({
+    code: 'clock',
+    what: ({ skew }) => `the clock of this machine is ${skew}`,
+    repair: () => 'correct it: certificates issued here depend on it',
+  }),
+};

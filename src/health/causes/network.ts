@@ -1,0 +1,194 @@
+import { listed } from '../../util/text.ts';
+import { cause, type Part } from './cause.ts';
+
+/** What keeps a pod from being ready, in the component's own words. */
+export interface PodError {
+  readonly why: string;
+  /** It may disappear without a change: containers are starting. */
+  readonly isStarting: boolean;
+}
+
+type Plugin = 'flannel' | 'cilium' | 'none';
+
+interface Subnets {
+  readonly podSubnets: readonly string[];
+}
+
+/** How to get a pod network. @param isEverywhere whether all nodes lack it; otherwise the existing one has a problem */
+export function podNetworkHint({ plugin }: { readonly plugin: Plugin }, isEverywhere = true): string {
+  if (!isEverywhere) return '`kubectl get pods -A -o wide` shows the pods of your network plugin there';
+  if (plugin === 'cilium') return 'Cilium installs it: `kubectl get pods --namespace kube-system` shows its progress';
+  return plugin === 'flannel'
+    ? 'flannel installs it: `kubectl get pods --namespace kube-flannel` shows its progress'
+    : 'set spec.networking.plugin to flannel or cilium, or add a different plugin to spec.charts or addons/, then run `bootstrap apply`';
+}
+
+/** Open ports are not enough: firewalld also rejects packets that are forwarded between interfaces (flannel#2055). */
+function forwardingHint({ podSubnets }: Subnets): string {
+  const sources = (podSubnets.length ? podSubnets : ['POD_SUBNET']).map((subnet) => `--add-source=${subnet}`).join(' ');
+  return `firewalls on the nodes must accept and forward the packets of pods; with firewalld, run \`firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload\` on each node`;
+}
+
+const logHint = (app: string): string =>
+  `\`kubectl --namespace kube-system logs --selector k8s-app=${app} --prefix\` shows more`;
+
+/** The fix for an error message of containerd, CoreDNS or kube-proxy. */
+function fixFor(why: string, node: string): string | undefined {
+  if (/failed to find plugin/.test(why))
+    return `containerd on ${node} does not look for CNI plugins in /opt/cni/bin, where pod networks install them: add it to \`bin_dirs\` (\`bin_dir\` before containerd 2.1) in its config.toml, then \`systemctl restart containerd\``;
+  if (/plugin\/loop/.test(why))
+    return 'CoreDNS forwards queries to itself, since its pods got a resolv.conf with a loopback address: `bootstrap apply` configures the kubelets, unless you set `resolvConf`; then `kubectl --namespace kube-system rollout restart deployment coredns`';
+  if (/Image/.test(why)) return `can ${node} reach the registry (spec.imageRepository), and is the image there?`;
+  if (/permission denied|read-only file system|not permitted/i.test(why)) return fixForDenied(why, node);
+  if (/iptables|nft|modprobe|insmod|conntrack/i.test(why))
+    return `kernel modules are missing on ${node}: \`bootstrap preflight\` lists them`;
+  return undefined;
+}
+
+/** Kernel settings that kube-proxy writes, and the fields of spec.proxy.config with which it does not (cmd/kube-proxy/app). */
+const PROXY_SYSCTLS: readonly (readonly [RegExp, string])[] = [
+  [/nf_conntrack_max|hashsize/, 'conntrack.maxPerCore to 0'],
+  [/tcp_timeout_established/, 'conntrack.tcpEstablishedTimeout to 0s'],
+  [/tcp_timeout_close_wait/, 'conntrack.tcpCloseWaitTimeout to 0s'],
+  [/udp_timeout_stream/, 'conntrack.udpStreamTimeout to 0s'],
+  [/udp_timeout/, 'conntrack.udpTimeout to 0s'],
+  [/tcp_be_liberal/, 'conntrack.tcpBeLiberal to false'],
+  [/route_localnet/, 'iptables.localhostNodePorts to false'],
+];
+
+/** In LXC and other containers, even root may not change all kernel settings. */
+function fixForDenied(why: string, node: string): string | undefined {
+  const [, change] = PROXY_SYSCTLS.find(([setting]) => setting.test(why)) ?? [];
+  if (!change) return undefined;
+  return `kube-proxy may not change this kernel setting on ${node}, as is usual in containers such as LXC: set spec.proxy.config.${change}, then run \`bootstrap apply\``;
+}
+
+const isTransient = ({ isStarting }: Pick<PodError, 'isStarting'>): boolean => isStarting;
+
+const OF_NODE: readonly Part[] = ['runtime', 'kubelet', 'node', 'writes', 'endpoint'];
+const USERS: readonly Part[] = ['pod-network', 'services', 'dns', 'workloads'];
+
+interface NoApi {
+  readonly address: string;
+  readonly error: string;
+}
+
+const noApiText = ({ address, error }: NoApi): string =>
+  `the API does not respond to pods at its Service address ${address}:443 (${error})`;
+
+/** Causes that keep pods from using the cluster. */
+export const NETWORK_CAUSES = {
+  'pod-range-changed': cause<{ readonly device: string; readonly address: string; readonly range: string }>({
+    code: 'pod-network',
+    what: ({ device, address, range }) =>
+      `its Node has registered again and got the pod range ${range}, but ${device} still has ${address}`,
+    repair: (_, { apply }) => `${apply} restarts flannel and the pods there, which get new addresses`,
+    action: 'restart-flannel',
+    breaks: USERS,
+    follows: ['runtime', 'kubelet', 'writes'],
+  }),
+  'flannel-incomplete': cause<{ readonly missing: string }>({
+    code: 'pod-network',
+    what: ({ missing }) => `${missing} is missing, and flannel creates it only when its pod starts`,
+    repair: (_, { apply }) => `${apply} restarts flannel there`,
+    action: 'restart-flannel',
+    breaks: USERS,
+    follows: ['runtime', 'kubelet', 'writes'],
+  }),
+  'no-pod-network': cause<PodError & { readonly plugin: Plugin; readonly isEverywhere: boolean }>({
+    code: 'pod-network',
+    what: ({ why }) => `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`,
+    repair: (all, { node }) => fixFor(all.why, node) ?? podNetworkHint(all, all.isEverywhere),
+    breaks: USERS,
+    follows: [...OF_NODE, 'pod-network'],
+    isTransient,
+  }),
+  'no-sandbox': cause<PodError>({
+    code: 'pod-network',
+    what: ({ why }) =>
+      `${/cni|network|plugin/i.test(why) ? 'CNI plugin' : 'container runtime'}: new pods do not start there: ${why}`,
+    repair: ({ why }, { node }) => fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` on ${node} shows more`,
+    breaks: ['workloads'],
+    follows: [...OF_NODE, 'pod-network'],
+    isTransient,
+  }),
+  'kube-proxy': cause<PodError & { readonly noApi: NoApi | undefined }>({
+    code: 'service-network',
+    what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
+    repair: ({ why }, { node }) => fixFor(why, node) ?? logHint('kube-proxy'),
+    breaks: ['services'],
+    follows: [...OF_NODE, 'services'],
+    isTransient,
+  }),
+  'proxy-replacement': cause<NoApi>({
+    code: 'service-network',
+    what: (all) => `the replacement of kube-proxy: ${noApiText(all)}`,
+    repair: () =>
+      'spec.proxy.disabled is set: `kubectl get pods -A -o wide` lists the pods that forward Services instead',
+    breaks: ['services'],
+    follows: [...OF_NODE, 'services'],
+  }),
+  'pods-not-forwarded': cause<NoApi & Subnets>({
+    code: 'service-network',
+    what: (all) => `${noApiText(all)}, but it responds to the node`,
+    repair: forwardingHint,
+    breaks: ['services'],
+    follows: ['services', 'pod-network'],
+  }),
+  'cloud-provider': cause<{ readonly nodes: readonly string[] }>({
+    code: 'cloud-provider',
+    what: ({ nodes }) =>
+      `the cloud controller manager has not initialized ${listed(nodes, 5)}: ordinary pods and CoreDNS do not start there`,
+    repair: () =>
+      'add its chart to spec.charts. If it runs, its log shows why: it finds a machine by providerID, or by the name of its node',
+    breaks: ['workloads'],
+    follows: ['writes'],
+  }),
+  'packets-lost': cause<
+    Subnets & {
+      readonly losses: readonly { readonly from: string; readonly to: readonly string[]; readonly error: string }[];
+      readonly isBetweenNodes: boolean;
+      /** The nodes themselves can connect. */
+      readonly isOnlyPods: boolean;
+      /** Undefined without flannel. */
+      readonly vxlanPort: number | undefined;
+    }
+  >({
+    code: 'pod-network',
+    what: ({ losses, isBetweenNodes }) => {
+      const pairs = losses.map(({ from, to, error }) => `${from} cannot connect to pods on ${listed(to)} (${error})`);
+      const more = pairs.length > 3 ? `; and ${pairs.length - 2} more nodes` : '';
+      return `packets between ${isBetweenNodes ? 'nodes' : 'pods'} are lost: ${pairs.slice(0, more ? 2 : 3).join('; ')}${more}`;
+    },
+    repair: (all) => {
+      if (!all.isBetweenNodes || all.isOnlyPods) return forwardingHint(all);
+      const tunnel = all.vxlanPort
+        ? `allow UDP port ${all.vxlanPort} between the nodes (firewall, security group); \`ip -d link show flannel.1\` there must show the address that the node has in the cluster file`
+        : 'allow the traffic of your network plugin between the nodes (firewall, security group)';
+      return `${tunnel}. Also, ${forwardingHint(all)}`;
+    },
+    breaks: ['dns'],
+    follows: ['pod-network'],
+  }),
+  'coredns-absent': cause({
+    code: 'cluster-dns',
+    what: () => 'CoreDNS: it has no pods, so pods cannot resolve names',
+    repair: () => '`kubectl --namespace kube-system describe deployment coredns` shows why',
+    follows: ['dns', 'workloads'],
+    isTransient: true,
+  }),
+  'coredns-fails': cause<PodError & { readonly on: string; readonly unready: number; readonly all: number }>({
+    code: 'cluster-dns',
+    what: ({ why, unready, all }) =>
+      `CoreDNS: ${why}; ${unready === all ? 'pods cannot resolve names' : `${unready} of ${all} pods are not ready`}`,
+    repair: ({ why, on }) => fixFor(why, on) ?? logHint('kube-dns'),
+    follows: ['dns', 'workloads', 'writes'],
+    isTransient,
+  }),
+  'dns-fails': cause<Subnets & { readonly address: string; readonly error: string; readonly isOnlyPods: boolean }>({
+    code: 'cluster-dns',
+    what: ({ address, error }) => `cluster DNS does not work at ${address}: ${error}`,
+    repair: (all) => (all.isOnlyPods ? forwardingHint(all) : logHint('kube-dns')),
+    follows: ['dns', 'services', 'pod-network', 'workloads'],
+  }),
+};

@@ -1,0 +1,63 @@
+import { API_CAUSES } from './api.ts';
+import { BACKUP_CAUSES } from './backups.ts';
+import type { Cause } from './cause.ts';
+import { CERTIFICATE_CAUSES } from './certificates.ts';
+import { COMPONENT_CAUSES } from './components.ts';
+import { ETCD_CAUSES } from './etcd.ts';
+import { FILE_CAUSES } from './files.ts';
+import { MACHINE_CAUSES } from './machines.ts';
+import { NETWORK_CAUSES } from './network.ts';
+
+const { 'nothing-applied': nothingApplied, outdated } = FILE_CAUSES;
+const { 'etcd-damaged': damaged, 'etcd-data-missing': dataMissing, 'etcd-removed': removed } = ETCD_CAUSES;
+
+/**
+ * Everything that `status` can find, with its repair; docs/troubleshooting.md lists the same. If several findings explain a problem, the
+ * first one in this order is its cause. A key keeps the place where it appears first.
+ */
+export const CAUSES = {
+  ...{ 'nothing-applied': nothingApplied, outdated },
+  ...CERTIFICATE_CAUSES,
+  ...MACHINE_CAUSES,
+  'members-moved': ETCD_CAUSES['members-moved'],
+  // `apply` cannot repair their nodes before them
+  ...{
+    'restore-interrupted': FILE_CAUSES['restore-interrupted'],
+    'etcd-damaged': damaged,
+    'etcd-data-missing': dataMissing,
+    'etcd-removed': removed,
+  },
+  ...FILE_CAUSES,
+  ...COMPONENT_CAUSES,
+  ...ETCD_CAUSES,
+  ...API_CAUSES,
+  ...NETWORK_CAUSES,
+  ...BACKUP_CAUSES,
+};
+
+export type CauseName = keyof typeof CAUSES;
+
+export type EvidenceOf<Name extends CauseName> = (typeof CAUSES)[Name] extends Cause<infer Evidence> ? Evidence : never;
+
+export interface Subject {
+  /** Undefined for the entire cluster. */
+  readonly node?: string | undefined;
+  /** The kubelet, or a static pod. */
+  readonly component?: string | undefined;
+}
+
+/** The result of a check that has failed. It contains no sentence of ours: those are in the row of its cause. */
+export type Finding<Name extends CauseName = CauseName> = {
+  readonly [Each in Name]: Subject & {
+    readonly severity: 'error' | 'warning';
+    readonly cause: Each;
+    readonly evidence: EvidenceOf<Each>;
+  };
+}[Name];
+
+export const finding = <Name extends CauseName>(
+  severity: Finding['severity'],
+  cause: Name,
+  evidence: EvidenceOf<Name>,
+  subject: Subject = {},
+): Finding => ({ severity, cause, evidence, ...subject }) as Finding;

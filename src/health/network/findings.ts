@@ -1,0 +1,242 @@
+import { isSuccess } from '../../clients/api-client.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import type { ApiEvent, Pod } from '../../kubernetes/objects.ts';
+import {
+  conditionOf,
+  isFinished,
+  isTerminating,
+  namespaceOf,
+  nodeNameOf,
+  PATHS,
+  uidOf,
+} from '../../kubernetes/objects.ts';
+import { runtimeWords } from '../../machines/runtime-pods.ts';
+import { PORTS } from '../../render/layout.ts';
+import { apiServiceAddress } from '../../render/view/kubelet.ts';
+import { count, oneLine } from '../../util/text.ts';
+import type { PodError } from '../causes/network.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import type { ManagedNode } from '../managed-node.ts';
+import { mirrorPodOf } from '../pods/mirror-pod.ts';
+import { lastMessage } from '../pods/problems.ts';
+import { STARTING_REASONS } from '../pods/verdict.ts';
+import { hasSchedulableNode, UNINITIALIZED } from '../schedulable.ts';
+import { checkNetwork, type NetworkChecks, type NetworkInput, type NodeNetwork, withoutPodNetwork } from './probe.ts';
+
+const KUBE_SYSTEM = PATHS.pods.in('kube-system');
+
+/** The Service `kube-dns` selects them by this label, however they were installed. */
+export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' };
+
+export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
+export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
+
+export interface PodNetwork extends NetworkChecks {
+  /** Why pods cannot use the cluster. */
+  readonly findings: readonly Finding[];
+  /** Whether a node accepts pods without tolerations. */
+  readonly schedulable?: boolean;
+}
+
+/**
+ * Checks what pods can use, and finds the cause of what they cannot.
+ * @param nodes that run the checks; empty if only the API is available
+ * @throws ProbeError if the API does not respond
+ */
+export async function observePodNetwork(
+  request: Omit<NetworkInput, 'dnsPods' | 'objects'>,
+  nodes: readonly ManagedNode[],
+): Promise<PodNetwork> {
+  const { api, signal } = request;
+  const [objects, found] = await Promise.all([
+    api.list(PATHS.nodes.all, { query: { limit: 100 }, signal }),
+    api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
+  ]);
+  // evicted pods stay in the list
+  const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
+  const input = { ...request, objects, dnsPods };
+  const checks = await checkNetwork(input, nodes);
+  return { ...checks, findings: await networkFindings(input, checks.nodes), schedulable: hasSchedulableNode(objects) };
+}
+
+/**
+ * The cause of each failed check, once, whatever else fails because of it; and pods that do not start because they get no network, on nodes
+ * where all checks pass.
+ * @param nodes empty if only the API is available
+ */
+async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[]): Promise<readonly Finding[]> {
+  const { cluster, objects } = input;
+  const { networking, proxy } = cluster;
+  const missingOn = withoutPodNetwork(objects);
+  // if the check was not possible, a kube-proxy that fails is still a problem
+  const withoutApi = nodes.filter(({ api }) => api !== '');
+  const isFlannel = networking.plugin === 'flannel';
+  const [sandboxErrors, plugins, proxies] = await Promise.all([
+    podsWithoutSandbox(input),
+    missingOn.length && isFlannel ? errorsByNode(input, FLANNEL_PODS) : NONE,
+    withoutApi.length && !proxy.disabled ? errorsByNode(input, PROXY_PODS) : NONE,
+  ]);
+  const withoutNetwork = missingOn.map((node) => {
+    const { why, isStarting } = plugins.get(node) ?? { why: '', isStarting: networking.plugin !== 'none' };
+    const evidence = { why, isStarting, plugin: networking.plugin, isEverywhere: missingOn.length === objects.length };
+    return finding('error', 'no-pod-network', evidence, { node: oneLine(node, 63) });
+  });
+  const withoutSandbox = [...sandboxErrors].map(([node, why]) =>
+    finding('error', 'no-sandbox', { why, isStarting: why.includes('subnet.env') }, { node: oneLine(node, 63) }),
+  );
+  const withoutServices = withoutApi.flatMap((each) =>
+    serviceFindings(cluster, each, proxies.get(each.node.toLowerCase())),
+  );
+  const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
+  const waiting = objects.filter(({ spec }) => spec?.taints?.some(({ key }) => key === UNINITIALIZED)).map(nameOf);
+  const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
+  const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
+  return [
+    ...found,
+    ...(waiting.length
+      ? [finding('error', 'cloud-provider', { nodes: waiting.map((node) => oneLine(node, 63)) })]
+      : []),
+    // no pod of cluster DNS starts on these nodes
+    ...(new Set([...missingOn, ...waiting]).size < objects.length
+      ? await dnsFindings(input, nodes, explained, lost)
+      : []),
+    ...(lost.length ? [lostPackets(cluster, lost)] : []),
+  ];
+}
+
+/** @param ofProxy what keeps kube-proxy on that node from being ready */
+function serviceFindings(
+  cluster: Cluster,
+  { node, api, isOnlyPods }: NodeNetwork,
+  ofProxy: PodError | undefined,
+): readonly Finding[] {
+  const noApi = api === undefined ? undefined : { address: apiServiceAddress(cluster), error: api };
+  const { podSubnets } = cluster.networking;
+  if (!noApi && !ofProxy) return [];
+  if (noApi && isOnlyPods && !ofProxy)
+    return [finding('error', 'pods-not-forwarded', { ...noApi, podSubnets }, { node })];
+  if (noApi && cluster.proxy.disabled) return [finding('error', 'proxy-replacement', noApi, { node })];
+  return [finding('error', 'kube-proxy', { why: '', isStarting: false, ...ofProxy, noApi }, { node })];
+}
+
+const NONE: ReadonlyMap<string, PodError> = new Map();
+
+/** @param explained nodes whose own problems keep pods of cluster DNS from starting there, and others from using it */
+async function dnsFindings(
+  input: NetworkInput,
+  nodes: readonly NodeNetwork[],
+  explained: ReadonlySet<string>,
+  lost: readonly NodeNetwork[],
+): Promise<readonly Finding[]> {
+  const { cluster, dnsPods } = input;
+  const failing = nodes.filter(({ dns }) => dns);
+  if (!dnsPods.length && failing.length && !cluster.dns.disabled)
+    return [finding('error', 'coredns-absent', undefined)];
+  const unready = dnsPods.filter((pod) => !isUp(input, pod));
+  const isDown = unready.length > 0 && unready.length === dnsPods.length;
+  const own = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
+  const errors = (await Promise.all(own.map((pod) => errorOf(input, pod)))).flatMap((error) => error ?? []);
+  const error = errors.find(({ isStarting }) => !isStarting) ?? errors[0];
+  if (error && (isDown || !error.isStarting)) {
+    const evidence = { ...error, on: oneLine(nodeNameOf(own[0]), 63), unready: unready.length, all: dnsPods.length };
+    return [finding(isDown ? 'error' : 'warning', 'coredns-fails', evidence)];
+  }
+  return failing
+    .filter((each) => !isDown && !explained.has(each.node.toLowerCase()) && !lost.includes(each))
+    .map(({ node, dns: error = '', dnsAddress: address, isOnlyPods = false }) =>
+      finding(
+        'error',
+        'dns-fails',
+        { address, error, isOnlyPods, podSubnets: cluster.networking.podSubnets },
+        { node },
+      ),
+    );
+}
+
+/** All of it is one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
+function lostPackets({ networking }: Cluster, lost: readonly NodeNetwork[]): Finding {
+  const { plugin, vxlanPort = PORTS.vxlan, podSubnets } = networking;
+  const losses = lost.map(({ node, pods }) => {
+    const failed = [...pods].filter(([, why]) => why);
+    return { from: node, to: failed.map(([name]) => name), error: failed[0]?.[1] ?? '' };
+  });
+  return finding('error', 'packets-lost', {
+    losses,
+    isBetweenNodes: losses.some(({ from, to }) => to.some((name) => name !== from.toLowerCase())),
+    isOnlyPods: lost.every(({ isOnlyPods }) => isOnlyPods),
+    vxlanPort: plugin === 'flannel' ? vxlanPort : undefined,
+    podSubnets,
+  });
+}
+
+/** Pods that wait for a sandbox, by node: their kubelet reports why in an event. */
+async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<ReadonlyMap<string, string>> {
+  const query = { fieldSelector: 'reason=FailedCreatePodSandBox' };
+  const events = await api.list(PATHS.events.all, { query, seconds: 5, signal }).catch(() => []);
+  const oldestFirst = events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b)));
+  const newest = new Map(oldestFirst.map((event) => [event.involvedObject?.uid ?? '', event]));
+  const found = await Promise.all(
+    [...newest].slice(-MAX_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
+      const { namespace = '', name = '' } = event.involvedObject ?? {};
+      const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
+      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending') return [];
+      return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
+    }),
+  );
+  return new Map(found.flat());
+}
+
+/** Pods whose events are followed up: after a power failure there may be thousands. */
+const MAX_PODS = 20;
+
+const timeOf = (event: ApiEvent): string =>
+  event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
+
+/** What keeps pods of a DaemonSet from being ready, by node. */
+async function errorsByNode(input: NetworkInput, { path, labelSelector }: typeof DNS_PODS) {
+  const { api, signal } = input;
+  const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
+  const unready = pods.filter((pod) => !isUp(input, pod)).slice(0, MAX_PODS);
+  const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
+  return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
+}
+
+/** Whether it is ready, and has been for a while: a container that crashes soon after each start is ready in between. */
+function isUp({ settleMs = 0 }: NetworkInput, pod: Pod): boolean {
+  const { ready, restarts, startedAt } = mirrorPodOf(pod);
+  const age = Date.now() - Date.parse(startedAt ?? '');
+  return ready && !(age >= 0 && age < (restarts ? 30_000 : settleMs));
+}
+
+/** kube-proxy logs this as an error with its default configuration. */
+const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
+
+async function errorOf(input: NetworkInput, pod: Pod): Promise<PodError | undefined> {
+  const { api, signal } = input;
+  const { restarts } = mirrorPodOf(pod);
+  if (isUp(input, pod)) return undefined;
+  const containers = [...(pod.status?.initContainerStatuses ?? []), ...(pod.status?.containerStatuses ?? [])];
+  const waiting = containers
+    .flatMap(({ state }) => state?.waiting ?? [])
+    .find(({ reason }) => reason && !STARTING_REASONS.has(reason) && reason !== 'CrashLoopBackOff');
+  if (waiting) {
+    const message = runtimeWords(waiting.message ?? '');
+    return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false };
+  }
+  const scheduled = conditionOf(pod, 'PodScheduled');
+  if (scheduled?.status === 'False')
+    return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false };
+  const started = containers.find(
+    ({ state, lastState }) => lastState?.terminated ?? state?.terminated ?? state?.running,
+  );
+  if (!started) return { why: 'its containers are starting', isStarting: true };
+  const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
+  // one that has just been restarted has not failed again yet
+  const previous = restarts > 0 && started.state?.running !== undefined;
+  const query = { container: started.name ?? '', tailLines: 20, previous };
+  const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
+  const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
+  const state = restarts ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
+  return { why: `its container ${state}${message && `: "${message}"`}`, isStarting: !restarts };
+}

@@ -1,0 +1,38 @@
+import { contains, familyOf, parseCidr } from '../../kubernetes/addresses.ts';
+import type { Records } from '../../machines/node-script.ts';
+import { oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import type { ReachedNode } from '../node-state.ts';
+import type { ClusterObservation } from './observe.ts';
+
+/** Milliseconds after which a ready flannel has written its files and annotated its Node. */
+const SETUP_MS = 10_000;
+
+/** The addresses of a machine, without prefix length; empty if they are unknown. */
+export const addressesOf = (machine: Records) =>
+  (machine.get('address') ?? []).map(([device = '', cidr = '']) => ({
+    device: oneLine(device, 20),
+    address: oneLine(cidr.replace(/\/.*/, ''), 60),
+  }));
+
+/** flannel sets a node up only when its pod starts. It does not notice if that is undone, or if the Node is created again. */
+export function flannelFindings(
+  { node, machine, object, contact }: ReachedNode,
+  { cluster, flannel }: ClusterObservation,
+): readonly Finding[] {
+  if (cluster?.networking.plugin !== 'flannel' || !object || object === 'missing') return [];
+  for (const range of object.spec?.podCIDRs ?? []) {
+    const cidr = parseCidr(range);
+    if ('error' in cidr) continue;
+    const own = addressesOf(machine).filter(
+      ({ device, address }) => /^(cni0|flannel(-v6)?\.1)$/.test(device) && familyOf(address) === cidr.family,
+    );
+    const old = own.find(({ address }) => !contains(cidr, address));
+    if (old) return [finding('error', 'pod-range-changed', { ...old, range: oneLine(range) })];
+  }
+  const since = flannel?.get(node.toLowerCase());
+  if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
+  const isAnnotated = object.metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'] !== undefined;
+  const [missing] = machine.get('no-flannel-file')?.[0] ?? (isAnnotated ? [] : ['the annotation of its Node']);
+  return missing === undefined ? [] : [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
+}

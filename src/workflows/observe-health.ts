@@ -1,0 +1,211 @@
+import { join } from 'node:path';
+import type { ApiClient } from '../clients/api-client.ts';
+import { retryFor } from '../clients/api-retry.ts';
+import { ignoreProbeError, ProbeError } from '../clients/probe-error.ts';
+import { allNodes, type Cluster } from '../config/cluster.ts';
+import { unlessRejected } from '../health/addons.ts';
+import { checkAdminRights, checkAggregatedApis, checkWrites } from '../health/api-checks.ts';
+import type { Part } from '../health/causes/cause.ts';
+import { type Finding, finding } from '../health/causes/table.ts';
+import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
+import { FLANNEL_PODS, observePodNetwork, type PodNetwork } from '../health/network/findings.ts';
+import { isReached, readNode, readNodes } from '../health/node-state.ts';
+import { lastMessage } from '../health/pods/problems.ts';
+import { questionsFor } from '../health/preflight/probes.ts';
+import { holderOf, isEndpointDown } from '../health/status/endpoint.ts';
+import { type ClusterObservation, observeDamage, observeEtcd, observeNode } from '../health/status/observe.ts';
+import { conditionOf, isServing, nodeNameOf } from '../kubernetes/objects.ts';
+import type { NodeFacts } from '../machines/node-facts.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import type { Connections } from '../operation/connections.ts';
+import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
+import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
+import { apiEndpoint } from '../render/view/common.ts';
+import { diffObject } from '../rollout/objects/diff-objects.ts';
+import { mapConcurrent } from '../util/concurrency.ts';
+import { groupByKey, listed, oneLine } from '../util/text.ts';
+import { objectsOf } from './apply/api-objects.ts';
+
+export interface HealthInput {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
+  /** Their clients must know the manifests of the nodes. */
+  readonly connections: Connections;
+  /** The nodes to check. */
+  readonly chosen: ReadonlySet<string>;
+  /** Undefined if no API server is ready. */
+  readonly api: ApiClient | undefined;
+  /** Only checks whether something fails, and leaves out the slow checks that find out why. With these facts of the nodes, if they are current. */
+  readonly quick?: { readonly facts: (node: string) => NodeFacts | undefined } | undefined;
+}
+
+/** Observes whether a cluster works, without changing it. `status` adds what will make it fail later. @throws only if interrupted */
+export async function observeHealth(input: HealthInput): Promise<ClusterObservation> {
+  const { space, loaded, connections, chosen, api, quick } = input;
+  const { controlPlane, workers, nodeClients, unreachable, signal } = connections;
+  const { cluster } = loaded;
+  const reached = [...controlPlane, ...workers];
+  const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
+  const machines = new Set([...reached.map(({ name }) => name), ...unreachable.keys()]);
+  const [first] = cluster.controlPlaneNodes;
+  const [etcd, looks, podNetwork, flannel, writes, ofApi = [], seen] = await Promise.all([
+    observeEtcd(cluster, machines, nodeClients),
+    api && probesOf(input),
+    api && observePodNetwork({ cluster, api, signal }, quick ? [] : reached).catch(networkUnchecked),
+    api && readyFlannel(api, cluster, signal),
+    api && first && checkWrites(api, first.name, signal),
+    api && !quick
+      ? Promise.all([checkAggregatedApis(api, signal), checkAdminRights(api, signal), missingObjects(input, api)])
+      : undefined,
+    readNodes(
+      wanted.map(({ name }) => name),
+      { reached, unreachable, signal },
+      (node) => {
+        const questions = questionsFor(
+          cluster,
+          node.node,
+          reached.map((each) => each.node),
+        );
+        const processes = { nodeClient: nodeClients.get(node.name), api, questions };
+        return quick ? readNode(node, { facts: quick.facts(node.name), processes }) : observeNode(node, processes);
+      },
+    ),
+  ]);
+  const nodes = seen.map((state, i) => ({ ...state, isWorker: wanted[i]?.role === 'worker' }));
+  const isEndpointFailing = isEndpointDown(looks);
+  const hasSymptoms =
+    isEndpointFailing ||
+    Boolean(podNetwork?.findings.length) ||
+    ofApi.flat().some(({ cause }) => cause === 'admin-denied');
+  const [damaged, changed = [], balancerError] = await Promise.all([
+    observeDamage(quick ? [] : controlPlane, etcd),
+    api && hasSymptoms && !quick ? changedObjects(input, api) : undefined,
+    isEndpointFailing && !quick ? errorOfBalancer(cluster, connections) : undefined,
+  ]);
+  const unread = nodes
+    .filter((each) => isReached(each) && each.contact.facts.current !== undefined && !each.machine.size)
+    .map(({ node }) => node);
+  return {
+    name: cluster.name,
+    kubernetesVersion: cluster.version.text,
+    endpoint: endpointOf(cluster),
+    members: cluster.controlPlaneNodes.map(({ name }) => name),
+    kubeconfig: space.show(join(space.dir, 'admin.conf')),
+    ...{ cluster, nodes, etcd, damaged, podNetwork, flannel, balancerError },
+    ...(looks && { looks }),
+    findings: [...(writes?.findings ?? []), ...ofApi.flat(), ...changed],
+    notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
+    unchecked: unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : [],
+  };
+}
+
+export const endpointOf = (cluster: Cluster): string | undefined =>
+  cluster.controlPlaneNodes.length ? cluster.endpoint && apiEndpoint(cluster) : undefined;
+
+export function networkUnchecked(error: unknown): PodNetwork {
+  if (!(error instanceof ProbeError)) throw error;
+  return { nodes: [], findings: [], unchecked: [`${PODS_USE}: ${oneLine(error.message)}`] };
+}
+
+export const PODS_USE = 'whether pods can use cluster DNS, Services and the pod network';
+
+async function probesOf({
+  loaded,
+  connections: { nodeClients, signal },
+  rendered,
+  quick,
+}: HealthInput): Promise<readonly EndpointProbe[]> {
+  const { endpoint, controlPlaneNodes: nodes } = loaded.cluster;
+  if (!endpoint || !nodes.length) return [];
+  const machines = [...nodeClients].map(([name, nodeClient]) => ({
+    name,
+    forward: (address: string, port: number) => nodeClient.reach({ address, port }),
+  }));
+  if (quick) return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
+  const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
+  return probeEndpoint(endpoint, [here, ...machines], nodes.length, rendered.identities, signal);
+}
+
+async function readyFlannel(
+  api: ApiClient,
+  { networking }: Cluster,
+  signal: AbortSignal,
+): Promise<ClusterObservation['flannel']> {
+  if (networking.plugin !== 'flannel') return undefined;
+  const query = { labelSelector: FLANNEL_PODS.labelSelector, limit: 100 };
+  const pods = (await api.list(FLANNEL_PODS.path, { query, signal }).catch(ignoreProbeError)) ?? [];
+  return new Map(
+    pods
+      .filter(isServing)
+      .map((pod) => [nodeNameOf(pod), Date.parse(conditionOf(pod, 'Ready')?.lastTransitionTime ?? '')]),
+  );
+}
+
+async function errorOfBalancer(cluster: Cluster, { controlPlane: [node] }: Connections): Promise<string | undefined> {
+  const holder = holderOf(cluster);
+  return holder && node && lastMessage(await node.agent.logs(holder, 20, 'fatal').catch(() => ''));
+}
+
+/** What needs an object, by a part of its name or namespace. */
+const USERS: readonly (readonly [RegExp, readonly Part[]])[] = [
+  [/coredns|kube-dns/, ['dns']],
+  [/kube-proxy|node-proxier/, ['services', 'dns', 'workloads']],
+  [/flannel/, ['pod-network', 'services', 'dns', 'workloads']],
+  [/kube-vip/, ['kube-vip', 'endpoint']],
+  [/cluster-admins/, ['admins']],
+];
+
+const NO_USERS: readonly Part[] = [];
+
+const usersOf = (object: ClusterObject): readonly Part[] =>
+  USERS.find(([words]) => words.test(`${object.namespace}/${object.name}`))?.[1] ?? NO_USERS;
+
+const byUsers = (objects: readonly ClusterObject[]) =>
+  [...groupByKey(objects.map((object) => [usersOf(object), objectName(object)]))].map(([users, names]) => ({
+    users,
+    objects: names,
+  }));
+
+async function missingObjects(
+  { loaded, rendered, connections: { signal } }: HealthInput,
+  api: ApiClient,
+): Promise<readonly Finding[]> {
+  const { objects } = objectsOf(loaded, rendered);
+  const isMissing = async (object: ClusterObject) => ((await api.get(objectPath(object), { signal })) ? [] : [object]);
+  const missing = (await mapConcurrent(objects, isMissing).catch(ignoreProbeError)) ?? [];
+  return byUsers(missing.flat()).map((evidence) =>
+    finding(evidence.users.length ? 'error' : 'warning', 'objects-missing', evidence),
+  );
+}
+
+/** Objects that differ from the cluster file. `apply` keeps the fields that another client has set. */
+async function changedObjects(
+  { loaded, rendered, connections: { signal } }: HealthInput,
+  api: ApiClient,
+): Promise<readonly Finding[]> {
+  const needed = objectsOf(loaded, rendered).objects.filter((object) => usersOf(object).length);
+  const diffs = await mapConcurrent(needed, async (object) => ({
+    object,
+    ...(await diffObject(api, object, retryFor(0, signal)).catch(unlessRejected)),
+  }));
+  const changed = diffs
+    .filter(({ changes = [] }) => changes.some(({ kind }) => kind === 'change'))
+    .map(({ object }) => object);
+  const edited = diffs
+    .filter(({ kept = [] }) => kept.some(({ isProtected }) => !isProtected))
+    .map(({ object }) => object);
+  return [
+    ...byUsers(changed).map((evidence) => finding('warning', 'objects-changed', evidence)),
+    ...edited.map((object) => {
+      const { kind, namespace, name } = object;
+      return finding('warning', 'objects-edited', {
+        kind,
+        namespace,
+        name,
+        objects: [objectName(object)],
+        users: usersOf(object),
+      });
+    }),
+  ];
+}

@@ -1,0 +1,129 @@
+# Uses: pods transaction kubelet
+
+# NODE: prints the processes of the control plane and of its load balancer, and what is wrong with them. Changes nothing.
+#   process POD running|frozen
+#   mount POD PATH deleted|different   a directory of the container that is not the directory with this path on the node
+#   identity-damaged                   the kubelet cannot read the client certificate that it has requested
+do_processes() {
+  [ $# = 1 ] || usage
+  control_plane_processes "$1"
+  for entry in $found; do
+    pod=${entry%:*} process=${entry#*:}
+    if is_frozen "$process"; then condition=frozen; else condition=running; fi
+    printf 'process\t%s\t%s\n' "$pod" "$condition"
+    # a mounted file is deleted whenever it is replaced by a rename, so only directories count
+    grep -sE '//deleted | /etc/kubernetes/' "$root/proc/$process/mountinfo" | while read -r _ _ _ origin path _; do
+      inside=$root/proc/$process/root$path
+      [ -d "$inside" ] || continue
+      # shellcheck disable=SC3013 # POSIX since 2024
+      case $origin in
+        *//deleted) printf 'mount\t%s\t%s\tdeleted\n' "$pod" "$path" ;;
+        *) [ "$inside" -ef "$root$path" ] || printf 'mount\t%s\t%s\tdifferent\n' "$pod" "$path" ;;
+      esac
+    done
+  done
+  [ ! -f "$identity" ] || [ "$(grep -cE '^-----END (CERTIFICATE|.*PRIVATE KEY)-----' -- "$identity")" -ge 2 ] || printf 'identity-damaged\n'
+}
+
+# NODE: sets $found to POD:PROCESS_ID for each of these pods that has a process. Their cgroups contain the UIDs of their log directories.
+control_plane_processes() {
+  found=
+  # the kernel shortens names to 15 characters
+  named=$(grep -lsxE 'etcd|kube-apiserver|kube-controller|kube-scheduler|kube-vip|haproxy|keepalived' "$root"/proc/[0-9]*/comm)
+  # shellcheck disable=SC2046,SC2086 # the paths contain no spaces
+  [ -z "$named" ] || named=$(grep -Hs -m 1 pod $(for file in $named; do echo "${file%comm}cgroup"; done))
+  for pod in etcd kube-apiserver kube-controller-manager kube-scheduler kube-vip haproxy keepalived; do
+    for logs in "$root/var/log/pods/kube-system_$pod-$1"_*; do
+      for entry in $named; do
+        case $entry in *"pod${logs##*_}"*) ;; *) continue ;; esac
+        entry=${entry%%/cgroup:*}
+        found="$found $pod:${entry##*/}"
+      done
+    done
+  done
+}
+
+# PROCESS_ID: whether it was stopped by a signal or a debugger, or its container was paused. Sets $freezer to the file of cgroup v1 that says so.
+is_frozen() {
+  freezer=
+  { read -r _ _ letter _ <"$root/proc/$1/stat"; } 2>/dev/null || return 1
+  case $letter in T | t) return 0 ;; esac
+  while IFS=: read -r _ controller group; do
+    case $controller in
+      freezer) file=$root/sys/fs/cgroup/freezer$group/freezer.state ;;
+      '') file=$root/sys/fs/cgroup$group/cgroup.freeze ;;
+      *) continue ;;
+    esac
+    { read -r value <"$file"; } 2>/dev/null || continue
+    case $value in FROZEN) freezer=$file && return 0 ;; 1) return 0 ;; esac
+  done 2>/dev/null <"$root/proc/$1/cgroup"
+  return 1
+}
+
+# TOKEN NODE [POD…]: terminates the processes of these pods in this order, and restarts the kubelet, which starts them again. It keeps its
+# back-off only in memory, so it also starts crashed containers immediately.
+do_restart_processes() {
+  [ $# -ge 2 ] || usage
+  begin_change "$1"
+  [ "$tx_state" != placing ] || refuse "revision $tx_to is only partly installed on this node; install it again"
+  at_exit="$at_exit start_kubelet"
+  # otherwise the API server would return while its etcd member stops
+  systemd stop kubelet.service || fail "the kubelet cannot be stopped: $said"
+  control_plane_processes "$2"
+  shift 2
+  for pod; do
+    for entry in $found; do [ "${entry%:*}" != "$pod" ] || terminate "$pod" "${entry#*:}"; done
+  done
+  start_kubelet || fail "the kubelet cannot be started: $said"
+}
+
+start_kubelet() {
+  systemd reset-failed kubelet.service
+  systemd start kubelet.service
+}
+
+# POD PROCESS_ID. Only an API server needs long to finish its requests.
+terminate() {
+  if is_frozen "$2"; then
+    kill -KILL "$2"
+    [ -z "$freezer" ] || echo THAWED >"$freezer"
+  else
+    kill -TERM "$2"
+    if [ "$1" = kube-apiserver ]; then await_exit "$2" "$ENDING"; else await_exit "$2" 5; fi || kill -KILL "$2"
+  fi 2>/dev/null
+  await_exit "$2" 10 || fail "the process $2 of $1 does not exit: \`dmesg\` shows whether a disk hangs"
+}
+
+# PROCESS_ID SECONDS
+await_exit() {
+  now
+  gone=$((uptime + $2))
+  while { read -r _ _ letter _ <"$root/proc/$1/stat"; } 2>/dev/null && [ "$letter" != Z ]; do
+    [ "$uptime" -lt "$gone" ] || return 1
+    sleep 0.1
+    now
+  done
+}
+
+# TOKEN UNIT: starts the container runtime, or restarts it if it hangs. Containers keep running.
+do_start_runtime() {
+  [ $# = 2 ] || usage
+  begin_change "$1"
+  systemd reset-failed "$2.service"
+  systemd enable "$2.service"
+  systemd restart "$2.service" || fail "$2 cannot be started: $said"
+}
+
+# TOKEN: removes the network devices of flannel, which have addresses of a previous pod range, and stops the sandboxes of the pods that are
+# connected to them. The kubelet creates new sandboxes. Volumes are not affected.
+do_reset_pod_network() {
+  [ $# = 1 ] || usage
+  begin_change "$1"
+  find_crictl || fail 'crictl is not installed, so its pods cannot get new addresses: reboot the node'
+  rm -f -- "$root/run/flannel/subnet.env"
+  # the CNI plugin host-local has a file for each address, with the ID of its sandbox
+  for id in $(grep -hsoE '^[0-9a-f]{64}' "$root"/var/lib/cni/networks/cbr0/*); do crictl stopp "$id" & done >/dev/null 2>&1
+  wait
+  find_program ip || fail 'ip is not installed, so the network devices cannot be removed: reboot the node'
+  for device in cni0 flannel.1 flannel-v6.1; do "$tool" link delete "$device" 2>/dev/null; done
+}

@@ -1,0 +1,79 @@
+import { expect } from 'vitest';
+import { bootstrap } from './bootstrap.ts';
+import { must } from './cluster.ts';
+import { figure } from './figures.ts';
+import { CLUSTER } from './places.ts';
+import { asUser } from './shell.ts';
+import { until } from './until.ts';
+
+export interface Incident {
+  readonly title: string;
+  readonly cause: () => Promise<unknown>;
+  /** What `status` must report first: `etcd-damaged cp2`. */
+  readonly found: string;
+  /** Consequences that must be listed below it before it is repaired. */
+  readonly effects?: readonly string[];
+  /** The exit status of `apply`, if that cannot repair it. */
+  readonly applyExits?: number;
+  /** What the advice says in words, and the step that it means. */
+  readonly manually?: readonly [advice: RegExp, step: () => Promise<unknown>];
+  /** How many of the commands in the advice are run; default: one, or none after a manual step. */
+  readonly commands?: number;
+  /** The effect in the cluster. */
+  readonly verify?: () => Promise<unknown>;
+}
+
+interface Problem {
+  readonly cause: string;
+  readonly node: string | null;
+  readonly hint: string;
+  readonly causedBy: number | null;
+}
+
+const problems = async (): Promise<readonly Problem[]> =>
+  JSON.parse((await bootstrap('status', '-o', 'json')).stdout).problems;
+
+const label = ({ cause, node }: Problem): string => [cause, node].filter(Boolean).join(' ');
+
+/** Causes an incident, does what `status` advises first, and waits until it finds no problems. */
+export async function playIncident({
+  title,
+  cause,
+  found,
+  effects = [],
+  applyExits,
+  manually,
+  commands,
+  verify,
+}: Incident): Promise<void> {
+  await cause();
+  const [first, ...others] = await until(`\`status\` reports ${[found, ...effects].join(', ')}`, async () => {
+    const all = await problems();
+    const hasEffects = effects.every((effect) => all.some((each) => each.causedBy !== null && each.cause === effect));
+    return all[0] && label(all[0]) === found && hasEffects ? all : undefined;
+  });
+  // for the logs
+  await bootstrap('status');
+  expect(others.filter((each) => each.causedBy === null && each.cause !== first?.cause).map(label)).toEqual([]);
+  const planned = await bootstrap('plan');
+  expect(planned.status !== 0 || planned.stderr.includes('warning: '), planned.stdout).toBe(true);
+  if (applyExits !== undefined) {
+    const applied = await bootstrap('apply', '--yes');
+    expect(applied.status, applied.stderr).toBe(applyExits);
+    expect(applied.stderr).toMatch(applyExits ? /error: / : /warning: /);
+  }
+  const began = performance.now();
+  const hint = first?.hint ?? '';
+  if (manually) expect(hint).toMatch(manually[0]);
+  await manually?.[1]();
+  const advised = [...hint.matchAll(/`((?:bootstrap|kubectl) [^`]+)`/g)].map(([, command = '']) => command);
+  const afterwards = /Afterwards, `bootstrap apply`/.test(hint) ? ['bootstrap apply'] : [];
+  for (const command of [...advised.slice(0, commands ?? (manually ? 0 : 1)), ...afterwards])
+    if (command.startsWith('kubectl ')) await asUser(CLUSTER, command);
+    else must(await bootstrap(...command.split(' ').slice(1), '--yes'));
+  await until('`status` finds no problems', async () => ((await problems()).length ? undefined : true), 150);
+  const seconds = (performance.now() - began) / 1000;
+  figure('incidents', title, seconds, 's');
+  await verify?.();
+  expect(seconds).toBeLessThan(120);
+}
