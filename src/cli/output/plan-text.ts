@@ -199,16 +199,20 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
   return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];
 }
 
-/** API objects to create, change or delete, with the changed fields. */
+/** API objects to create, change or delete, with the changed fields, and the subjects, labels and taints below them. */
 export function objectLines(objects: readonly ObjectChange[], color: TextOptions['color']): readonly string[] {
   if (!objects.length) return [];
   return [
     'objects',
-    ...objects.map(({ kind, object, fields }) => {
+    ...objects.flatMap(({ kind, object, fields, added = [], removed = [] }) => {
       const mark = { create: color.green('+'), change: color.yellow('~'), delete: color.red('-') }[kind];
       const what = kind === 'change' && fields.length ? `: ${fields.join(', ')}` : '';
       const restarts = fields.some((field) => field.startsWith('spec.template.'));
-      return `  ${mark} ${object}${what}${restarts ? '; its pods are replaced in a rolling update' : ''}`;
+      return [
+        `  ${mark} ${object}${what}${restarts ? '; its pods are replaced in a rolling update' : ''}`,
+        ...removed.map((name) => `      ${color.red('-')} ${name}`),
+        ...added.map((name) => `      ${color.green('+')} ${name}`),
+      ];
     }),
   ];
 }

@@ -1,5 +1,6 @@
 import type { SeenApi } from '../../health/find-api.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
+import { objectData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
@@ -88,7 +89,7 @@ function plannedData(cluster: string, planned: PlannedObjects): JsonMap {
   return {
     cluster,
     changes: objectsChange(planned),
-    objects: planned.changes.map(({ kind, object, fields }) => ({ kind, object, fields })),
+    objects: planned.changes.map(objectData),
     unregistered: planned.unregistered,
   };
 }

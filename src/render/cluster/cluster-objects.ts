@@ -16,7 +16,7 @@ import { stampTemplate } from '../stamp.ts';
 import { type Template, type TemplateName, templateOf, templatePlace } from '../template/template.ts';
 import { resolvConfs } from '../view/kubelet.ts';
 import { isDeletable, isMonitored, monitoringView } from './monitoring.ts';
-import { type ClusterObject, type ClusterObjects, nodeMarks, objectName } from './object.ts';
+import { type ClusterObject, type ClusterObjects, isBinding, nodeMarks, objectName } from './object.ts';
 import {
   clusterInfoView,
   coreDnsView,
@@ -42,17 +42,17 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
   };
   const nodes = cluster.controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) }));
   const kubeVip = (services: boolean) =>
-    hasKubeVip(cluster) ? make('cluster/kube-vip.yaml', { nodes, services }) : [];
+    hasKubeVip(cluster) ? withExactSubjects(make('cluster/kube-vip.yaml', { nodes, services })) : [];
   const { users, groups } = cluster.access.admins;
   const subjects = [
     ...users.map((name) => ({ kind: 'User', name })),
     ...groups.map((name) => ({ kind: 'Group', name })),
   ];
-  const admins = make('cluster/admins.yaml', { subjects });
+  const admins = withExactSubjects(make('cluster/admins.yaml', { subjects }));
   const objects = [
     ...make('cluster/access.yaml', {}),
     ...(subjects.length ? admins : []),
-    ...make('cluster/readers.yaml', { readers: READERS }),
+    ...withExactSubjects(make('cluster/readers.yaml', { readers: READERS })),
     ...make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster)),
     ...make('cluster/kubelet-config.yaml', workerKubeletView(cluster), (of) =>
       changeConfig('kubelet-config', 'kubelet', of, kubelet),
@@ -66,7 +66,7 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
   const unused = [
     ...(subjects.length ? [] : admins),
     ...monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each)),
-    ...kubeVip(true).filter((each) => !objects.map(objectName).includes(objectName(each))),
+    ...[...kubeVip(true), ...READER_BINDINGS].filter((each) => !objects.map(objectName).includes(objectName(each))),
   ].filter((each) => !isProtectedKind(each));
   return { objects: [...objects].sort((a, b) => applyRank(a) - applyRank(b)), nodes: nodeMarks(cluster), unused };
 }
@@ -97,7 +97,19 @@ export function workloads(cluster: Cluster, context: RenderContext): readonly Cl
 }
 
 const monitoring = (cluster: Cluster, context: RenderContext) =>
-  objectsOf(context)('cluster/monitoring.yaml', monitoringView(cluster));
+  withExactSubjects(objectsOf(context)('cluster/monitoring.yaml', monitoringView(cluster)));
+
+/** For the bindings that only bootstrap creates. Those that kubeadm creates too may have subjects that users have added. */
+const withExactSubjects = (objects: readonly ClusterObject[]): readonly ClusterObject[] =>
+  objects.map((each) => (isBinding(each) ? { ...each, hasExactSubjects: true } : each));
+
+/** They are deleted if the user's template disables read-only access. */
+const READER_BINDINGS = withExactSubjects(
+  [
+    { kind: 'ClusterRoleBinding', namespace: undefined },
+    { kind: 'RoleBinding', namespace: 'kube-system' },
+  ].map((each) => ({ ...each, apiVersion: 'rbac.authorization.k8s.io/v1', name: READERS, data: {} })),
+);
 
 /** Returns a function that fills a template and parses the objects in it. */
 const objectsOf =

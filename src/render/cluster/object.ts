@@ -19,6 +19,8 @@ export interface ClusterObject {
   readonly name: string;
   readonly data: JsonMap;
   readonly resource?: ApiResource;
+  /** A binding whose subjects are replaced whoever has changed them: otherwise a removed name would keep its access. */
+  readonly hasExactSubjects?: boolean;
 }
 
 /** All objects that a cluster needs in its API. */
@@ -43,6 +45,9 @@ interface Marks {
   readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly Taint[];
 }
+
+export const isBinding = ({ kind }: Pick<ClusterObject, 'kind'>): boolean =>
+  kind === 'ClusterRoleBinding' || kind === 'RoleBinding';
 
 /** Such as `ConfigMap kube-system/kubeadm-config`. */
 export function objectName({ kind, namespace, name }: Omit<ClusterObject, 'data' | 'apiVersion'>): string {

@@ -2,15 +2,17 @@ import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor }
 import { watchObjects } from '../../clients/api-watch.ts';
 import { applyRank } from '../../kubernetes/api-kinds.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
-import { type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
+import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import type { JsonMap } from '../../util/json.ts';
 import { groupByKey } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { differingFields } from './diff-objects.ts';
+import { differingFields, diffObjects } from './diff-objects.ts';
 import { markNode } from './mark-nodes.ts';
-import { applyOne, type KeptField } from './server-side-apply.ts';
+import { applyOne, type KeptField, SUBJECTS } from './server-side-apply.ts';
+import { subjectChanges } from './subjects.ts';
 
 interface ObjectOutcome {
   /** E.g. `ConfigMap kube-system/kubeadm-config`, `Node cp1`. */
@@ -33,7 +35,7 @@ export interface ApplyObjectsOptions {
 export const REGISTER_SECONDS = scaled(120);
 
 /**
- * Applies the objects by server-side apply as `bootstrap`, without `force`: fields that other managers own are kept. The order of
+ * Applies the objects by server-side apply as `bootstrap`; see `applyOne` for fields that other managers own. The order of
  * kinds is that of `applyRank`. Then deletes unused objects, and sets the labels and taints of each control-plane node once it has
  * registered. Idempotent.
  * @returns also fields that other managers own and that were not changed, and nodes that did not register in time
@@ -53,6 +55,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
       const before = await readObject(api, objectPath(object), objectName(object), retry);
       const applied = await applyOne(api, object, false, retry);
       kept.push(...applied.kept);
+      if (object.hasExactSubjects) rejectOtherSubjects(object, applied.object);
       const fields = before ? differingFields(before, applied.object) : [];
       const outcome = !before ? 'created' : fields.length ? 'changed' : 'unchanged';
       done({ object: objectName(object), outcome });
@@ -82,12 +85,51 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
   return { outcomes, kept, unregistered };
 }
 
+/**
+ * Applies or deletes only those of bootstrap's own bindings that grant access to subjects which are not desired.
+ * @returns the changes, with these subjects
+ */
+export async function removeOtherSubjects(api: ObjectApi, wanted: ClusterObjects, retry: RetryOptions) {
+  const only = (is: (object: ClusterObject) => unknown): ClusterObjects => ({
+    objects: wanted.objects.filter(is),
+    unused: wanted.unused?.filter(is) ?? [],
+    nodes: [],
+  });
+  const bindings = only(({ hasExactSubjects }) => hasExactSubjects);
+  const changes = (await diffObjects(api, bindings, { retry })).changes.filter(({ removed }) => removed);
+  const names = new Set(changes.map(({ object }) => object));
+  await applyObjects(
+    api,
+    only((each) => names.has(objectName(each))),
+    { retry },
+  );
+  return changes;
+}
+
+/** Admission control can change an object while it is stored. */
+function rejectOtherSubjects(object: ClusterObject, stored: JsonMap): void {
+  const { added } = subjectChanges(object, object.data, stored);
+  if (!added) return;
+  throw new BootstrapError('failed', `${objectName(object)} still grants access to ${added.join(', ')}`, {
+    hint: 'check whether a mutating admission webhook or policy changes this binding',
+  });
+}
+
 /** The warning for a field that is kept because another manager owns it. */
 export function keptWarning({ object, field, manager, isProtected }: KeptField): Diagnostic {
   const message = `${object}: ${field} is managed by "${manager}" and was not changed to the value from the cluster file`;
   const how = isProtected ? 'use `kubectl edit`' : 'delete the object and run `bootstrap apply` again';
   return warning(message, `to change it, ${how}`);
 }
+
+/** Warnings for the bindings of addons whose subjects are kept: a name that was removed from a file may still have access. */
+export const keptSubjectsWarnings = (kept: readonly KeptField[]): readonly (readonly [what: string, hint: string])[] =>
+  kept
+    .filter(({ field }) => field === SUBJECTS)
+    .map(({ object, manager }) => [
+      `${object}: "${manager}" has changed its subjects, so names that you add to or remove from your files have no effect`,
+      'correct them with `kubectl edit`, or delete the binding and run `bootstrap apply` again',
+    ]);
 
 /** Groups objects that can be applied in parallel. */
 export function groupByRank<T>(objects: readonly T[], rank: (object: T) => number): readonly (readonly T[])[] {

@@ -16,6 +16,7 @@ import type { ChangedObject, ObjectChange } from '../plan/types.ts';
 import { fieldsToChange } from './fields-to-change.ts';
 import { missingMarks } from './mark-nodes.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
+import { subjectChanges } from './subjects.ts';
 
 /**
  * For read-only access: only GET requests are sent, and the result of the apply is calculated locally. Called with every object
@@ -55,7 +56,8 @@ export async function diffObjects(
   const objects = await mapConcurrent(wanted.objects, (object) => diffObject(api, object, retry, onHidden));
   const deletions = await mapConcurrent(wanted.unused ?? [], async (object): Promise<readonly ObjectChange[]> => {
     const live = await readLive(api, object, retry, onHidden);
-    return live && live !== 'hidden' ? [deletionOf(object)] : [];
+    if (!live || live === 'hidden') return [];
+    return [{ ...deletionOf(object), ...subjectChanges(object, live, undefined) }];
   });
   const unregistered: string[] = [];
   const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
@@ -87,10 +89,22 @@ export async function diffObject(
     onHidden?.(objectName(object));
     return { changes: [], kept: [] };
   }
-  if (!live) return { changes: [creationOf(object)], kept: [] };
-  if (onHidden) return { changes: changeOf(object, fieldsToChange(live, object)), kept: [] };
+  if (!live) {
+    const subjects = object.hasExactSubjects && subjectChanges(object, undefined, object.data);
+    return { changes: [{ ...creationOf(object), ...subjects }], kept: [] };
+  }
+  const changeTo = (after: JsonMap, fields: readonly string[]) =>
+    changeOf(object, fields).map((change) => ({ ...change, ...subjectChanges(object, live, after) }));
+  if (onHidden) {
+    const fields = fieldsToChange(live, object);
+    // the subjects of another manager may be kept
+    return {
+      changes: changeTo(fields.some((field) => field.startsWith('subjects')) ? object.data : live, fields),
+      kept: [],
+    };
+  }
   const { object: after, kept } = await applyOne(api, object, true, retry, overridesHelm?.(live) ? 'helm' : undefined);
-  return { changes: changeOf(object, differingFields(live, after)), kept };
+  return { changes: changeTo(after, differingFields(live, after)), kept };
 }
 
 /** Reads the live object. With read-only access (`onHidden`), Secrets are not requested and forbidden objects are `hidden`. */

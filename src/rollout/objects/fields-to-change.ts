@@ -1,9 +1,9 @@
 import { childPath, type Segment } from '../../config/tree.ts';
 import { isStoredAs } from '../../kubernetes/as-stored.ts';
 import type { ApiObject } from '../../kubernetes/objects.ts';
-import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
 import { below, isList, isMap, type Json, type JsonMap, sameJson } from '../../util/json.ts';
-import { isLeftByKubeadm } from './server-side-apply.ts';
+import { isOverwritten } from './server-side-apply.ts';
 
 /** The owners of a field and of all fields below it, from `metadata.managedFields` (kubernetes.io, "Field management"). */
 interface Owners {
@@ -28,12 +28,12 @@ export function fieldsToChange(live: ApiObject, wanted: ClusterObject): readonly
       .filter((entry) => !own.includes(entry))
       .map((entry) => ({ manager: entry.manager ?? '', fields: mapAt(entry, 'fieldsV1') ?? {} })),
   };
-  const found = [...differences(live, wanted.data, owners, { object: objectName(wanted), keys: [] })];
+  const found = [...differences(live, wanted.data, owners, { object: wanted, keys: [] })];
   return found.map((keys) => keys.reduce<string>(childPath, '')).sort();
 }
 
 interface Place {
-  readonly object: string;
+  readonly object: ClusterObject;
   readonly keys: readonly Segment[];
 }
 
@@ -48,7 +48,7 @@ function* differences(
   const fields = [owners.own, ...owners.others.map((each) => each.fields)].filter(isMap);
   const items = fields.flatMap((each) => Object.keys(each)).filter((key) => key.startsWith('k:'));
   const isWhole = fields.some((each) => !Object.keys(each).length) || (isList(live) && !items.length);
-  const isTheirs = owners.others.some(({ manager }) => !isLeftByKubeadm({ object, field: path, manager }));
+  const isTheirs = owners.others.some(({ manager }) => !isOverwritten(object, { field: path, manager }));
   const areMaps = isMap(live) && isMap(wanted);
   const areLists = isList(live) && isList(wanted);
   if (isTheirs && live !== undefined && (isWhole || !(areMaps || areLists))) return;

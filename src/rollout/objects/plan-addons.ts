@@ -18,6 +18,7 @@ import {
   keyOf,
   refIn,
 } from './addon-run.ts';
+import { keptSubjectsWarnings } from './apply-objects.ts';
 import { ownDefinitions } from './chart-definitions.ts';
 import { releaseObjects } from './compare-release.ts';
 import { changeOf, creationOf, deletionOf, diffObject, type OnHidden, readLive } from './diff-objects.ts';
@@ -197,7 +198,9 @@ async function compareObjects(planning: Planning, objects: readonly AddonObject[
       // its CustomResourceDefinition may be in another addon
       if (!found) return [creationOf(object)];
       const retry = retryFor(Math.max(0, (end - performance.now()) / 1000));
-      return (await diffObject(api, found, retry, onHidden, (live) => isFromRelease(planning, found, live))).changes;
+      const diff = await diffObject(api, found, retry, onHidden, (live) => isFromRelease(planning, found, live));
+      for (const warning of keptSubjectsWarnings(diff.kept)) planning.warn(...warning);
+      return diff.changes;
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       // a broken webhook, for example, must not prevent repairs of the control plane

@@ -28,16 +28,22 @@ const INHERITED: ReadonlyMap<string, string> = new Map([
   ['ConfigMap kube-system/kubeadm-config', '.data.ClusterConfiguration'],
 ]);
 
-/** Whether `applyOne` overwrites this field. */
-export const isLeftByKubeadm = ({ object, field, manager }: KeptField): boolean =>
-  manager === 'kubeadm' && field === INHERITED.get(object);
+/** The users, groups and service accounts of a binding. The list is atomic: any edit takes all of it from its previous manager. */
+export const SUBJECTS = '.subjects';
+
+type Conflict = Pick<KeptField, 'field' | 'manager'>;
+
+/** Whether `applyOne` overwrites this field of another manager. */
+export const isOverwritten = (object: ClusterObject, { field, manager }: Conflict): boolean =>
+  (object.hasExactSubjects === true && field === SUBJECTS) ||
+  (manager === 'kubeadm' && field === INHERITED.get(objectName(object)));
 
 /** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
 const MAX_ATTEMPTS = 5;
 
 /**
  * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields with the API
- * endpoint are overwritten.
+ * endpoint, and the subjects of bootstrap's own bindings, are overwritten.
  * @param overrides whose fields are also overwritten
  * @returns the current object, or the result of the dry run
  * @throws BootstrapError `failed` with the kube-apiserver's error
@@ -50,8 +56,8 @@ export async function applyOne(
   overrides?: 'helm' | 'all',
 ): Promise<{ readonly object: JsonMap; readonly kept: readonly KeptField[] }> {
   const name = objectName(object);
-  const isInherited = (conflict: Omit<KeptField, 'object'>) =>
-    overrides === 'all' || conflict.manager === overrides || isLeftByKubeadm({ object: name, ...conflict });
+  const isInherited = (conflict: Conflict) =>
+    overrides === 'all' || conflict.manager === overrides || isOverwritten(object, conflict);
   const kept: KeptField[] = [];
   let body = object.data;
   let force = false;
@@ -84,7 +90,7 @@ export async function applyOne(
 }
 
 /** Reads the conflicts of a server-side apply from `details.causes` of a 409 response. */
-function conflictsIn(answer: ApiAnswer): readonly Omit<KeptField, 'object'>[] {
+function conflictsIn(answer: ApiAnswer): readonly Conflict[] {
   return (bodyOf<Status>(answer)?.details?.causes ?? [])
     .filter(({ reason }) => reason === 'FieldManagerConflict')
     .map(({ field = '', message = '' }) => ({ field, manager: CONFLICT.exec(message)?.[1] ?? 'unknown' }));

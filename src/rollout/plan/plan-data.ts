@@ -8,7 +8,7 @@ import { daysLeft } from '../../pki/life.ts';
 import type { Json } from '../../util/json.ts';
 import { isoTime } from '../../util/text.ts';
 import { nodeChanges, planChanges } from './has-changes.ts';
-import type { CertificatesChange, FileChange, FileState, NodePlan, Plan } from './types.ts';
+import type { CertificatesChange, FileChange, FileState, NodePlan, ObjectChange, Plan } from './types.ts';
 
 type Data = { readonly [key: string]: Json };
 
@@ -42,7 +42,7 @@ export function planData(plan: Plan) {
       ...workers.map((each) => nodeData(each, 'worker')),
     ],
     endpoints: endpointData(endpoints),
-    objects: objects?.map(({ kind, object, fields }) => ({ kind, object, fields })) ?? null,
+    objects: objects?.map(objectData) ?? null,
     unknown: plan.unknown,
     notSeen: plan.unchecked ?? [],
     warnings: plan.warnings,
@@ -50,6 +50,13 @@ export function planData(plan: Plan) {
     leaves: plan.emulationEnd?.from ?? null,
   };
 }
+
+/** A change of an API object, for `-o json`. */
+export const objectData = ({ kind, object, fields, added, removed }: ObjectChange) => ({
+  ...{ kind, object, fields },
+  ...(added && { added }),
+  ...(removed && { removed }),
+});
 
 function nodeData(plan: NodePlan, role: ClusterNode['role']) {
   const { node, digest, observed, currentRevision, changes, drift, strays, clashes, kubelet, kubeletWhy } = plan;

@@ -99,7 +99,9 @@ function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): reado
 function objectsMoved(then: PlanDocument['objects'], now: PlanDocument['objects']): readonly string[] {
   if (!then && !now) return [];
   if (!then || !now) return [now ? 'the API responds now' : 'the API does not respond now'];
-  const names = differing(objectsIn(then), objectsIn(now));
+  // plan files of older versions do not list the subjects, labels and taints
+  const hasNames = then.some(({ added, removed }) => added ?? removed);
+  const names = differing(objectsIn(then, hasNames), objectsIn(now, hasNames));
   return names.length ? [`API objects have changed: ${listed(names, 6)}`] : [];
 }
 
@@ -109,8 +111,8 @@ const filesIn = ({ files, strays }: DocumentNode): Entries => [
   ...files.map(({ path, before, after }) => [path, [before, after]] as const),
   ...strays.map((path) => [path, 'unmanaged'] as const),
 ];
-const objectsIn = (objects: NonNullable<PlanDocument['objects']>): Entries =>
-  objects.map((each) => [each.object, [each.kind, each.fields]]);
+const objectsIn = (objects: NonNullable<PlanDocument['objects']>, hasNames: boolean): Entries =>
+  objects.map(({ object, kind, fields, added, removed }) => [object, [kind, fields, hasNames && [added, removed]]]);
 const packagesIn = ({ packages = [] }: PlanDocument): Entries => packages.map((each) => [each.node, each]);
 
 /** Names that only one of the plans has, or whose content differs. */

@@ -181,6 +181,9 @@ export interface ObjectChange {
   readonly ref?: ChangedObject;
   /** Changed fields as dotted paths; never values of Secrets. */
   readonly fields: readonly string[];
+  /** Subjects of a binding, or labels and taints of a node: `User ann`, `taint gpu:NoSchedule`. Never empty. */
+  readonly added?: readonly string[];
+  readonly removed?: readonly string[];
   /** The object is a kubelet's certificate request that is approved. */
   readonly isApproval?: boolean;
   /** The object is a Helm release that gets a lower version of its chart. */

@@ -1,3 +1,4 @@
+import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { nameOnNode } from '../../health/manifest.ts';
@@ -7,11 +8,13 @@ import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
 import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
 import type { RestoreFacts } from '../../machines/node-facts.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import type { Connections } from '../../operation/connections.ts';
+import { type Connections, readyApi } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { openPkiStore } from '../../pki/store.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
+import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { listed } from '../../util/text.ts';
@@ -74,8 +77,32 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
-    return record(() => replaceData(run, connections, replaced, origin?.instance));
+    return record(async () => {
+      const kept = await replaceData(run, connections, replaced, origin?.instance);
+      await removeRestoredAccess(run, loaded, opened);
+      return kept;
+    });
   });
+}
+
+/** The snapshot may contain admins that were removed since. A failure is only a warning: the restore itself is complete. */
+async function removeRestoredAccess(
+  run: Run,
+  { cluster, context }: RestoreRequest['loaded'],
+  { rendered, connections }: ConnectedCluster,
+): Promise<void> {
+  try {
+    const desired = clusterObjects(cluster, rendered.identities, context);
+    const changes = await removeOtherSubjects(await readyApi(connections), desired, retryFor(scaled(30), run.signal));
+    for (const { object, removed = [] } of changes)
+      run.note(`${object}: removed ${removed.join(', ')}, which the snapshot contains, but the cluster file does not`);
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    run.warn(
+      `admins that were removed after the snapshot may have access again: ${error.message}`,
+      'run `bootstrap apply`',
+    );
+  }
 }
 
 /** @param replaced the IDs of the etcd clusters that must no longer run. @param instance of the snapshot, if it is known */

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest';
 import { type RetryOptions, retryFor } from '../../../src/clients/api-retry.ts';
 import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
 import { type ClusterObjects, objectName } from '../../../src/render/cluster/object.ts';
-import { applyObjects, keptWarning } from '../../../src/rollout/objects/apply-objects.ts';
+import { applyObjects, keptWarning, removeOtherSubjects } from '../../../src/rollout/objects/apply-objects.ts';
 import { diffObjects } from '../../../src/rollout/objects/diff-objects.ts';
 import { notRegistered } from '../../../src/rollout/objects/mark-nodes.ts';
 import { below } from '../../../src/util/json.ts';
@@ -11,6 +11,7 @@ import { objectsServer } from '../../support/objects-server.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
 const COREFILE = '/api/v1/namespaces/kube-system/configmaps/coredns';
+const ADMINS = '/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/bootstrap:admins';
 const INFO = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
 const COREDNS = '/apis/apps/v1/namespaces/kube-system/deployments/coredns';
 
@@ -147,6 +148,19 @@ describe('applying objects', () => {
     edit(INFO, ['data', 'kubeconfig'], 'server: https://by-hand:6443', 'kubectl-edit');
     expect((await applyObjects(api, await wanted())).kept).toHaveLength(2);
     expect(below(stored.get(INFO)?.object, 'data', 'kubeconfig')).toContain('by-hand');
+  });
+
+  it('removes subjects that are not desired, and changes no other object', async () => {
+    const { api, stored, edit } = await objectsServer();
+    const admins = (...users: readonly string[]) =>
+      wanted({ access: { admins: { users } }, dns: { imageTag: `v${users.length}` } });
+    const [before, after] = [await admins('ann', 'bob'), await admins('ann')];
+    await applyObjects(api, before);
+    edit(ADMINS, ['subjects'], below(stored.get(ADMINS)?.object, 'subjects') ?? [], 'kubectl-edit');
+    const coreDns = stored.get(COREDNS);
+    expect(await removeOtherSubjects(api, after, quick(5))).toMatchObject([{ removed: ['User bob'] }]);
+    expect(below(stored.get(ADMINS)?.object, 'subjects')).toMatchObject([{ name: 'ann' }]);
+    expect(stored.get(COREDNS)).toBe(coreDns);
   });
 
   it('keeps the token signatures in cluster-info', async () => {

@@ -1,0 +1,27 @@
+import { type ClusterObject, isBinding } from '../../render/cluster/object.ts';
+import { type JsonMap, listAt, textAt } from '../../util/json.ts';
+import type { ObjectChange } from '../plan/types.ts';
+
+/** Such as `User ann`, `ServiceAccount monitoring/prometheus`. */
+function subjectsOf(binding: JsonMap | undefined): readonly string[] {
+  return listAt(binding, 'subjects').map((subject) => {
+    const namespace = textAt(subject, 'namespace');
+    return `${textAt(subject, 'kind')} ${namespace && `${namespace}/`}${textAt(subject, 'name')}`;
+  });
+}
+
+/**
+ * The subjects that get and lose the rights of a binding; empty for other kinds.
+ * @param before undefined if the binding is created
+ * @param after undefined if it is deleted
+ */
+export function subjectChanges(
+  object: Pick<ClusterObject, 'kind'>,
+  before: JsonMap | undefined,
+  after: JsonMap | undefined,
+): Pick<ObjectChange, 'added' | 'removed'> {
+  if (!isBinding(object)) return {};
+  const [old, next] = [subjectsOf(before), subjectsOf(after)];
+  const [added, removed] = [next.filter((name) => !old.includes(name)), old.filter((name) => !next.includes(name))];
+  return { ...(added.length && { added }), ...(removed.length && { removed }) };
+}
