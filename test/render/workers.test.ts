@@ -139,15 +139,12 @@ registerWithTaints:
     expect(await diagnosticsOf(spec)).toEqual([]);
   });
 
-  it('gets diagnostics for labels that kubelets must not set, and for patches of components that it does not run', async () => {
+  it('gets diagnostics for patches of components that it does not run, but not for labels that `apply` sets', async () => {
     const spec = joined(
       { labels: { 'node-role.kubernetes.io/worker': '', a: 'b' } },
       { patches: [{ target: 'etcd', type: 'merge', patch: {}, nodes: ['w1'] }] },
     );
     expect(await diagnosticsOf(spec)).toEqual([
-      expect.stringMatching(
-        /^warning .*spec\.nodes\[0\]\.labels\["node-role\.kubernetes\.io\/worker"\]: is not set on w1: .*; kubectl label node w1 node-role\.kubernetes\.io\/worker=$/,
-      ),
       expect.stringMatching(/spec\.patches\[0\]\.patch: has no effect on w1, which does not run etcd$/),
     ]);
   });

@@ -1,7 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { allNodes, s3Of } from '../../config/cluster.ts';
+import { allNodes, type Cluster, s3Of } from '../../config/cluster.ts';
+import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import { load } from '../../operation/load-cluster.ts';
@@ -90,6 +91,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
     ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...tooLargeFor(made, settings),
+    ...unsetLabels(cluster, group),
     ...olderFiles(written, out, space),
     ...(settings.own?.warnings ?? []),
   ];
@@ -106,6 +108,19 @@ export async function userData(given: UserDataOptions): Promise<number> {
 function withGroup(options: UserDataOptions, group: string): UserDataOptions {
   const { cluster } = load(workspace(options), options);
   return { ...options, node: [group], set: [groupEntry(cluster, group), ...(options.set ?? [])] };
+}
+
+/** `apply` sets these labels through the API, but only on nodes of the cluster file. */
+function unsetLabels({ workers }: Cluster, group: string | undefined): readonly Diagnostic[] {
+  const { labels = {} } = workers.find(({ name }) => name === group) ?? {};
+  return Object.entries(labels)
+    .filter(([key]) => !mayKubeletSetLabel(key))
+    .map(([key, value]) =>
+      warning(
+        `the machines do not get the label ${key}: kubelets must not set it themselves`,
+        `kubectl label node NAME ${key}=${value}`,
+      ),
+    );
 }
 
 /** The bootstrap token for the workers of a group. */

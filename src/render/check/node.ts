@@ -135,13 +135,12 @@ export function checkWorker({ cluster, node }: NodeInput): readonly Diagnostic[]
   if (node.role === 'control-plane') return [];
   const place = (...path: readonly string[]) => locate(cluster.spec, ['nodes', node.index, ...path]);
   const joins = hasApi(cluster);
-  const others = Object.keys(node.labels).filter((key) => !mayKubeletSetLabel(key));
+  const others = joins ? [] : Object.keys(node.labels).filter((key) => !mayKubeletSetLabel(key));
   return [
     ...others.map((key) => {
       // plugin/pkg/admission/noderestriction: in the name spaces of Kubernetes, only the labels in well_known_labels.go
-      const hint = joins ? `kubectl label node ${node.name} ${key}=${node.labels[key] ?? ''}` : 'remove it';
       const message = `is not set on ${node.name}: kubelets must not set this label themselves`;
-      return warningAt(place('labels', key), message, hint);
+      return warningAt(place('labels', key), message, 'remove it');
     }),
     ...(node.taints.length && !joins
       ? [warningAt(place('taints'), 'have no effect: without control-plane nodes there is no scheduler', 'remove them')]

@@ -1,4 +1,4 @@
-import type { Cluster, Taint } from '../../config/cluster.ts';
+import type { Cluster, ClusterNode, Taint } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { apiKind } from '../../kubernetes/api-kinds.ts';
 import type { JsonMap } from '../../util/json.ts';
@@ -32,16 +32,18 @@ export interface ClusterObjects {
   readonly unused?: readonly ClusterObject[];
 }
 
-/** Labels and taints of a control-plane node that its kubelet cannot set. */
+/** Labels and taints of a node. A kubelet sets only some of them, and only when it registers. */
 export interface NodeMarks {
   readonly node: string;
   /** Set once, when the node joins the cluster. */
   readonly once: Marks;
-  /** From the cluster file: set whenever they are missing. */
+  /** From the cluster file: set whenever they are missing, and removed when the file no longer has them. */
   readonly always: Marks;
+  /** Set by an earlier cluster file, in addition to those that are recorded on the Node. */
+  readonly previous?: Marks;
 }
 
-interface Marks {
+export interface Marks {
   readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly Taint[];
 }
@@ -74,6 +76,14 @@ export function nodeMarks(cluster: Cluster): readonly NodeMarks[] {
     };
   });
 }
+
+/** Labels and taints of a worker. */
+export const workerMarks = ({ name, labels, taints }: ClusterNode): NodeMarks => ({
+  // the kubelet registers with its name in lower case
+  node: name.toLowerCase(),
+  once: { labels: {}, taints: [] },
+  always: { labels, taints },
+});
 
 /** The API path of an object: `/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy`. */
 export function objectPath({ apiVersion, kind, namespace, name, resource }: Omit<ClusterObject, 'data'>): string {

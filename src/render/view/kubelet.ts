@@ -18,7 +18,7 @@ export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' |
     isJoined: hasApi(cluster),
     // a drop-in from a template of the user may not create this link
     resolvConf: dropIn.includes(RESOLV_CONF) ? RESOLV_CONF : null,
-    // those of control-plane nodes are set through the API
+    // so that no pod is scheduled before `apply` sets them through the API
     taints: joinsHere ? node.taints.map((taint) => ({ ...taint, value: taint.value ?? null })) : [],
     ...(podUrl(cluster, node) ?? { authorization: null, httpCheckFrequency: null, staticPodURL: null }),
   };

@@ -36,7 +36,7 @@ export const REGISTER_SECONDS = scaled(120);
 
 /**
  * Applies the objects by server-side apply as `bootstrap`; see `applyOne` for fields that other managers own. The order of
- * kinds is that of `applyRank`. Then deletes unused objects, and sets the labels and taints of each control-plane node once it has
+ * kinds is that of `applyRank`. Then deletes unused objects, and sets the labels and taints of each node once it has
  * registered. Idempotent.
  * @returns also fields that other managers own and that were not changed, and nodes that did not register in time
  * @throws BootstrapError if the kube-apiserver does not respond in time or rejects an object

@@ -14,7 +14,7 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { isList, isMap, type Json, type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import type { ChangedObject, ObjectChange } from '../plan/types.ts';
 import { fieldsToChange } from './fields-to-change.ts';
-import { missingMarks } from './mark-nodes.ts';
+import { compareMarks } from './mark-nodes.ts';
 import { applyOne, type KeptField } from './server-side-apply.ts';
 import { subjectChanges } from './subjects.ts';
 
@@ -63,11 +63,8 @@ export async function diffObjects(
   const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
     const node = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!node) unregistered.push(marks.node);
-    const change = node && missingMarks(node, marks);
-    if (!change) return [];
-    const fields = Object.keys(change.labels).map((key) => childPath('metadata.labels', key));
-    if (change.taints) fields.push('spec.taints');
-    return [{ kind: 'change', ...rowOf({ apiVersion: 'v1', kind: 'Node', name: marks.node }), fields }];
+    const change = node && compareMarks(node, marks).change;
+    return change ? [change] : [];
   });
   return {
     changes: [...objects.flatMap(({ changes }) => changes), ...deletions.flat(), ...nodes.flat()],

@@ -1,9 +1,12 @@
 import { isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../clients/api-retry.ts';
+import { childPath } from '../../config/tree.ts';
 import { type Node, type NodeTaint, PATHS } from '../../kubernetes/objects.ts';
-import { CONTROL_PLANE_LABEL, type NodeMarks } from '../../render/cluster/object.ts';
+import { CONTROL_PLANE_LABEL, type Marks, type NodeMarks } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { type JsonMap, listAt, parseJson } from '../../util/json.ts';
 import { secondsText } from '../../util/text.ts';
+import type { ObjectChange } from '../plan/types.ts';
 
 /** The error for control-plane nodes that did not register in time. */
 export function notRegistered(nodes: readonly string[], seconds: number): BootstrapError {
@@ -13,30 +16,94 @@ export function notRegistered(nodes: readonly string[], seconds: number): Bootst
 }
 
 /**
- * The labels and taints that a node lacks; undefined if it has them all. Others are never changed. The control-plane label shows
- * whether the node was set up before. The API replaces the list of taints, so `taints` contains all of them.
+ * The annotation with the labels and taints that a Node has from the cluster file, as JSON. Field management cannot tell:
+ * the kubelet owns the labels that it has registered with, and all taints are one field.
  */
-export function missingMarks(node: Node, { once, always }: NodeMarks) {
-  const has = node.metadata?.labels ?? {};
-  const isNew = !Object.hasOwn(has, CONTROL_PLANE_LABEL);
-  const wanted = { ...(isNew && once.labels), ...always.labels };
-  const labels = Object.fromEntries(Object.entries(wanted).filter(([key, value]) => has[key] !== value));
+const RECORD = 'bootstrap/labels-and-taints';
 
-  let taints = node.spec?.taints ?? [];
-  let changed = false;
-  for (const { key, value, effect } of [...(isNew ? once.taints : []), ...always.taints]) {
-    const isThis = (taint: NodeTaint) => taint.key === key && taint.effect === effect;
-    const found = taints.find(isThis);
-    if (found && (found.value ?? '') === (value ?? '')) continue;
-    changed = true;
-    taints = [...taints.filter((taint) => !isThis(taint)), { key, effect, ...(value && { value }) }];
-  }
-  if (!changed && !Object.keys(labels).length) return undefined;
-  return { labels, taints: changed ? taints : undefined };
+type AnyTaint = Pick<NodeTaint, 'key' | 'value' | 'effect'>;
+
+/** As for `kubectl taint`: `key=value:NoSchedule`. */
+const taintText = ({ key, value, effect }: AnyTaint): string => `${key}${value ? `=${value}` : ''}:${effect}`;
+const isSameKind = (a: AnyTaint, b: AnyTaint): boolean => a.key === b.key && a.effect === b.effect;
+
+/** Undefined if there are no labels and taints. */
+function recordOf({ labels, taints }: Marks): string | undefined {
+  const record = { labels: Object.entries(labels).map(labelText).sort(), taints: taints.map(taintText).sort() };
+  return record.labels.length + record.taints.length ? JSON.stringify(record) : undefined;
 }
 
+const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
+
 /**
- * Adds missing labels and taints. If the node changes at the same time (detected by resourceVersion), it is read again.
+ * Compares a Node with its desired labels and taints. Only those from an earlier cluster file are removed, and only if they still have
+ * that value. The control-plane label shows whether the node was set up before.
+ * @returns `change`: undefined if the labels and taints are right. `patch`: undefined if their record is right too
+ */
+export function compareMarks(node: Node, { node: name, once, always, previous }: NodeMarks) {
+  const [hasLabels, hasTaints] = [node.metadata?.labels ?? {}, node.spec?.taints ?? []];
+  const [recorded, record] = [node.metadata?.annotations?.[RECORD], recordOf(always)];
+  const earlier = [recorded, previous && recordOf(previous)].map((text) => parseJson(text ?? ''));
+  const wasSet = (list: keyof Marks, text: string) => earlier.some((each) => listAt(each, list).includes(text));
+  const isNew = !Object.hasOwn(hasLabels, CONTROL_PLANE_LABEL);
+
+  const wantedLabels = { ...(isNew && once.labels), ...always.labels };
+  const newLabels = Object.entries(wantedLabels).filter(([key, value]) => hasLabels[key] !== value);
+  const oldLabels = Object.entries(hasLabels).filter(([key, value]) =>
+    Object.hasOwn(wantedLabels, key)
+      ? wantedLabels[key] !== value
+      : !Object.hasOwn(once.labels, key) && wasSet('labels', labelText([key, value])),
+  );
+
+  const wantedTaints = [...(isNew ? once.taints : []), ...always.taints];
+  const newTaints = wantedTaints.filter((taint) => !hasTaints.map(taintText).includes(taintText(taint)));
+  const oldTaints = hasTaints.filter((taint) =>
+    wantedTaints.some((each) => isSameKind(each, taint))
+      ? newTaints.some((each) => isSameKind(each, taint))
+      : !once.taints.some((each) => isSameKind(each, taint)) && wasSet('taints', taintText(taint)),
+  );
+
+  const labels = Object.fromEntries([...oldLabels.map(([key]) => [key, null] as const), ...newLabels]);
+  const changesTaints = newTaints.length + oldTaints.length > 0;
+  const fields = [
+    ...Object.keys(labels).map((key) => childPath('metadata.labels', key)),
+    ...(changesTaints ? ['spec.taints'] : []),
+  ];
+  const [added, removed] = [namesOf(newLabels, newTaints), namesOf(oldLabels, oldTaints)];
+  const change: ObjectChange | undefined = fields.length
+    ? {
+        kind: 'change',
+        object: `Node ${name}`,
+        ref: { apiVersion: 'v1', kind: 'Node', name },
+        fields,
+        ...(added.length && { added }),
+        ...(removed.length && { removed }),
+      }
+    : undefined;
+  // the API replaces the list of taints, so the patch contains all of them
+  const taints = [
+    ...hasTaints.filter((taint) => !oldTaints.includes(taint)),
+    ...newTaints.map(({ key, effect, value }) => ({ key, effect, ...(value && { value }) })),
+  ];
+  const version = node.metadata?.resourceVersion;
+  const patch: JsonMap = {
+    metadata: {
+      labels,
+      ...(record !== recorded && { annotations: { [RECORD]: record ?? null } }),
+      ...(version !== undefined && { resourceVersion: version }),
+    },
+    ...(changesTaints && { spec: { taints } }),
+  };
+  return { change, patch: change || record !== recorded ? patch : undefined };
+}
+
+const namesOf = (labels: readonly (readonly [string, string])[], taints: readonly AnyTaint[]): readonly string[] => [
+  ...labels.map((label) => `label ${labelText(label)}`),
+  ...taints.map((taint) => `taint ${taintText(taint)}`),
+];
+
+/**
+ * Sets and removes labels and taints. If the node changes at the same time (detected by resourceVersion), it is read again.
  * @returns undefined if the node has not registered
  * @throws BootstrapError `failed` if the kube-apiserver rejects the change
  */
@@ -45,15 +112,10 @@ export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOpt
   for (;;) {
     const before = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!before) return undefined;
-    const change = missingMarks(before, marks);
-    if (!change) return 'unchanged';
-    const version = before.metadata?.resourceVersion;
-    const body: Node = {
-      metadata: { labels: change.labels, ...(version !== undefined && { resourceVersion: version }) },
-      ...(change.taints && { spec: { taints: change.taints } }),
-    };
-    const answer = await patchObject(api, PATHS.nodes.named(marks.node), body, retry);
-    if (isSuccess(answer)) return 'changed';
+    const { change, patch } = compareMarks(before, marks);
+    if (!patch) return 'unchanged';
+    const answer = await patchObject(api, PATHS.nodes.named(marks.node), patch, retry);
+    if (isSuccess(answer)) return change ? 'changed' : 'unchanged';
     if (answer.status !== 409 || retry.now() >= end) throw rejection(answer, `change the node ${marks.node}`);
   }
 }

@@ -1,4 +1,3 @@
-import type { ApiClient } from '../../clients/api-client.ts';
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
@@ -200,7 +199,7 @@ async function deliver({ run, results, registration }: ApiContext, input: ApiInp
 
 export async function deliverObjects(
   { onEvent, signal }: Pick<Run, 'onEvent' | 'signal'>,
-  api: ApiClient,
+  api: ObjectApi,
   desired: ClusterObjects,
   options: Omit<ApplyObjectsOptions, 'signal' | 'onProgress'> = {},
 ): Promise<{ readonly changed: readonly string[]; readonly unregistered: readonly string[] }> {

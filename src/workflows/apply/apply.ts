@@ -45,6 +45,7 @@ import {
 import { images } from './images.ts';
 import { issuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
+import { labelsAndTaints } from './node-marks.ts';
 import { controlPlaneNodes, generation, snapshot, snapshotIntoVolume, wholeFirstBoot, workers } from './node-tasks.ts';
 import { oldRevisions } from './old-revisions.ts';
 import { newPackages, upgradedPackages } from './packages.ts';
@@ -95,6 +96,7 @@ export const APPLY: TasksFor = (cluster) => [
   controlPlaneNodes,
   restartWorking,
   ...(areWorkersFirst(cluster) ? [workers, ...API_OBJECTS] : [...API_OBJECTS, workers]),
+  labelsAndTaints,
   coreDns,
   upgradedPackages,
   removedNodes,
@@ -125,6 +127,7 @@ export function frozenTasks(allowsOlder: boolean): TasksFor {
 /** With an outdated cluster directory, `plan` shows the differences of the nodes and of these tasks. */
 export const DIFFERENCES: TaskList = [
   apiObjects,
+  labelsAndTaints,
   formerKubeVip,
   addons,
   approveKubelets,

@@ -2,13 +2,21 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
-import { ensureCluster, must } from '../support/cluster.ts';
+import { edit, ensureCluster, must } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { OUT } from '../support/first-boot.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { admin, rig } from '../support/rig.ts';
 import { until } from '../support/until.ts';
-import { joinWorker, newWorkerHost, removeWorker, WORKER, waitForWorker } from '../support/worker.ts';
+import {
+  addWorker,
+  joinWorker,
+  newHost,
+  newWorkerHost,
+  removeWorker,
+  WORKER,
+  waitForWorker,
+} from '../support/worker.ts';
 
 describe('`kubeadm join` adds a worker', { timeout: 10 * 60_000 }, () => {
   beforeAll(async () => {
@@ -77,5 +85,39 @@ describe('`user-data --workers` adds any number of workers', { timeout: 10 * 60_
     figure('worker', 'from power-on with user-data to a Ready node', (performance.now() - began) / 1000, 's');
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
     expect(await bootstrap('status', '-q')).toMatchObject({ status: 0 });
+  });
+});
+
+describe('a worker of the cluster file that has joined', { timeout: 10 * 60_000 }, () => {
+  beforeAll(async () => {
+    await ensureCluster();
+    await newHost('w2');
+    await addWorker();
+  });
+  afterAll(async () => {
+    await bootstrap('nodes', 'remove', 'w2', '--yes');
+    await rig('kill', 'w2');
+  });
+
+  test('gets and loses its labels and taints, and keeps those of others', async () => {
+    // after the three control-plane nodes
+    const [labels, taints] = ['spec.nodes.3.labels', 'spec.nodes.3.taints'];
+    const [own, other] = ['example.com/gpu', 'example.com/other'].map((key) => ({ key, effect: 'NoSchedule' }));
+    await kubectl('taint', 'node', 'w2', 'example.com/other:NoSchedule');
+    edit({ [labels]: { 'example.com/rack': 'r1', 'node-role.kubernetes.io/gpu': '' }, [taints]: [own] });
+    expect((await bootstrap('plan')).stdout).toContain('+ taint example.com/gpu:NoSchedule');
+    must(await bootstrap('apply', '--yes'));
+    expect(await kubeJson('get', 'node', 'w2')).toMatchObject({
+      metadata: { labels: { 'example.com/rack': 'r1', 'node-role.kubernetes.io/gpu': '' } },
+      spec: { taints: expect.arrayContaining([own, other]) },
+    });
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+
+    edit({ [labels]: undefined, [taints]: undefined });
+    must(await bootstrap('apply', '--yes'));
+    const { metadata, spec } = await kubeJson('get', 'node', 'w2');
+    expect(Object.keys(metadata.labels).join()).not.toMatch(/rack|gpu/);
+    expect(spec.taints).toContainEqual(other);
+    expect(spec.taints).not.toContainEqual(own);
   });
 });

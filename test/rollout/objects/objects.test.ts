@@ -230,6 +230,11 @@ describe('labeling and tainting control-plane nodes', () => {
           'metadata.labels["node.kubernetes.io/exclude-from-external-load-balancers"]',
           'spec.taints',
         ],
+        added: [
+          'label node-role.kubernetes.io/control-plane=',
+          'label node.kubernetes.io/exclude-from-external-load-balancers=',
+          'taint node-role.kubernetes.io/control-plane:NoSchedule',
+        ],
       },
     ]);
     await applyObjects(api, marks);

@@ -1,0 +1,52 @@
+// @module-tag slow: 30 s
+import { describe, expect, test } from 'vitest';
+import { needTool } from '../../support/tools.ts';
+import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
+import { mapAt } from '../../world/json.ts';
+
+describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
+  'changes of API objects over SSH',
+  { timeout: TIMEOUT_MS },
+  () => {
+    const given = sharedWorld(1);
+    const NODE = '/api/v1/nodes/w1';
+    const TAINT = { key: 'example.com/gpu', effect: 'NoSchedule' };
+    const ROLE = { 'node-role.kubernetes.io/gpu': '' };
+    const ok = (...args: readonly string[]) => run(given().dir, args, { status: 0 });
+    const worker = (labels: object, taints: readonly object[]) => [
+      ...['--set', `spec.nodes[1].labels=${JSON.stringify(labels)}`],
+      ...['--set', `spec.nodes[1].taints=${JSON.stringify(taints)}`],
+    ];
+    const read = async (path: string) => (await given().api('cp1').request(path)).body;
+
+    test('a new worker has all its labels and taints after the first apply', async () => {
+      await given().host('w1');
+      given().clusterFile();
+      const settings = worker({ rack: 'r1', ...ROLE }, [TAINT]);
+      ok('apply', '--yes', ...settings);
+      expect(await read(NODE)).toMatchObject({
+        metadata: { labels: { rack: 'r1', ...ROLE } },
+        spec: { taints: [TAINT] },
+      });
+      ok('plan', ...settings);
+    });
+
+    test('those that an older version has installed without a record are removed, also with --node', async () => {
+      const body = { metadata: { annotations: null } };
+      await given().api('cp1').request(NODE, { method: 'PATCH', type: 'application/merge-patch+json', body });
+      expect(ok('apply', '--yes', '--node', 'w1', ...worker(ROLE, [])).stderr).toContain('- label rack=r1');
+      const node = await read(NODE);
+      expect(mapAt(node, 'metadata', 'labels')).not.toHaveProperty('rack');
+      expect(node).toMatchObject({ spec: { taints: [] } });
+    });
+
+    test('an admin who was removed after a snapshot is not an admin after its restore', async () => {
+      const admins = (users: string) => [...worker(ROLE, []), '--set', `spec.access.admins.users=[${users}]`];
+      ok('apply', '--yes', ...admins('ann, bob'));
+      ok('etcd', 'snapshot', '--out', 'saved.db');
+      expect(ok('etcd', 'restore', 'saved.db', '--yes', ...admins('ann')).stderr).toContain('removed User bob');
+      const binding = await read('/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/bootstrap:admins');
+      expect(binding).toMatchObject({ subjects: [{ name: 'ann' }] });
+    });
+  },
+);
