@@ -38,6 +38,7 @@
       register: renewal
       changed_when: false
       check_mode: false
+      when: cron | default(true) | bool
 
     - name: Run it every day; cron mails its errors
       ansible.builtin.cron:

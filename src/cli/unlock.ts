@@ -46,7 +46,8 @@ export async function hideIdentity({ dir }: Pick<Workspace, 'dir'>): Promise<voi
     await keepOutOfGit(dir, file).catch(() => {});
 }
 
-const givenIdentity = () => process.env['BOOTSTRAP_AGE_IDENTITY'] || undefined;
+/** An age identity, or the path of its file. */
+export const givenIdentity = () => process.env['BOOTSTRAP_AGE_IDENTITY'] || undefined;
 
 /** Directories with a previous warning: a command may decrypt the same keys more than once. */
 const warned = new Set<string>();

@@ -2,9 +2,12 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { newIdentity, sealIdentities } from '../../src/pki/age/age.ts';
 import { readSystemdWord } from '../../src/render/systemd-word.ts';
-import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
+import { SecretText } from '../../src/util/secret.ts';
+import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
+import { freePorts } from '../world/ports.ts';
 
 const ODD = 'a b%c$d\'e"f\\g';
 
@@ -117,6 +120,55 @@ describe('certs schedule', () => {
       ]);
     }
     expect(bootstrap(dir, 'certs', 'schedule', '--cron').stdout).toBe(stdout);
+  });
+
+  describe('with encrypted keys', { timeout: 120_000 }, () => {
+    const VARIABLE = 'BOOTSTRAP_AGE_IDENTITY';
+    /** A cluster whose node is a closed port of this machine. */
+    async function encrypted() {
+      const [port] = await freePorts(1);
+      const dir = oddDir('--set', `spec.nodes[0].ssh={host: 127.0.0.1, port: ${port}}`);
+      const identity = await newIdentity();
+      writeFileSync(join(dir, '..', `${ODD}.txt`), identity.secret.reveal());
+      const env = { [VARIABLE]: `../${ODD}.txt` };
+      expect(bootstrapWith(env, dir, 'pki', 'encrypt').stdout).toContain('certs schedule');
+      return { dir, identity, env };
+    }
+
+    test('prints jobs that decrypt them in an empty environment', async () => {
+      const { dir, env } = await encrypted();
+      const start = ([program = '', ...words]: readonly string[], variables = {}) =>
+        spawnSync(program, words, { cwd: '/', env: { PATH: process.env['PATH'], ...variables }, encoding: 'utf8' });
+      const line = bootstrapWith(env, dir, 'certs', 'schedule', '--cron').stdout.split(' ').slice(5).join(' ');
+      const unit = bootstrapWith(env, dir, 'certs', 'schedule').stdout;
+      const [name = '', value] = readSystemdWord(/^Environment=(.*)$/m.exec(unit)?.[1] ?? '').split('=');
+      expect(start(commandIn(unit)).stderr).toContain('no identity is configured');
+      // they have read the keys, and only lack the node
+      const ended = { status: 69, stderr: expect.stringContaining('cannot connect') };
+      expect(start(['sh', '-c', line])).toMatchObject(ended);
+      expect(start(commandIn(unit), { [name]: value })).toMatchObject(ended);
+    });
+
+    test('prints no job that could not decrypt them, and never the identity', async () => {
+      const { dir, identity } = await encrypted();
+      writeFileSync(join(dir, '../other.txt'), (await newIdentity()).secret.reveal());
+      writeFileSync(join(dir, '../locked.age'), await sealIdentities([identity], new SecretText('passphrase')));
+      for (const [value, why] of [
+        ['', `${VARIABLE} is not set`],
+        [identity.secret.reveal(), 'is not the path of a regular file'],
+        ['/dev/stdin', 'is not the path of a regular file'],
+        ['../locked.age', 'needs a passphrase'],
+        ['../other.txt', 'not encrypted for your identity'],
+      ]) {
+        // in its own process: the shared thread has already decrypted the keys
+        const args = [BOOTSTRAP, 'certs', 'schedule', '--cron', '--quiet'];
+        const env = { ...process.env, [VARIABLE]: value };
+        const { status, stdout, stderr } = spawnSync(process.execPath, args, { cwd: dir, env, encoding: 'utf8' });
+        expect({ stdout, stderr }).toEqual({ stdout: '', stderr: expect.stringContaining(why ?? '') });
+        expect(status).not.toBe(0);
+        expect(stderr).not.toContain('AGE-SECRET-KEY-1');
+      }
+    });
   });
 
   test('rejects options that it cannot print', () => {

@@ -1,7 +1,9 @@
 import { createHash } from 'node:crypto';
+import { existsSync, statSync } from 'node:fs';
 import { userInfo } from 'node:os';
-import { resolve } from 'node:path';
-import { load } from '../../../operation/load-cluster.ts';
+import { join, resolve } from 'node:path';
+import { load, type Workspace } from '../../../operation/load-cluster.ts';
+import { isEncrypted, unlockKeys } from '../../../pki/age/keys.ts';
 import { renewalWindow } from '../../../pki/life.ts';
 import { systemdWord } from '../../../render/systemd-word.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -10,6 +12,7 @@ import type { CommonOptions } from '../../command-parts.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
+import { givenIdentity } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 import { unitWord } from '../serve/unit.ts';
 import { expiresWithin as parseExpiresWithin } from './overview.ts';
@@ -30,6 +33,8 @@ interface Job {
   readonly description: string;
   /** Program and arguments, with absolute paths. */
   readonly argv: readonly [string, ...string[]];
+  /** Environment variables. */
+  readonly variables: Readonly<Record<string, string>>;
   /** The interval if the user sets none. */
   readonly often: 'daily' | 'hourly';
   readonly onCalendar?: string | undefined;
@@ -60,11 +65,13 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     ...(space.trusted ? ['--trust-cluster-file'] : []),
   ];
   const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
+  const identity = await identityFile(space);
   const jobs: Job[] = [
     {
       name: 'renew',
       description: `Renew certificates of the Kubernetes control plane "${cluster.name}"`,
       argv: run('certs', 'renew', '--expires-within', expiresWithin, '--apply', '--yes', ...where),
+      variables: identity === undefined ? {} : { [IDENTITY]: identity },
       often: within > TWO_DAYS ? 'daily' : 'hourly',
       onCalendar,
     },
@@ -74,6 +81,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
       name: 'metrics',
       description: `Write expiry dates of certificates of the Kubernetes control plane "${cluster.name}"`,
       argv: run('certs', 'list', '--prometheus', resolve(prometheus), ...where),
+      variables: {},
       often: 'hourly',
     });
   const user = userInfo().username;
@@ -94,7 +102,38 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   note(
     `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`,
   );
+  if (identity !== undefined) note(`it decrypts the keys with ${identity}, so this file must be kept`);
   return 0;
+}
+
+const IDENTITY = 'BOOTSTRAP_AGE_IDENTITY';
+
+/**
+ * The absolute path of an age identity that decrypts the keys without a prompt; undefined if they are not encrypted.
+ * @throws BootstrapError if a job could not decrypt them
+ */
+async function identityFile({ dir, show }: Workspace): Promise<string | undefined> {
+  const root = join(dir, 'pki');
+  if (!isEncrypted(root)) return undefined;
+  const unusable = (why: string) =>
+    new BootstrapError('usage', `the job could not decrypt the keys in ${show(root)}: ${why}`, {
+      hint: [
+        `run this command with ${IDENTITY}=FILE, where FILE contains an age identity without a passphrase.`,
+        '`age-keygen -o FILE` creates one, and `bootstrap pki rekey --recipient age1…` lets it decrypt the keys',
+      ].join('\n  '),
+    });
+  const given = givenIdentity();
+  if (given === undefined) throw unusable(`${IDENTITY} is not set`);
+  const identity = resolve(given);
+  // pipes and file descriptors exist only for this process. The value may be the identity itself, so it is not shown
+  if (/^\/(?:dev\/(?:fd\/|stdin$)|proc\/)/.test(identity) || !existsSync(identity) || !statSync(identity).isFile())
+    throw unusable(`${IDENTITY} is not the path of a regular file`);
+  const askPassphrase = (file: string) =>
+    Promise.reject(
+      unusable(file === identity ? `${file} needs a passphrase` : `${identity} is not one of their recipients`),
+    );
+  await unlockKeys(root, { identity, show, askPassphrase });
+  return identity;
 }
 
 function inDays(milliseconds: number): string {
@@ -107,10 +146,12 @@ function inDays(milliseconds: number): string {
  * clusters.
  */
 function cronLines(jobs: readonly Job[]): readonly string[] {
-  return jobs.map(({ argv, often }) => {
+  return jobs.map(({ argv, variables, often }) => {
     const [first = 0, second = 0] = createHash('sha256').update(argv.join('\0')).digest();
     const when = often === 'hourly' ? `${first % 60} * * * *` : `${first % 60} ${1 + (second % 5)} * * *`;
-    return `${when} ${argv.map(cronWord).join(' ')}`;
+    // a line of its own would set the variable for all later jobs of the crontab
+    const settings = Object.entries(variables).map(([name, value]) => `${name}=${cronWord(value)}`);
+    return [when, ...settings, ...argv.map(cronWord)].join(' ');
   });
 }
 
@@ -138,7 +179,8 @@ function unitsFor(jobs: readonly Job[], cluster: string, user: string) {
   });
 }
 
-function service({ description, argv: [program, ...words] }: Job, user: string): string {
+function service({ description, argv: [program, ...words], variables }: Job, user: string): string {
+  const settings = Object.entries(variables).map(([name, value]) => `Environment=${unitWord(`${name}=${value}`)}\n`);
   return `[Unit]
 Description=${specifiers(description)}
 Wants=network-online.target
@@ -147,7 +189,7 @@ After=network-online.target
 [Service]
 Type=oneshot
 User=${specifiers(user)}
-ExecStart=${[unitWord(program), ...words.map(systemdWord)].join(' ')}
+${settings.join('')}ExecStart=${[unitWord(program), ...words.map(systemdWord)].join(' ')}
 `;
 }
 

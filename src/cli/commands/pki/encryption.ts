@@ -40,7 +40,12 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
   const hasUserData = existsSync(join(space.dir, USER_DATA));
   return report(io, space, result, isNew ? `encrypted ${what(done.files, after)}` : 'all keys are encrypted', [
     ...(hasUserData ? [`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`] : []),
-    ...(isNew && !options.quiet ? ['Keys in copies, backups and the git history are not encrypted.'] : []),
+    ...(isNew && !options.quiet
+      ? [
+          'Keys in copies, backups and the git history are not encrypted.',
+          'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
+        ]
+      : []),
   ]);
 }
 
