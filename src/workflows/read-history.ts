@@ -2,7 +2,7 @@ import { GENERATIONS_PATH } from '../health/generations.ts';
 import { factsRequest, readReachable } from '../health/managed-node.ts';
 import { firstAnswer } from '../health/node-client.ts';
 import type { ClusterDirectory } from '../operation/cluster-directory.ts';
-import { apisOf, refreshAll } from '../operation/connections.ts';
+import { apisOf, refreshAll, rejectUnreachable } from '../operation/connections.ts';
 import type { HistoryEntry } from '../operation/history.ts';
 import { historyIn } from '../operation/history.ts';
 import { withCluster } from '../operation/open-cluster.ts';
@@ -47,6 +47,7 @@ export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<rea
 /**
  * The changes of a cluster, oldest first, from the API and from the revisions on its control-plane nodes.
  * @returns also why the API is unavailable, and which nodes are unreachable
+ * @throws BootstrapError `unreachable` if neither the API nor a node can be read
  */
 export function readHistory(run: Run, directory: ClusterDirectory) {
   return withCluster(run, directory, async ({ connections }) => {
@@ -60,6 +61,8 @@ export function readHistory(run: Run, directory: ClusterDirectory) {
       }),
     ]);
     const isSilent = object instanceof Error;
+    if (isSilent && !found.length)
+      rejectUnreachable([...connections.unreachable.values(), ...unreachable.values()], 'control-plane nodes');
     return {
       entries: withRevisions(isSilent ? [] : historyIn(object), found.flat()),
       silent: isSilent ? object.message : undefined,

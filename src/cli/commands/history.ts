@@ -23,7 +23,11 @@ export async function history(options: ReaderOptions): Promise<number> {
     io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${silent}`);
   if (unreachable.length) io.warn(`unreachable, so their revisions are not shown: ${listed(unreachable, 9)}`);
   io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () =>
-    entries.length ? historyText(entries) : 'no changes are recorded',
+    entries.length
+      ? historyText(entries)
+      : silent === undefined
+        ? 'no changes are recorded'
+        : 'no revisions were found on the nodes',
   );
   return 0;
 }

@@ -18,15 +18,22 @@ export interface ListedNode {
   readonly etcd: 'voter' | 'learner' | undefined;
 }
 
-/** All nodes, also those that are only in the API or in etcd. @returns also `silent`: why the API is unavailable */
+/**
+ * All nodes, also those that are only in the API or in etcd.
+ * @returns also `silent`: why the API is unavailable; `isUnreachable`: no control-plane node is reachable either
+ */
 export function listNodes(
   run: Run,
   directory: ClusterDirectory,
-): Promise<{ readonly nodes: readonly ListedNode[]; readonly silent: string | undefined }> {
+): Promise<{
+  readonly nodes: readonly ListedNode[];
+  readonly silent: string | undefined;
+  readonly isUnreachable: boolean;
+}> {
   const { cluster } = directory.loaded;
   if (!cluster.controlPlaneNodes.length) {
     const nodes = cluster.workers.map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
-    return Promise.resolve({ nodes, silent: 'the cluster has no control-plane nodes' });
+    return Promise.resolve({ nodes, silent: 'the cluster has no control-plane nodes', isUnreachable: false });
   }
   return withCluster(run, directory, async ({ connections }) => {
     await refreshAll(connections);
@@ -54,6 +61,7 @@ export function listNodes(
         };
       }),
       silent: typeof found === 'string' ? found : undefined,
+      isUnreachable: typeof found === 'string' && !connections.controlPlane.length,
     };
   });
 }

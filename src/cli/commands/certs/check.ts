@@ -7,7 +7,14 @@ import { count, groupByKey } from '../../../util/text.ts';
 import { type Data, type Io, processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
 import { factsData, nodeData } from './list.ts';
-import { collectOverview, type Overview, type OverviewOptions, onNode, warnOfUnreachable } from './overview.ts';
+import {
+  collectOverview,
+  isUnreachable,
+  type Overview,
+  type OverviewOptions,
+  onNode,
+  warnOfUnreachable,
+} from './overview.ts';
 
 /** `certs check`: lists expired and expiring certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
@@ -52,20 +59,21 @@ function inWords({ state, facts, row, where }: CertificateFinding, now: number):
   }
 }
 
-function allValidText({ rows, now, expiresWithin }: Overview): string {
+function allValidText({ rows, now, live, expiresWithin }: Overview): string {
   const [first] = rows
     .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
   if (!first) return 'there are no certificates';
   const whose = onNode(first.node, first.name);
   const end = `the first one expires in ${days(first.facts.notAfter - now.getTime())} (${whose})`;
-  return `${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
+  const where = isUnreachable(live) ? 'no node could be checked; in the cluster directory: ' : '';
+  return `${where}${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
 }
 
 function checkData({ cluster, now, live, expiresWithin }: Overview, findings: readonly CertificateFinding[]): Data {
   return {
     cluster: cluster.name,
-    ok: findings.length === 0,
+    ok: findings.length === 0 && !isUnreachable(live),
     expiresWithin,
     certificates: findings.map(
       ({ node, name, row, state, facts, where = 'in the cluster directory', command, advice }) => ({

@@ -80,10 +80,13 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
 
 /** Reports nodes that could not be checked. @returns false if nodes were checked and all of them are unreachable */
 export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
-  const nodes = live?.nodes ?? [];
-  for (const { name, why } of nodes) if (why !== undefined) io.warn(`${name} cannot be checked: ${why}`);
-  return !nodes.length || nodes.some(({ why }) => why === undefined);
+  for (const { name, why } of live?.nodes ?? []) if (why !== undefined) io.warn(`${name} cannot be checked: ${why}`);
+  return !isUnreachable(live);
 }
+
+/** Whether nodes were requested, and none could be checked. */
+export const isUnreachable = (live: Overview['live']): boolean =>
+  live !== undefined && live.nodes.length > 0 && live.nodes.every(({ why }) => why !== undefined);
 
 function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Workspace, isReader: boolean): void {
   if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;

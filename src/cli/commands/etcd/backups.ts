@@ -18,8 +18,11 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
     listSnapshots(run, opened),
   );
   const rows = snapshots.map(({ time, bytes, source }) => [time || 'unknown', bytesInWords(bytes), source]);
+  const none = failures.length
+    ? 'no snapshots found in the places that could be read'
+    : 'no snapshots found: `bootstrap etcd snapshot` takes one';
   io.result({ snapshots, errors: failures.map(({ message }) => message) }, () =>
-    rows.length ? table(['TIME', 'SIZE', 'SNAPSHOT'], rows) : 'no snapshots found: `bootstrap etcd snapshot` takes one',
+    rows.length ? table(['TIME', 'SIZE', 'SNAPSHOT'], rows) : none,
   );
   for (const { message, hint } of failures) io.warn(`the list is incomplete: ${message}${hint ? `\n  ${hint}` : ''}`);
   return failures.length ? EXIT_STATUS.unreachable : 0;

@@ -1,3 +1,4 @@
+import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type ListedNode, listNodes } from '../../../workflows/nodes/list-nodes.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
@@ -8,7 +9,9 @@ import { openCluster } from '../../workspace.ts';
 export async function list(options: CommonOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, space } = opened;
-  const { nodes, silent } = await withRun(io, { command: 'bootstrap nodes list' }, (run) => listNodes(run, opened));
+  const { nodes, silent, isUnreachable } = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
+    listNodes(run, opened),
+  );
   if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);
   const file = space.show(space.clusterFile);
   const data = nodes.map(({ name, node, api, etcd }) => ({
@@ -22,7 +25,7 @@ export async function list(options: CommonOptions): Promise<number> {
   }));
   const rows = nodes.map((each) => row(each, file, silent === undefined));
   io.result(data, () => table(['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'], rows));
-  return 0;
+  return isUnreachable ? EXIT_STATUS.unreachable : 0;
 }
 
 function row({ name, node, api, etcd }: ListedNode, file: string, isKnown: boolean): readonly string[] {
