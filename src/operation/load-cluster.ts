@@ -17,7 +17,7 @@ import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import type { RenderedChart } from '../render/cluster/charts.ts';
-import { missingProxy } from '../render/cluster/network-addons.ts';
+import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
 import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
@@ -267,10 +267,17 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
   if (ofCharts.some(({ severity }) => severity === 'error'))
     throw new BootstrapError('cluster-file', 'a chart cannot be installed', { diagnostics: ofCharts });
   const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
-  const proxy = missingProxy(loaded.cluster, loaded.addons() ?? []);
+  const files = loaded.addons() ?? [];
+  const network = [
+    ...missingProxy(loaded.cluster, files),
+    ...policiesWithoutEffect(
+      loaded.cluster,
+      files.flatMap(({ objects }) => objects),
+    ),
+  ];
   return {
     ...loaded,
-    warnings: [...loaded.warnings, ...addonWarnings(loaded.addons()), ...locked, ...proxy, ...ofCharts],
+    warnings: [...loaded.warnings, ...addonWarnings(files), ...locked, ...network, ...ofCharts],
   };
 }
 

@@ -2,9 +2,11 @@ import { chartName } from '../../config/charts.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import { below, type Json } from '../../util/json.ts';
+import { below, type Json, listAt, textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
 import type { Addon } from './addons.ts';
 import type { LoadedChart } from './charts.ts';
+import { type ClusterObject, objectName } from './object.ts';
 
 /** Network plugins by the names of their workloads and charts. */
 const PLUGINS: ReadonlyMap<string, string> = new Map([
@@ -71,4 +73,31 @@ export function missingProxy({ networking, proxy, charts, spec }: Cluster, files
     return [];
   const message = 'Services do not work without a Service proxy, and neither flannel nor an addon is one';
   return [warningAt(locate(spec, ['proxy', 'disabled']), message, 'remove it, unless you install one yourself')];
+}
+
+/** Names or images of programs that enforce NetworkPolicies next to flannel. */
+const ENFORCERS = /network-?polic|kube-router|calico|canal|cilium|antrea/;
+
+type Named = Pick<ClusterObject, 'kind' | 'namespace' | 'name' | 'data'>;
+
+/**
+ * Warns of NetworkPolicies that nothing enforces: the API accepts them, but flannel ignores them.
+ * @param objects of the addons or the API; only NetworkPolicies and DaemonSets matter
+ */
+export function policiesWithoutEffect(
+  { networking, charts }: Pick<Cluster, 'networking' | 'charts'>,
+  objects: readonly Named[],
+): readonly Diagnostic[] {
+  const policies = objects.filter(({ kind }) => kind === 'NetworkPolicy');
+  if (!policies.length) return [];
+  const daemonSets = objects.filter(({ kind }) => kind === 'DaemonSet');
+  const names = [...daemonSets.map(({ name }) => name), ...charts.map(chartName)];
+  const images = daemonSets
+    .flatMap(({ data }) => listAt(data, 'spec', 'template', 'spec', 'containers'))
+    .map((container) => textAt(container, 'image'));
+  const hasFlannel = networking.plugin === 'flannel' || names.some((name) => networkPluginOf(name) === 'flannel');
+  if (!hasFlannel || [...names, ...images].some((name) => ENFORCERS.test(name))) return [];
+  const message = `flannel does not enforce NetworkPolicies, so they block no traffic: ${listed(policies.map(objectName))}`;
+  const hint = 'add kube-network-policies to addons/, or use Cilium or Calico as the network plugin';
+  return [warningAt(undefined, message, hint)];
 }

@@ -2,6 +2,7 @@ import { retryFor } from '../../clients/api-retry.ts';
 import { INSTALL_HELM } from '../../clients/helm.ts';
 import { rejectLocked } from '../../operation/load-addons.ts';
 import { addonWarnings, isDefinition } from '../../render/cluster/addons.ts';
+import { policiesWithoutEffect } from '../../render/cluster/network-addons.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { currentInventory } from '../../rollout/objects/addon-inventory.ts';
 import {
@@ -51,6 +52,8 @@ const plannedAddons = shared(async (input: ApiInput): Promise<PlannedAddons | un
   };
   const desired = { ...(await desiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
   for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
+  const objects = [...builtin, ...[...desired.files, ...desired.charts].flatMap((each) => each.objects)];
+  for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warn(message, hint);
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
     warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
