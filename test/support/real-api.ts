@@ -142,6 +142,8 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   };
   return {
     ...{ dir, write, setSpec, get, send, run },
+    /** For example SIGSTOP, after which etcd hangs. */
+    signalEtcd: (signal: NodeJS.Signals) => servers.at(-1)?.kill(signal),
     /** Writes the archive of a chart. @returns its entry for `spec.charts` */
     async chart(name: string, version: string, files: Readonly<Record<string, string>>, more = {}) {
       write(`${name}-${version}.tgz`, await chartArchive(name, version, files));
