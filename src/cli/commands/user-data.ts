@@ -23,7 +23,7 @@ import {
 } from '../../publish/user-data/providers.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../publish/user-data/user-data.ts';
-import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
+import { groupEntry, secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
@@ -84,6 +84,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
     secrets: files.some(({ sensitive }) => sensitive),
     authority: files.some(({ path }) => path === `${PKI}/ca.key`),
     token,
+    sharedSecrets: token ? secretPaths(files) : [],
     added: new Set(made.flatMap(({ added }) => added)),
   };
   const warnings = [
@@ -221,7 +222,10 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     reject(`--iso only works with --format cloud-config, not ${format}`, 'remove one of them');
   if (ttl !== undefined && workers === undefined) reject('--ttl only works with --workers', 'remove it');
   if (workers !== undefined && secrets !== 'inline')
-    reject(`--workers cannot be used with --secrets ${secrets}`, 'remove --secrets: the user-data contains no keys');
+    reject(
+      `--workers cannot be used with --secrets ${secrets}`,
+      'remove --secrets: all machines need the same token and files, and no `apply` follows',
+    );
   if (workers !== undefined && provider === 'nocloud')
     reject('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
   return {
@@ -329,6 +333,8 @@ interface Contents {
   readonly authority: boolean;
   /** With which any number of workers can join. */
   readonly token: CreatedToken | undefined;
+  /** The files with secrets that these workers get in addition to the token. */
+  readonly sharedSecrets: readonly string[];
   readonly added: ReadonlySet<Addition>;
 }
 
@@ -343,6 +349,12 @@ function adviceText(written: readonly Written[], settings: UserDataSettings, hol
     say(
       `The user-data contains the bootstrap token ${id}, with which machines can join the cluster ${until}. To extend it, run this command again: the user-data stays the same.`,
     );
+    if (holds.sharedSecrets.length) {
+      say(
+        `It also contains these files with passwords or other secrets, unencrypted: ${listed(holds.sharedSecrets, 9)}.`,
+      );
+      if (settings.format !== 'tar') sayIndented(provider.readBy);
+    }
   } else if (settings.secrets.kind === 'inline' && holds.secrets) {
     const kept = settings.format === 'cloud-config' ? ` ${KEPT_ON_THE_MACHINE}` : '';
     lines.push(`The user-data contains private keys${holds.authority ? ', including the key of the cluster CA' : ''}.`);

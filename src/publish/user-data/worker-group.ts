@@ -96,3 +96,12 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
   });
   return makeNodeFiles(fileSet.node, fileSet.directories, files);
 }
+
+/** The files with secrets that `withToken` keeps, such as registry logins. */
+export const secretPaths = (files: readonly NodeFile[]): readonly string[] =>
+  files
+    .filter(
+      ({ sensitive, path }) =>
+        sensitive && ![KUBELET_KUBECONFIG, KUBELET_CLIENT_CERTIFICATE, KUBELET_CLIENT_KEY].includes(path),
+    )
+    .map(({ path }) => path);

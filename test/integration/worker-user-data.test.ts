@@ -1,0 +1,33 @@
+// @module-tag slow: 20 s
+import { spawnSync } from 'node:child_process';
+import { describe, expect, test } from 'vitest';
+import { BOOTSTRAP } from '../support/cli.ts';
+import { realApi } from '../support/real-api.ts';
+import { needTool } from '../support/tools.ts';
+
+describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --workers`', { timeout: 120_000 }, () => {
+  const api = realApi();
+  const generate = () => api.run(0, 'user-data', '--workers', 'pool');
+
+  test('reports only the token if there is no other secret', async () => {
+    await api.apply();
+    expect(await generate()).not.toContain('other secrets');
+  });
+
+  test('lists registry logins and sensitive files, and labels that the machines do not get', async () => {
+    const login = [BOOTSTRAP, 'images', 'login', 'harbor', '--username', 'ann'];
+    const pool = {
+      labels: { 'node-role.kubernetes.io/pool': '' },
+      files: [{ path: '/etc/agent/token', content: 'hunter2', sensitive: true }],
+    };
+    expect(spawnSync(process.execPath, login, { cwd: api.dir, input: 'hunter2', encoding: 'utf8' })).toMatchObject({
+      status: 0,
+    });
+    api.setSpec({ nodeGroups: { pool }, registries: { 'harbor.example.com': { credentials: 'harbor' } } });
+    const output = await generate();
+    expect(output).toMatch(/other secrets, unencrypted: \/etc\/agent\/token and \S+\./);
+    expect(output).toContain('do not get the label node-role.kubernetes.io/pool');
+    expect(output).not.toContain('hunter2');
+    expect(await api.run(64, 'user-data', '--workers', 'pool', '--secrets', 'none')).not.toContain('no keys');
+  });
+});
