@@ -6,7 +6,8 @@ import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import { type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
-import { KUBELET_CLIENT_CERTIFICATE, MANIFESTS } from '../../render/layout.ts';
+import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, MANIFESTS } from '../../render/layout.ts';
+import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers, manifestReasons, stateOf } from './file-changes.ts';
 import { modeOf, type NodeSituation, orderNodes, quorumAlong, type Situation } from './order.ts';
@@ -116,10 +117,14 @@ export function planNode(input: NodePlanInput): NodePlan {
     drift: driftOf(facts),
     strays,
     clashes: clashesOf(fileSet, strays, contents),
-    ...kubeletAction(facts, changes, [
-      ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
-      ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
-    ]),
+    ...kubeletAction(
+      facts,
+      changes.filter((change) => !isOnlyForRegistration(change, input)),
+      [
+        ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
+        ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
+      ],
+    ),
     givesUpIdentity: expired?.kubelet === 'own' || expired?.isOfOtherCa === true,
     pods: podChanges(input, changes),
     unfinished: transaction && { revision: transaction.to, state: transaction.state },
@@ -193,6 +198,17 @@ function merged(found: readonly (PodChange & { readonly path: string })[]): PodC
     const why = [`its manifest moves from ${stop.path} to ${start.path}`];
     return path === start.path ? [{ pod: change.pod, kind: 'restart', why }] : [];
   });
+}
+
+/** A kubelet uses `registerWithTaints` only when it creates its Node, which it does at startup (pkg/kubelet/kubelet_node_status.go). */
+function isOnlyForRegistration({ path }: FileChange, { fileSet, contents }: NodePlanInput): boolean {
+  if (path !== KUBELET_CONFIG) return false;
+  const [before, after] = [contents.get(path), fileSet.files.find((file) => file.path === path)?.content].map(
+    (content) => content && readManifest(content),
+  );
+  if (!before || !after || sameJson(before, after)) return false;
+  const others = (config: JsonMap) => withEntries(config, { registerWithTaints: undefined });
+  return sameJson(others(before), others(after));
 }
 
 /** States of `systemctl is-enabled` for units that start at boot or are started by other units. */

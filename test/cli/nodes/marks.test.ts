@@ -31,6 +31,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       ok('plan', ...settings);
     });
 
+    test('a change of taints restarts no kubelet', async () => {
+      const other = { ...TAINT, value: 'a100' };
+      const settings = worker({ rack: 'r1', ...ROLE }, [other]);
+      const { nodes } = JSON.parse(run(given().dir, ['plan', '-o', 'json', ...settings], { status: 2 }).stdout);
+      expect(nodes).toMatchObject([{}, { node: 'w1', changes: true, kubelet: { action: 'none' } }]);
+      ok('apply', '--yes', ...settings);
+      expect(await read(NODE)).toMatchObject({ spec: { taints: [other] } });
+      ok('status', ...settings);
+    });
+
     test('those that an older version has installed without a record are removed, also with --node', async () => {
       const body = { metadata: { annotations: null } };
       await given().api('cp1').request(NODE, { method: 'PATCH', type: 'application/merge-patch+json', body });
