@@ -1,10 +1,9 @@
-import { ignoreProbeError } from '../clients/probe-error.ts';
-import type { Cluster } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
+import { unenforcedPolicies } from '../health/network/policies.ts';
 import { readNode } from '../health/node-state.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
-import { nameOf, readManifest } from '../kubernetes/manifest.ts';
-import { PATHS as API_PATHS, type ConfigMap } from '../kubernetes/objects.ts';
+import { readManifest } from '../kubernetes/manifest.ts';
+import type { ConfigMap } from '../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
@@ -16,12 +15,9 @@ import { withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { type Audited, auditNodeFiles, isKubeletUnit, type ProxyConfig } from '../render/audit.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
-import { policiesWithoutEffect } from '../render/cluster/network-addons.ts';
 import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { withNames } from '../render/etcd-user.ts';
 import { hasApi } from '../render/view/common.ts';
-import type { Diagnostic } from '../util/errors.ts';
-import { textAt } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /** The result of a check, and the nodes that it applies to. */
@@ -66,7 +62,9 @@ export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promis
         object && liveProxy(connections, object),
         ...nodes.map(readNodeFiles),
       ]);
-      for (const { message, hint } of await livePolicyWarnings(connections, loaded.cluster)) run.warn(message, hint);
+      const api = hasApi(loaded.cluster) ? await anyApi(connections) : undefined;
+      const policies = api ? await unenforcedPolicies(api, loaded.cluster, run.signal) : [];
+      for (const { message, hint } of policies) run.warn(message, hint);
       const wanted = { fileSets: nodes.map(({ fileSet }) => withNames(fileSet)), proxy: configIn(object?.data) };
       return findingsOf({ fileSets, proxy }, wanted);
     }),
@@ -86,20 +84,6 @@ const configIn = (object: ConfigMap | undefined): ProxyConfig =>
 async function liveProxy(connections: Connections, object: ClusterObject): Promise<ProxyConfig> {
   const api = await anyApi(connections);
   return api ? api.get(objectPath(object)).then(configIn, () => null) : null;
-}
-
-/** Includes NetworkPolicies that were created with kubectl. Empty if the API is unavailable. */
-async function livePolicyWarnings(connections: Connections, cluster: Cluster): Promise<readonly Diagnostic[]> {
-  const api = hasApi(cluster) ? await anyApi(connections) : undefined;
-  if (!api) return [];
-  const read = async (kind: string, path: string) =>
-    (await api.list(path, { signal: connections.signal })).map((data) => ({
-      ...{ kind, data },
-      name: nameOf(data),
-      namespace: textAt(data, 'metadata', 'namespace'),
-    }));
-  const lists = [read('NetworkPolicy', API_PATHS.networkPolicies.all), read('DaemonSet', API_PATHS.daemonSets.all)];
-  return policiesWithoutEffect(cluster, (await Promise.all(lists).catch(ignoreProbeError))?.flat() ?? []);
 }
 
 /** The files that checks inspect. This includes unmanaged files, and directories that may contain more of them. */

@@ -5,6 +5,7 @@ import { finding } from '../health/causes/table.ts';
 import { readyz } from '../health/component-health.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
 import { observePodNetwork } from '../health/network/findings.ts';
+import { unenforcedPolicies } from '../health/network/policies.ts';
 import { isReached, type NodeState } from '../health/node-state.ts';
 import type { ClusterObservation } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
@@ -47,12 +48,13 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     ]);
     // without a ready kube-apiserver, only the machines are checked
     const api = await readyApi(connections).catch(() => undefined);
-    const [health, endpoints, addons = [], uncertified, held] = await Promise.all([
+    const [health, endpoints, addons = [], uncertified, held, policies = []] = await Promise.all([
       observeHealth({ space, loaded, rendered, connections, chosen, api }),
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
       api && addonFindings(api, cluster),
       api && missingCertificates(cluster, connections, rendered.identities, signal).catch(() => undefined),
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal).catch(() => undefined),
+      api && unenforcedPolicies(api, cluster, signal),
     ]);
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {
       const on = { node: oneLine(node, 63), component: 'kubelet' };
@@ -66,6 +68,12 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       ...aboutCluster(space, cluster),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       endpoints,
+      notes: [
+        ...(health.notes ?? []),
+        ...policies.map(
+          ({ message, hint }) => ({ topic: 'policies', text: oneLine(`${message}; ${hint}`, 600) }) as const,
+        ),
+      ],
       findings: [...current, ...addons, ...ofKubelets],
       fileSets: (held?.rendered ?? rendered).fileSets,
     };

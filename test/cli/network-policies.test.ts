@@ -45,7 +45,10 @@ test.each([
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))('a cluster with flannel', () => {
   const given = sharedWorld(1);
 
-  test('gets the warning from `audit --live` and `plan`', { tags: ['slow'], timeout: TIMEOUT_MS }, async () => {
+  test('gets the warning from `audit --live`, `status` and `plan`', {
+    tags: ['slow'],
+    timeout: TIMEOUT_MS,
+  }, async () => {
     const world = given();
     run(world.dir, ['apply', '--yes'], { status: 0 });
     const create = (path: string, body: JsonMap) => world.api().request(path, { method: 'POST', body });
@@ -57,6 +60,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))('a c
       status: before.status,
       stderr: expect.stringMatching(/flannel does not enforce.*default\/deny/s),
     });
+    expect(run(world.dir, ['status'], { status: 0 }).stdout).toContain(WARNING);
     writeAddon(world.dir, [POLICY, daemonSet('kube-flannel-ds', 'flannel:1')]);
     expect(bootstrap(world.dir, 'plan').stderr).toContain(WARNING);
   });
