@@ -57,11 +57,9 @@ export const OWN_PODS = [
   'keepalived',
 ] as const;
 
-export type OwnPod = (typeof OWN_PODS)[number];
-
 /** What a problem can break, and another one can follow from. `node` is the Node object, `space` the kubelet's file system. */
 export type Part =
-  | OwnPod
+  | (typeof OWN_PODS)[number]
   | (typeof CLUSTER_PARTS)[number]
   | 'runtime'
   | 'kubelet'

@@ -84,6 +84,7 @@ export const CERTIFICATE_CAUSES = {
     code: 'kubelet-certificate',
     what: ({ why }) => `API servers cannot verify its certificate, so logs and exec do not work there: ${why}`,
     repair: ({ hint }) => hint,
+    action: 'plan',
     follows: ['kubelet'],
   }),
 };

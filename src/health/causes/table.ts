@@ -19,9 +19,9 @@ export const CAUSES = {
   ...{ 'nothing-applied': nothingApplied, outdated },
   ...CERTIFICATE_CAUSES,
   ...MACHINE_CAUSES,
-  'members-moved': ETCD_CAUSES['members-moved'],
   // `apply` cannot repair their nodes before them
   ...{
+    'members-moved': ETCD_CAUSES['members-moved'],
     'restore-interrupted': FILE_CAUSES['restore-interrupted'],
     'etcd-damaged': damaged,
     'etcd-data-missing': dataMissing,

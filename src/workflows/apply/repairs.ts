@@ -22,7 +22,7 @@ export interface Repair {
 }
 
 /** Whether `apply` does something about a cause. A crashed container gets one more start, because its cause may have been fixed. */
-export const isAttempted = (cause: Problem): boolean =>
+const isAttempted = (cause: Problem): boolean =>
   cause.action !== undefined || (cause.cause === 'crashes' && isInBackOff(cause));
 
 /** The repairs of these problems on the chosen nodes. Pure. @param planOf undefined if the node does not change */

@@ -1,0 +1,77 @@
+import { renameSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { alive, parsed, run, sharedWorld } from '../../world/commands.ts';
+import { awaitCrash, damage, mark, marksOn } from '../../world/damage.ts';
+import { at, listAt, textAt } from '../../world/json.ts';
+import { eventually } from '../../world/world.ts';
+
+// @module-tag slow: 120 s
+
+describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(3);
+  const bootstrap = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
+  const causes = () =>
+    listAt(parsed(run(given().dir, ['status', '-o', 'json'])), 'problems')
+      .filter((each) => at(each, 'causedBy') === null)
+      .map((each) => `${textAt(each, 'cause')} ${textAt(each, 'node')}`);
+  const expectCauses = (...expected: readonly string[]) => expect.poll(causes, { timeout: 60_000 }).toEqual(expected);
+  const etcdOn = (node: string) => given().node(node).pods()['etcd'] ?? expect.unreachable();
+
+  test('restarts a frozen etcd member after a plan that shows it, and nothing else', async () => {
+    bootstrap(0, 'apply', '--yes');
+    await mark(given(), 'a');
+    const others = ['cp1', 'cp3'].map((node) => alive(given(), node));
+    process.kill(etcdOn('cp2').pid, 'SIGSTOP');
+    await expectCauses('frozen cp2');
+    expect(bootstrap(2, 'plan').stdout).toContain('cp2: etcd restarts');
+    bootstrap(0, 'apply', '--yes');
+    expect(await marksOn(given(), 'cp2')).toEqual(['a']);
+    expect(['cp1', 'cp3'].map((node) => alive(given(), node))).toEqual(others);
+    await expectCauses();
+  });
+
+  test('restores the quorum if two members are frozen', async () => {
+    for (const node of ['cp1', 'cp2']) process.kill(etcdOn(node).pid, 'SIGSTOP');
+    await expectCauses('frozen cp1', 'frozen cp2');
+    bootstrap(0, 'apply', '--yes');
+    await mark(given(), 'b');
+    await expectCauses();
+  });
+
+  test('makes a deleted Node register again, with its labels', async () => {
+    const node = (method = 'GET') => given().api().request('/api/v1/nodes/cp3', { method });
+    await node('DELETE');
+    await expectCauses('node-missing cp3');
+    bootstrap(0, 'apply', '--yes');
+    expect(at((await node()).body, 'metadata', 'labels')).toHaveProperty(['node-role.kubernetes.io/control-plane']);
+    await expectCauses();
+  });
+
+  test('restores a deleted key, and the member that has crashed without it', async () => {
+    const [node, { pid, starts }] = [given().node('cp3'), etcdOn('cp3')];
+    renameSync(join(node.root, 'etc/kubernetes/pki/etcd/peer.key'), join(node.root, 'peer.key'));
+    process.kill(pid, 'SIGKILL');
+    await awaitCrash(node, starts);
+    await expectCauses('drift cp3');
+    bootstrap(0, 'apply', '--yes');
+    expect(await marksOn(given(), 'cp3')).toEqual(['a', 'b']);
+    await expectCauses();
+  });
+
+  test('warns of a failed member that it cannot repair, and exits with 0', async () => {
+    await damage([given().node('cp2')]);
+    await expectCauses('etcd-damaged cp2');
+    for (const command of [['plan'], ['apply', '--yes']])
+      expect(bootstrap(0, ...command).stderr).toMatch(
+        /warning: .*cp2 etcd: its database is damaged.*nodes replace cp2/s,
+      );
+  });
+
+  test('exits with 1 without a quorum, and names the repair', async () => {
+    await damage([given().node('cp3')]);
+    await eventually('the quorum is lost', () => run(given().dir, ['status']).stdout.includes('quorum lost'));
+    expect(bootstrap(1, 'apply', '--yes').stderr).toMatch(/etcd has no quorum.*`bootstrap recover`/s);
+  });
+});
