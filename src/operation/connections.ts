@@ -40,6 +40,8 @@ export interface Connections {
    * control-plane nodes.
    */
   readonly waysTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
+  /** Connects from a node to an address. @throws BootstrapError `unreachable` if the node is not connected */
+  readonly forwardFrom: (node: string, place: HostPort) => Promise<Reach>;
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Aborted if the user interrupts the run. */
   readonly signal: AbortSignal;
@@ -131,6 +133,11 @@ export async function withConnections<T>(
             ...(own ? [() => own.forward('127.0.0.1', port)] : []),
             ...(other ? [() => other.reach({ address: host, port })] : []),
           ];
+        },
+        forwardFrom: async (node, { host, port }) => {
+          const transport = unreachable.has(node) ? undefined : transports.get(node);
+          if (!transport) throw new BootstrapError('unreachable', `${node} is unreachable`);
+          return transport.forward(host, port);
         },
         unreachable,
         signal,

@@ -176,23 +176,11 @@ describe.runIf(needTool('openssl'))('certs csr and import', () => {
 });
 
 describe('rotations', () => {
-  test('a rotation of the cluster CA is rejected before any file is created if static pods are served by URL', () => {
+  test('a rotation of the cluster CA starts even if static pods are served by URL', () => {
     const dir = initialized(MASTER, SERVE + BY_URL);
-    const before = snapshot(dir);
-    for (const which of ['kubernetes', 'all']) {
-      const { status, stderr } = bootstrap(dir, 'certs', 'rotate-ca', which, '--apply', '--yes');
-      expect(status).toBe(76);
-      expect(stderr).toContain('cp1, node01, node02: the kubelet gets static pods');
-      for (const line of stderr.split('\n')) expect(line.length, line).toBeLessThanOrEqual(100);
-    }
-    expect(snapshot(dir)).toEqual(before);
-  });
-
-  test('a rotation of the etcd CA starts even if static pods are served by URL', () => {
-    const dir = initialized(MASTER, SERVE + BY_URL);
-    const { status, stderr } = bootstrap(dir, 'certs', 'rotate-ca', 'etcd');
+    const { status, stderr } = bootstrap(dir, 'certs', 'rotate-ca', 'all');
     expect(status, stderr).toBe(0);
-    expect(existsSync(join(dir, 'pki/rotation/new/etcd/ca.crt'))).toBe(true);
+    expect(existsSync(join(dir, 'pki/rotation/new/ca.crt'))).toBe(true);
   });
 
   test('are rejected without control-plane nodes; to get a new CA, remove pki/ and nodes/', () => {

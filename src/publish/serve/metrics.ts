@@ -19,10 +19,11 @@ export function serveMetrics(started: Date): ServeMetrics {
     countRejected: () => {
       refused += 1;
     },
-    count({ at, answer: { status, node, revision } }) {
+    count({ at, method, answer: { status, node, revision } }) {
       const key = `${node ?? ''} ${status}`;
       answers.set(key, (answers.get(key) ?? 0) + 1);
-      if (node === undefined) return;
+      // HEAD delivers no pods: it comes from the checks of a CA rotation
+      if (node === undefined || method === 'HEAD') return;
       polls.set(node, { at, revision: revision ?? polls.get(node)?.revision });
     },
     text(reading, connections) {
@@ -59,7 +60,7 @@ export function serveMetrics(started: Date): ServeMetrics {
           ['certificate_not_after_seconds', "When the server's certificate expires, in seconds since 1970.", expires],
           ['revision_info', 'The list that each node should get, by the first digits of its SHA-256.', wanted],
           ['node_revision_info', 'The list that each node got last, by the first digits of its SHA-256.', given],
-          ['last_poll_seconds', 'When each node last sent a request with its token, in seconds since 1970.', asked],
+          ['last_poll_seconds', 'When each node last requested its list with its token, in seconds since 1970.', asked],
           ['answers_total', 'Responses by node and status; without a node if the token was invalid.', byAnswer],
         ];
       const texts = metrics.map(([name, help, value]) => {

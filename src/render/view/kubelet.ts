@@ -86,11 +86,14 @@ const NO_TOKEN = '[secret]';
 export function podUrl({ serve }: Pick<Cluster, 'serve'>, { name, staticPods }: ClusterNode) {
   if (!serve || !staticPods.some(({ source, isStopped }) => source.via === 'http' && !isStopped)) return undefined;
   return {
-    staticPodURL: `https://${formatHostPort(serve.endpoint)}/v1/nodes/${name}/pods`,
+    staticPodURL: `https://${formatHostPort(serve.endpoint)}${podsPath(name)}`,
     httpCheckFrequency: `${serve.pollSeconds}s`,
     authorization: bearer(NO_TOKEN),
   };
 }
+
+/** Where `bootstrap serve` has the list of a node. */
+export const podsPath = (node: string): string => `/v1/nodes/${node}/pods`;
 
 /** The value of the header `Authorization` (RFC 6750, section 2.1). */
 export const bearer = (token: string): string => `Bearer ${token}`;

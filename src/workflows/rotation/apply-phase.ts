@@ -23,6 +23,7 @@ import type { Task, TaskList } from '../apply/task.ts';
 import { uploadedDirectory } from '../backup/tasks.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
+import { pollingNodes } from './pod-server.ts';
 
 type Opening = Pick<OpenRequest, 'rendering' | 'onRendered'> & { readonly workers?: readonly string[] };
 
@@ -34,7 +35,7 @@ export function withControlPlane<T>(
 ): Promise<T> {
   const { space, loaded } = run;
   const needed = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
-  const machines = new Set([...needed, ...others]);
+  const machines = new Set([...needed, ...others, ...pollingNodes(loaded.cluster, run.settings.subjects)]);
   return withChange(run, { space, loaded, ...rendering, needed, machines, locks: NO_LOCKS }, work);
 }
 

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
-import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { Cluster } from '../../config/cluster.ts';
 import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations.ts';
 import { rosterOf } from '../../operation/cluster-directory.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
@@ -21,7 +21,6 @@ import { readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
-import { podUrl } from '../../render/view/kubelet.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';
@@ -38,7 +37,7 @@ export async function beginRotation(
   const { store, loaded, settings } = run;
   const journal = readJournal(store);
   rejectOtherRotation(journal, settings.subjects, rollback);
-  rejectUnsupportedRotation(loaded.cluster, settings.subjects, journal !== undefined);
+  rejectWithoutControlPlane(loaded.cluster);
   if (rollback) return rejectIrreversible(journal);
   return journal && !isOutdated(journal, loaded.cluster) ? journal : prepareJournal(run);
 }
@@ -96,28 +95,11 @@ function rejectIrreversible(journal: Journal | undefined): Journal {
   return journal;
 }
 
-/**
- * Kubelets that get pods by URL verify that server with the cluster CA. Rotations do not update the server yet, so these kubelets
- * would no longer get any pods.
- * @param isInProgress the cluster file has enabled this since the rotation began
- * @throws BootstrapError `refused`
- */
-function rejectUnsupportedRotation(cluster: Cluster, subjects: readonly Subject[], isInProgress: boolean): void {
-  if (!cluster.controlPlaneNodes.length) {
-    const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
-    const hint = 'for a new CA, remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`';
-    throw new BootstrapError('refused', message, { hint });
-  }
-  if (!subjects.includes('kubernetes')) return;
-  const byUrl = allNodes(cluster)
-    .filter((node) => podUrl(cluster, node))
-    .map(({ name }) => name);
-  if (!byUrl.length) return;
-  const message = `the CA kubernetes cannot be replaced in this cluster yet:
-  ${byUrl.join(', ')}: the kubelet gets static pods from a URL, whose server uses this CA`;
-  const hint = isInProgress
-    ? 'remove that from the cluster file until the rotation is finished'
-    : 'the CAs etcd and front-proxy and the service-account key can be replaced';
+/** @throws BootstrapError `refused` */
+function rejectWithoutControlPlane({ controlPlaneNodes }: Cluster): void {
+  if (controlPlaneNodes.length) return;
+  const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
+  const hint = 'for a new CA, remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`';
   throw new BootstrapError('refused', message, { hint });
 }
 

@@ -110,7 +110,7 @@ async function surveyInput(context: RotationContext): Promise<SurveyInput> {
 }
 
 /** Undefined if this CA is not rotated. */
-function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair | undefined {
+export function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair | undefined {
   if (!journal.subjects.includes(name)) return undefined;
   const { removed, kept } = sidesOf(journal, `${AUTHORITY_PATHS[name]}.crt`);
   const read = (file: string) => (run.store.read(file)?.text ?? '') as Pem;

@@ -20,6 +20,7 @@ const KINDS = [
   'api-service',
   'crd',
   'kubelet',
+  'pod-server',
   'certificate-request',
   'pods',
 ] as const;

@@ -6,6 +6,7 @@ import { awaitOldCaUnpublished, awaitPublishedCas, checkBeforeDistrust, checkBef
 import { awaitConnectivity, awaitOldClientsRejected } from './connectivity.ts';
 import type { RotationContext } from './context.ts';
 import { awaitKeysLoaded, findUnreadableData, reencrypt, retireOldKeys, verifyOldKeysUnused } from './encryption.ts';
+import { checkPodServer } from './pod-server.ts';
 import { checkOldTokens, pauseForOldTokens, verifyNewTokens, verifyOldTokensRejected } from './service-account.ts';
 
 /** @throws BootstrapError if the rotation cannot continue */
@@ -32,11 +33,19 @@ interface Rotation {
 const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
   cas: {
     phases: [
-      { phase: 'trust', before: [rejectIfUnhealthy, uploadNewKeys], verify: [awaitPublishedCas, awaitConnectivity] },
-      { phase: 'issue', before: [checkBeforeIssue, uploadNewKeys], verify: [awaitPublishedCas, awaitConnectivity] },
+      {
+        phase: 'trust',
+        before: [rejectIfUnhealthy, checkPodServer, uploadNewKeys],
+        verify: [awaitPublishedCas, awaitConnectivity],
+      },
+      {
+        phase: 'issue',
+        before: [checkBeforeIssue, checkPodServer, uploadNewKeys],
+        verify: [awaitPublishedCas, awaitConnectivity],
+      },
       {
         phase: 'distrust',
-        before: [checkBeforeDistrust],
+        before: [checkBeforeDistrust, checkPodServer],
         verify: [awaitOldCaUnpublished, awaitConnectivity, awaitOldClientsRejected],
       },
     ],

@@ -30,6 +30,7 @@ import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
+import { checkPodServer } from './pod-server.ts';
 
 export interface Outcome {
   readonly journal: Journal;
@@ -177,8 +178,13 @@ export async function recordRollback(run: Pick<RotationRun, 'store'>, journal: J
 
 /** Rejects a rollback before it changes the cluster directory, for the reasons that need no plan. */
 async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<void> {
-  if (await renderIfPossible(run, { dryRun: true }))
-    await withControlPlane(run, {}, (opened) => rejectOtherChanges({ ...opened, run, journal }));
+  if (!(await renderIfPossible(run, { dryRun: true }))) return;
+  await withControlPlane(run, {}, async (opened) => {
+    await rejectOtherChanges({ ...opened, run, journal });
+    // this rollback begins by removing the new CA, and the server may have a certificate of it from a lost cluster directory
+    if (currentRecord(journal).phase === 'trust')
+      await checkPodServer({ ...opened, run, journal: { ...journal, direction: 'back' } });
+  });
 }
 
 /** Restores the state of the cluster directory from before a rollback that has changed no node. */

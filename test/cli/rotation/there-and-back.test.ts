@@ -1,16 +1,22 @@
+import { X509Certificate } from 'node:crypto';
 import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { afterAll, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
+import { parse } from 'yaml';
+import { startServing } from '../../publish/serve/serving.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { apply, done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { filesWith, now, rotate } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
+import { podOf } from '../../support/serve-fixtures.ts';
+import { apiClient } from '../../world/api-client.ts';
 import { alive, run, sharedWorld } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
+import { freePorts } from '../../world/ports.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 165 s
+// @module-tag slow: 180 s
 const TIMEOUT_MS = 900_000;
 const ALL = ['rotate-ca', 'all'];
 const KUBERNETES = ['rotate-ca', 'kubernetes'];
@@ -40,6 +46,31 @@ async function comesBack(world: World, name: string): Promise<void> {
   await eventually(`${name} is heard of`, isHeard, 120);
 }
 
+/** Settings with which a node gets a static pod from `bootstrap serve` at this port. */
+const byUrl = (node: string, port: number) => ({
+  serve: { endpoint: `127.0.0.1:${port}` },
+  staticPods: [{ manifest: podOf('web', 1), nodes: [node], via: 'http' }],
+});
+
+async function serveDuringTest(dir: string, port: number): Promise<void> {
+  const server = await startServing(dir, port);
+  onTestFinished(() => void server.process.kill('SIGKILL'));
+}
+
+/**
+ * The status for a request with the URL and the trusted CAs on a node; the world's kubelets do not poll.
+ * @param as a client certificate to use instead of the node's token
+ */
+async function poll(world: World, name: string, as?: ReturnType<World['identity']>): Promise<number> {
+  const node = world.node(name);
+  const { staticPodURL, staticPodURLHeader } = parse(node.read('/var/lib/kubelet/config.yaml') ?? '');
+  const { hostname, port, pathname } = new URL(staticPodURL);
+  const ca = node.read('/etc/kubernetes/static-pods-ca/ca-bundle.crt') ?? '';
+  const headers = as ? {} : { authorization: staticPodURLHeader.Authorization[0] };
+  const client = apiClient(hostname, Number(port), { cert: '', key: '', ...as, ca });
+  return (await client.request(pathname, { headers })).status;
+}
+
 describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () => {
   // one control-plane node: what clients of three notice is seen in etcd-ca.test.ts, and on real hosts
   const shared = sharedWorld(1);
@@ -67,6 +98,20 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     const world = shared();
     const read = (path: string) => readFileSync(join(world.dir, 'pki', path), 'utf8');
     const before = ['ca.crt', 'ca.key', 'etcd/ca.crt', 'front-proxy-ca.crt'].map(read);
+    const [port = 0] = await freePorts(1);
+    world.clusterFile({ ...CHECKED, ...byUrl('cp1', port) });
+    await done(apply(world));
+    const rejected = async (...more: readonly string[]) => {
+      const command = rotate(world, ALL, ...more);
+      expect((await command.ended).status, command.said()).toBe(76);
+      return command.said().replace(/\s+/g, ' ');
+    };
+    expect(await rejected()).toMatch(/trust was not started.* bootstrap serve at .* cp1 would get no .* start it/);
+    const copy = emptyDir();
+    const copyServed = () => cpSync(join(world.dir, 'serve'), copy, { recursive: true });
+    copyServed();
+    await serveDuringTest(copy, port);
+
     const there = await done(rotate(world, ALL, '--pause-before', 'distrust'));
     expect(there).toContain('paused before distrust, as requested');
     expect(there).toMatch(/✓ issue /);
@@ -77,7 +122,13 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     // at any moment everything else goes by the phase as well
     expect(await done(running(world.dir, 'plan'))).toMatch(/nothing (to do|would change)/);
 
+    expect(await poll(world, 'cp1')).toBe(200);
+    copyServed();
+    expect(await rejected('--rollback')).toMatch(/prepare was not started.* being removed.* copy serve\/ there again/);
+    expect(await poll(world, 'cp1')).toBe(200);
+    copyServed();
     const back = await done(rotate(world, ALL, '--rollback'));
+    expect(await poll(world, 'cp1')).toBe(200);
     expect(back).toContain('was rolled back. Only the old one is trusted');
     expect(now(world)).toBeUndefined();
     expect(['ca.crt', 'ca.key', 'etcd/ca.crt', 'front-proxy-ca.crt'].map(read)).toEqual(before);
@@ -109,11 +160,16 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
       return said[0];
     };
     const old = await mint();
+    world.clusterFile({ ...CHECKED, pki: { serviceAccountAlgorithm: 'ECDSA-P256' } });
+    await done(apply(world));
     const copy = emptyDir();
     cpSync(world.dir, copy, { recursive: true });
     const paused = await done(rotate(world, ['rotate-sa-key']));
     expect(paused).toMatch(/Tokens of the old key must remain valid until \d{4}-\d\d-\d\d \d\d:\d\d UTC/);
     const fresh = await mint();
+    const algorithmOf = (token: string) =>
+      JSON.parse(Buffer.from(token.split('.')[0] ?? '', 'base64url').toString()).alg;
+    expect([old, fresh].map(algorithmOf)).toEqual(['RS256', 'ES256']);
     expect([await isGood(old), await isGood(fresh)]).toEqual([true, true]);
     const ended = await done(rotate(world, ['rotate-sa-key'], '--tokens-last', '0s'));
     expect(ended).toContain('all API servers reject tokens of the old key');
@@ -130,8 +186,10 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
   test('CAs are replaced on workers too; the rotation stops before an unreachable worker would lose access, and no client keeps an old certificate', async () => {
     const world = shared();
     for (const name of WORKERS) await world.host(name);
-    world.clusterFile(CHECKED);
+    const [port = 0] = await freePorts(1);
+    world.clusterFile({ ...CHECKED, ...byUrl('w1', port), pki: { caValidity: '48000h' } });
     await done(apply(world));
+    await serveDuringTest(join(world.dir, 'serve'), port);
     const old = readFileSync(join(world.dir, 'pki/ca.crt'), 'utf8');
     const oldKey = readFileSync(join(world.dir, 'pki/ca.key'), 'utf8');
     const thief = world.identity();
@@ -145,6 +203,7 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     );
     expect(refused.said()).toContain('w2 was not updated: ');
     expect(now(world)).toMatchObject({ phase: 'trust', workers: ['w1'] });
+    expect(await poll(world, 'w1')).toBe(200);
 
     await world.node('w2').start();
     const said = await done(rotate(world, KUBERNETES));
@@ -159,6 +218,9 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     expect(await whoIs(world, 'cp1', world.identity())).toBe('kubernetes-super-admin');
     const told = await world.api().request('/api/v1/namespaces/default/configmaps/kube-root-ca.crt');
     expect(textAt(told.body, 'data', 'ca.crt')).toBe(readFileSync(join(world.dir, 'pki/ca.crt'), 'utf8'));
+    const { validTo } = new X509Certificate(textAt(told.body, 'data', 'ca.crt'));
+    expect(Math.round((Date.parse(validTo) - Date.now()) / 3_600_000)).toBe(48_000);
+    expect([await poll(world, 'w1'), await poll(world, 'w1', thief)]).toEqual([200, 401]);
   });
 
   test('old CAs are not restored by an older copy of the cluster directory, or by a rollback', () => {

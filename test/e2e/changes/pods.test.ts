@@ -1,12 +1,12 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap, type Running, startBootstrap } from '../support/bootstrap.ts';
 import { addRigSettings, edit, ensureCluster, must, NAMES } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
-import { CLUSTER } from '../support/places.ts';
-import { inHost, rig } from '../support/rig.ts';
+import { CLUSTER, HOME } from '../support/places.ts';
+import { admin, inHost, rig } from '../support/rig.ts';
 import { until } from '../support/until.ts';
 
 const SCENARIO = 'pods';
@@ -175,4 +175,78 @@ describe('static-web on node01, a node of a cluster', { timeout: 25 * 60_000 }, 
   });
 
   byUrl();
+});
+
+describe('static-web by URL while the cluster CA is rotated', { timeout: 15 * 60_000 }, () => {
+  const HOSTS = { cp1: 'cp1', node01: HOST };
+  const ROTATE = ['certs', 'rotate-ca', 'kubernetes', '--apply', '--yes', '--settle', '5s'];
+  const [copy, old] = [join(HOME, 'served'), join(HOME, 'old-pki')];
+  const copyServed = () => cpSync(join(CLUSTER, 'serve'), copy, { recursive: true });
+  const containers = () => Promise.all(Object.values(HOSTS).map((host) => inHost(host, "crictl ps -q --name '^web$'")));
+  const replaced = (before: readonly string[]) =>
+    until('each node runs a new container', async () => {
+      const now = await containers();
+      return now.every((id, i) => id && id !== before[i]) ? now : undefined;
+    });
+  let server: Running;
+  let first: readonly string[];
+
+  /** Waits until each kubelet has got its list once more. */
+  async function polled(): Promise<void> {
+    const from = server.stdout().length;
+    const hasPolled = (node: string) => new RegExp(`GET /v1/nodes/${node}/pods 200`).test(server.stdout().slice(from));
+    await until('each kubelet gets its list', async () => Object.keys(HOSTS).every(hasPolled) || undefined, 30);
+  }
+
+  beforeAll(async () => {
+    await rig('down');
+    await rig('up', '1');
+    await freshHost();
+    for (const dir of [CLUSTER, copy, old]) rmSync(dir, { recursive: true, force: true });
+    mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
+    must(await bootstrap('init', '--profile', 'single', '--node', 'cp1=10.99.0.11'));
+    addRigSettings();
+    write('web.yaml', manifest('url', TOLERATION));
+    edit({
+      'spec.nodes.1': NODE,
+      'spec.networking.serviceSubnet': '10.32.0.0/16',
+      'spec.dns': { disabled: true },
+      'spec.serve': { endpoint: '10.99.0.1:8443', httpCheckFrequency: '2s' },
+      'spec.staticPods': [{ source: 'web.yaml', via: 'http' }],
+    });
+    must(await bootstrap('apply', '--yes'));
+    // a rotation waits for minutes if pods use the API
+    await kubectl('delete', 'daemonset', 'kube-proxy', '-n', 'kube-system');
+    edit({ 'spec.proxy': { disabled: true } });
+    must(await bootstrap('apply', '--yes'));
+    cpSync(join(CLUSTER, 'pki'), old, { recursive: true });
+    copyServed();
+    server = startBootstrap('serve', '--from', copy);
+    first = await replaced([]);
+  });
+  afterAll(() => server?.kill());
+
+  test('keeps running; the old CA stays trusted until the copy of serve/ is updated', async () => {
+    const { status, stderr } = await bootstrap(...ROTATE);
+    expect(status, stderr).toBe(76);
+    expect(stderr).toMatch(/phase distrust was not started[\s\S]*cp1\s+and\s+node01[\s\S]*copy\s+serve\/\s+there/);
+    await polled();
+    copyServed();
+    must(await bootstrap(...ROTATE));
+    await polled();
+    expect(await containers()).toEqual(first);
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+  });
+
+  test('is updated by the same server process, which gives nothing to a client of the old CA', async () => {
+    write('web.yaml', manifest('changed', TOLERATION));
+    must(await bootstrap('apply', '--yes'));
+    copyServed();
+    await replaced(first);
+    const pair = ['--cert', join(old, 'nodes/node01/kubelet.crt'), '--key', join(old, 'nodes/node01/kubelet.key')];
+    const url = 'https://10.99.0.1:8443/v1/nodes/node01/pods';
+    const curl = (pki: string) => admin('curl', '-sS', '--noproxy', '*', '--cacert', join(pki, 'ca.crt'), ...pair, url);
+    expect(await curl(join(CLUSTER, 'pki'))).toBe('unauthorized\n');
+    await expect(curl(old)).rejects.toThrow('status 60');
+  });
 });

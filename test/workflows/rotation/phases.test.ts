@@ -17,7 +17,7 @@ test.each(SUBJECTS)(
     const journal = beginJournal([subject], new Date());
     const phases = phasesOf([subject]).slice(1);
     expect(phases.map((phase) => stepsOf(journal, phase).phase)).toEqual(phases);
-    expect(steps(subject, 'forward', 'trust')).toMatch(/^rejectIfUnhealthy uploadNewKeys \|/);
+    expect(steps(subject, 'forward', 'trust')).toMatch(/^rejectIfUnhealthy (checkPodServer )?uploadNewKeys \|/);
   },
 );
 
