@@ -30,6 +30,14 @@ const GROUP_CHANGE = {
   note: 'a removed kernel parameter or module stays in effect until the next reboot',
 } as const;
 const CHART_CHANGE = 'Helm upgrades the release, and rolls it back if it does not become ready';
+const NEW_MACHINES = {
+  restarts: [],
+  note: 'applies only to machines that get their first kubelet or containerd; for others, `bootstrap preflight` shows the commands',
+} as const;
+const AT_REGISTRATION = {
+  restarts: ['kubelet'],
+  note: 'applies only to nodes that register afterwards; for others, use `spec.nodes[].labels` and `taints`',
+} as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
@@ -64,6 +72,8 @@ export const FIELD_CHANGES = {
     restarts: ['kubelet'],
     only: 'if its version changes; containerd too, without stopping containers',
   },
+  'spec.packages.openFirewalld': NEW_MACHINES,
+  'spec.packages.permissiveSelinux': NEW_MACHINES,
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
     only: 'kubelets of workers, and every kube-proxy',
@@ -137,6 +147,7 @@ export const FIELD_CHANGES = {
 
   'spec.networking.serviceSubnet': {
     restarts: ['kube-apiserver', 'kube-controller-manager'],
+    note: 'a second address family can be added, but existing ranges keep their size; `plan` and `apply` warn until a ServiceCIDR object provides a larger one',
     refused: {
       when: 'the first range starts at a different address',
       why: 'Services keep their addresses, and the certificates would no longer include the address of the Service `kubernetes`',
@@ -147,7 +158,7 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.podSubnet': {
     restarts: ['kube-controller-manager', 'kube-proxy'],
-    note: 'the network plugin has its own setting for it',
+    note: 'the network plugin has its own setting for it; only nodes that register afterwards get a range of an added address family',
     refused: {
       when: 'the pod range of a node is outside of it',
       why: 'nodes keep their ranges, and kube-controller-manager does not start if one is outside',
@@ -168,12 +179,17 @@ export const FIELD_CHANGES = {
   },
   'spec.nodes[].providerID': {
     restarts: ['kubelet'],
-    note: 'once the Node has an ID, only `bootstrap nodes replace` can change it',
+    note: 'a Node without an ID gets it; afterwards, only `bootstrap nodes replace` can change it',
   },
   'spec.loadBalancer.services': { restarts: ['load balancer'] },
   'spec.networking.vxlanPort': {
     restarts: [],
     note: 'flannel restarts on one node at a time: until all nodes have the new port, pods on different nodes cannot connect to each other',
+    refused: {
+      when: 'it is removed while flannel uses a port other than 8472',
+      why: 'each node would keep that port until it reboots',
+      instead: ['set it to 8472 and run `bootstrap apply`; then you can remove it'],
+    },
   },
   'spec.networking.dnsDomain': {
     restarts: [],
@@ -186,7 +202,10 @@ export const FIELD_CHANGES = {
     },
   },
   'spec.extraImages': { restarts: [], note: 'copied to the nodes if a bundle contains them' },
-  'spec.registryMirrors': { restarts: [], note: 'applies to images that are pulled afterwards' },
+  'spec.registryMirrors': {
+    restarts: [],
+    note: 'applies to images that are pulled afterwards; if containerd ignores it, `bootstrap preflight --fix` configures containerd',
+  },
   'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS },
   'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS },
   'spec.containerd': {
@@ -203,7 +222,10 @@ export const FIELD_CHANGES = {
   },
   'spec.nodeGroups': GROUP_CHANGE,
   'spec.nodes[].group': GROUP_CHANGE,
-  'spec.imageRepository': { restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'] },
+  'spec.imageRepository': {
+    restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'],
+    note: 'without `spec.registries`, containerd keeps its image `pause` until you run `bootstrap preflight --fix`',
+  },
 
   'spec.apiServer': { restarts: ['kube-apiserver'] },
   'spec.apiServer.bindPort': {
@@ -318,7 +340,9 @@ export const FIELD_CHANGES = {
     },
   },
 
-  'spec.kubelet': { restarts: ['kubelet'] },
+  'spec.kubelet': { restarts: ['kubelet'], note: 'workers that joined with a token keep their settings' },
+  'spec.kubelet.extraArgs.node-labels': AT_REGISTRATION,
+  'spec.kubelet.config.registerWithTaints': AT_REGISTRATION,
   'spec.kubelet.criSocket': {
     restarts: ['kubelet'],
     refused: {
@@ -374,6 +398,11 @@ export const FIELD_CHANGES = {
     only: 'the changed pods, and the kubelet if it starts or stops polling a server',
   },
   'spec.serve': { restarts: ['kubelet'], only: 'on nodes that get static pods by URL' },
+  'spec.serve.endpoint': {
+    restarts: ['kubelet', 'static pods'],
+    only: 'kubelets that get static pods by URL, and these pods',
+    note: 'if the port changes, restart `bootstrap serve`',
+  },
 } satisfies Readonly<Record<string, FieldChange>>;
 
 type Fields = typeof FIELD_CHANGES;
@@ -386,6 +415,7 @@ export type RejectedField = {
 const SAME: Readonly<Record<string, keyof Fields>> = {
   'spec.apiServer.extraArgs.etcd-servers': 'spec.etcd.external.endpoints',
   'spec.apiServer.extraArgs.secure-port': 'spec.apiServer.bindPort',
+  'spec.kubelet.extraArgs.register-with-taints': 'spec.kubelet.config.registerWithTaints',
   'spec.etcd.local.extraArgs.data-dir': 'spec.etcd.local.dataDir',
   'spec.kubelet.config.containerRuntimeEndpoint': 'spec.kubelet.criSocket',
 };

@@ -99,6 +99,7 @@ export const PATHS = {
   endpointSlices: namespaced<Wire<models.V1EndpointSlice>>('/apis/discovery.k8s.io/v1', 'endpointslices'),
   roleBindings: namespaced<Wire<models.V1RoleBinding>>('/apis/rbac.authorization.k8s.io/v1', 'rolebindings'),
   leases: namespaced<Lease>('/apis/coordination.k8s.io/v1', 'leases'),
+  serviceCidrs: clusterScoped<Wire<models.V1ServiceCIDR>>('/apis/networking.k8s.io/v1', 'servicecidrs'),
   networkPolicies: namespaced<NetworkPolicy>('/apis/networking.k8s.io/v1', 'networkpolicies'),
 } as const;
 

@@ -23,7 +23,9 @@ import { withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { proxyExport } from '../render/containerd.ts';
 import { imagesByNode, usedImages } from '../render/images.ts';
+import { REGISTRY_HOSTS } from '../render/layout.ts';
 import { managesContainerd, prepareArguments } from '../render/machine-options.ts';
+import { isWithin } from '../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { withSlowHint } from '../util/timeouts.ts';
@@ -79,6 +81,17 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
 }
 
 export const preflightChecks: Task = (input) => preflightTask(input, input.force === true);
+
+/** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
+export const mirrorChecks: Task = async ({ loaded: { cluster }, changing, signal }, earlier) => {
+  const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
+  const machines = changing
+    .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
+    .map(({ node }) => node)
+    .filter(({ name, node }) => !isNew.has(name) && !managesContainerd(cluster, node));
+  const found = await runPreflight(cluster, machines, signal, []);
+  return { warnings: findingLines(found.filter(({ fix }) => fix === 'settings')) };
+};
 
 /** Runs the preflight checks, and fixes what is safe to fix. @returns the remaining problems */
 export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {

@@ -133,7 +133,9 @@ const EXTERNAL: Block = {
   encryption: { provider: 'kms', kms: { name: 'vault', endpoint: 'unix:///run/kms/vault.sock' } },
 };
 
-const SINGLE: Block = { kubernetesVersion: 'v1.36.2', nodes: [node(1)] };
+const FLANNEL: Block = { plugin: 'flannel', podSubnet: '10.244.0.0/16' };
+
+const SINGLE: Block = { kubernetesVersion: 'v1.36.2', nodes: [node(1)], networking: { ...FLANNEL, vxlanPort: 8473 } };
 
 const HELD: Block = {
   ...PLAIN,
@@ -318,7 +320,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.encryption.kms.name': 'other',
     'spec.encryption.kms.endpoint': 'unix:///run/kms/other.sock',
   },
-  single: { 'spec.transport': 'local', 'spec.nodes[0].addresses': ['10.0.0.19'] },
+  single: { 'spec.transport': 'local', 'spec.nodes[0].addresses': ['10.0.0.19'], 'spec.networking.vxlanPort': 8472 },
   held: {
     'spec.loadBalancer.interface': 'eth1',
     'spec.loadBalancer.services': true,
@@ -337,7 +339,6 @@ export const ALONE: readonly string[] = [
   'kind',
   'spec.loadBalancer.type',
   'spec.patches[].type',
-  'spec.networking.vxlanPort',
   // affects the cluster directory, but no nodes: test/cli/pki/encryption.test.ts
   'spec.pki.encryption',
   'spec.upgrade.from',
@@ -381,6 +382,7 @@ export const DANGERS: readonly (readonly [site: Site, path: string, value: Json,
   ['plain', 'spec.etcd.local.imageTag', '3.5.33-0', 'spec.etcd.local.imageTag'],
   ['plain', 'spec.networking.serviceSubnet', '10.112.0.0/16', 'spec.networking.serviceSubnet'],
   ['plain', 'spec.networking.podSubnet', '10.245.0.0/16', 'spec.networking.podSubnet'],
+  ['single', 'spec.networking', FLANNEL, 'spec.networking.vxlanPort'],
   ['plain', 'spec.apiServer.bindPort', 7443, 'spec.apiServer.bindPort'],
   ['plain', 'spec.apiServer.extraArgs', {}, 'spec.apiServer.extraArgs.encryption-provider-config'],
   ['plain', 'spec.apiServer.extraArgs.etcd-prefix', '/other', 'spec.apiServer.extraArgs.etcd-prefix'],

@@ -1,16 +1,16 @@
-import { type ApiClient, isSuccess } from '../../clients/api-client.ts';
+import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
 import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
-import type { ApiPath, Node } from '../../kubernetes/objects.ts';
+import type { ApiPath, ConfigMap, Node } from '../../kubernetes/objects.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import { keptEndpoints, sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
-import { below, type Json, type JsonMap } from '../../util/json.ts';
+import { below, type Json, type JsonMap, parseJson } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import { apiServerFlag, runsApiServer } from './releases.ts';
@@ -54,6 +54,7 @@ export async function networkRejections(
     ...(isOther && networking.podSubnets.length ? podRejections(await api.list(PATHS.nodes.all), networking) : []),
     ...domainRejections(below(before, 'dnsDomain'), networking),
     ...(await pluginRejections(api, networking)),
+    ...(await vxlanRejections(api, networking)),
   ];
 }
 
@@ -77,6 +78,52 @@ async function pluginRejections(api: ObjectApi, { plugin }: Networking): Promise
     return running === plugin ? [] : [{ field: 'spec.networking.plugin', what, way }];
   }
   return [];
+}
+
+/** The default of Linux, which flannel uses if its configuration has no port. */
+const VXLAN_PORT = 8472;
+
+/** Without a port in its configuration, flannel keeps an existing network interface with any port (device.go, vxlanLinksIncompat). */
+async function vxlanRejections(api: ObjectApi, { plugin, vxlanPort }: Networking): Promise<readonly Rejection[]> {
+  if (plugin !== 'flannel' || vxlanPort !== undefined) return [];
+  const path = PATHS.configMaps.named('kube-flannel', 'kube-flannel-cfg');
+  const answer = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
+  const config = isSuccess(answer) ? bodyOf<ConfigMap>(answer) : undefined;
+  const port = below(parseJson(config?.data?.['net-conf.json'] ?? ''), 'Backend', 'Port');
+  // `apply` does not overwrite a port that the user has edited into the ConfigMap
+  const managers = config?.metadata?.managedFields ?? [];
+  const isEdited = managers.some(
+    (each) => each.manager !== 'bootstrap' && below(each.fieldsV1, 'f:data', 'f:net-conf.json'),
+  );
+  if (typeof port !== 'number' || port === VXLAN_PORT || isEdited) return [];
+  const what = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
+  return [{ field: 'spec.networking.vxlanPort', what }];
+}
+
+/**
+ * Service ranges in the cluster file that are not in effect. kube-apiserver creates the ServiceCIDR `kubernetes` from its flag only once,
+ * and later only adds a second address family (pkg/controlplane/controller/defaultservicecidr).
+ */
+export async function serviceRangeWarnings(api: Pick<ApiClient, 'list'>, { serviceSubnets }: Networking) {
+  const all = await api.list(PATHS.serviceCidrs.all);
+  const first = all.find((each) => nameOf(each) === 'kubernetes')?.spec?.cidrs ?? [];
+  const ranges = all.flatMap(({ spec }) => spec?.cidrs ?? []);
+  return first.flatMap((range, i) => {
+    const wanted = serviceSubnets[i] ?? '';
+    const start = `spec.networking.serviceSubnet: the ServiceCIDR \`kubernetes\` cannot change, and Services still get addresses in ${range}`;
+    if (!isWithin(range, wanted)) return [`${start}. Restore that range in the cluster file`];
+    if (ranges.some((each) => isWithin(wanted, each))) return [];
+    return [`${start} only. To use all of ${wanted}, add a ServiceCIDR object with that range`];
+  });
+}
+
+/** The pod ranges of a Node cannot change, so it gets none of an address family that is added later. */
+export async function podRangeWarnings(api: Pick<ApiClient, 'list'>, { podSubnets: [, second] }: Networking) {
+  if (second === undefined) return [];
+  const nodes = (await api.list(PATHS.nodes.all)).filter(({ spec }) => spec?.podCIDRs?.length === 1).map(nameOf);
+  if (!nodes.length) return [];
+  const instead = 'Drain each of these nodes, delete its Node object and reboot it; then run `bootstrap apply`';
+  return [`spec.networking.podSubnet: existing nodes get no pod range in ${second} (${listed(nodes)}). ${instead}`];
 }
 
 /** The API gets the first address of the first range (kubernetes, pkg/controlplane: ServiceIPRange). */

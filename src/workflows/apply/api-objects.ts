@@ -13,7 +13,12 @@ import { KUBE_VIP_USERS } from '../../pki/inventory.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { kubeVipRights } from '../../render/kube-vip.ts';
-import { balancerRejections, networkRejections } from '../../rollout/changes/network.ts';
+import {
+  balancerRejections,
+  networkRejections,
+  podRangeWarnings,
+  serviceRangeWarnings,
+} from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import {
   type ApplyObjectsOptions,
@@ -71,6 +76,16 @@ export const unchangedNetworks = apiTask(async (input) => {
     ...(await networkRejections(input.api, networking)),
     ...(lacksBalancers ? await balancerRejections(input.api, []) : []),
   ]);
+  return undefined;
+});
+
+/** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
+export const rangesInEffect = apiTask(async ({ access, api, loaded: { cluster }, warn }) => {
+  if (!api) return undefined;
+  // readers may not list ServiceCIDRs
+  const checks = [podRangeWarnings, ...(access === 'read-only' ? [] : [serviceRangeWarnings])];
+  const found = await Promise.all(checks.map((check) => check(api, cluster.networking).catch(ignoreProbeError)));
+  for (const text of found.flatMap((texts) => texts ?? [])) warn(text);
   return undefined;
 });
 

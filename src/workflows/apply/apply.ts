@@ -21,7 +21,7 @@ import {
   earlierCluster,
   uploadedDirectory,
 } from '../backup/tasks.ts';
-import { preflightChecks } from '../preflight.ts';
+import { mirrorChecks, preflightChecks } from '../preflight.ts';
 import { addons, cilium, skippedCharts } from './addons.ts';
 import {
   apiObjects,
@@ -31,6 +31,7 @@ import {
   kubeVipObjects,
   kubeVipServices,
   lockObjects,
+  rangesInEffect,
   unchangedNetworks,
 } from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
@@ -77,10 +78,12 @@ const API_OBJECTS = [
 export const APPLY: TasksFor = (cluster) => [
   lockObjects,
   unchangedNetworks,
+  rangesInEffect,
   wholeFirstBoot,
   earlierCluster,
   preflightChecks,
   startRuntimes,
+  mirrorChecks,
   runtimePlaces,
   issuers,
   bucketTest,

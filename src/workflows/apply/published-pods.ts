@@ -4,7 +4,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readRecipients } from '../../pki/store.ts';
-import { planServed, publishServed, type WantedServed } from '../../publish/serve/published.ts';
+import { planServed, publishedIndex, publishServed, type WantedServed } from '../../publish/serve/published.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { count, textsByName } from '../../util/text.ts';
 import { always, type PlannedTask, type Task, type TaskInput } from './task.ts';
@@ -43,6 +43,7 @@ function publish({ space, loaded, rendered }: TaskInput, chosen: ReadonlySet<str
   return {
     // the certificate of the server may have changed
     when: always,
+    warnings: movedServer(publishedIndex(root)?.endpoint, wanted?.endpoint),
     ...(changes.length && {
       part: {
         label: 'by URL',
@@ -58,6 +59,13 @@ function publish({ space, loaded, rendered }: TaskInput, chosen: ReadonlySet<str
     // updated nodes poll the URL already
     afterFailure: ({ results }) => write(new Set(results.revisions.keys())),
   };
+}
+
+/** The UID of a pod by URL depends on the URL (pkg/kubelet/config/common.go), and the server chooses its port at startup. */
+function movedServer(from: string | undefined, to: string | undefined): readonly string[] {
+  if (from === undefined || to === undefined || from === to) return [];
+  const restart = 'If its port changes, restart `bootstrap serve` afterwards';
+  return [`spec.serve.endpoint changes from ${from} to ${to}, so all pods by URL restart. ${restart}`];
 }
 
 function wantedServed({ name, serve }: Cluster, { served, identities }: RenderedDirectory): WantedServed | undefined {
