@@ -50,12 +50,39 @@ const DANGERS: readonly (readonly [
     ],
   ],
   [
+    'other places of the data, keys and containers',
+    [
+      'spec.apiServer.extraArgs.etcd-prefix',
+      'spec.etcd.local.extraArgs.wal-dir',
+      'spec.apiServer.extraArgs.service-account-key-file',
+      'spec.kubelet.criSocket',
+    ],
+    () => [
+      ['spec.apiServer.extraArgs.etcd-prefix', '/other'],
+      ['spec.etcd.local.extraArgs.wal-dir', '/var/lib/etcd/wal'],
+      ['spec.apiServer.extraArgs.service-account-key-file', '/etc/kubernetes/pki/apiserver.crt'],
+      ['spec.kubelet.criSocket', 'unix:///var/run/crio/crio.sock'],
+    ],
+  ],
+  [
     'another etcd',
     ['spec.etcd.external.endpoints'],
     () => [
       ['spec.profiles', ['ha-external-etcd']],
       ['spec.etcd', { external: { endpoints: ['https://10.0.1.1:2379'], caFile: '/etc/kubernetes/pki/ca.crt' } }],
       ...[0, 1, 2].map((i): Change => [`spec.nodes[${i}].etcd`, null]),
+    ],
+  ],
+  [
+    'control-plane nodes that become workers',
+    ['spec.nodes[].role'],
+    (file) => [
+      ['spec.profiles', []],
+      ...[1, 2].map((i): Change => {
+        const kept = ['name', 'addresses', 'ssh'].map((key) => [key, at(file, 'spec', 'nodes', i, key)]);
+        return [`spec.nodes[${i}]`, { ...Object.fromEntries(kept), role: 'worker' }];
+      }),
+      [INITIAL_CLUSTER, members(file).replace(/,.*/, '')],
     ],
   ],
   [

@@ -1,0 +1,77 @@
+// @module-tag slow: 20 s
+import { describe, expect, test } from 'vitest';
+import { realApi } from '../support/real-api.ts';
+import { needTool } from '../support/tools.ts';
+
+const WORKLOADS = {
+  coreDns: '/apis/apps/v1/namespaces/kube-system/deployments/coredns',
+  proxy: '/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy',
+  flannel: '/apis/apps/v1/namespaces/kube-flannel/daemonsets/kube-flannel-ds',
+};
+const PROXY_CONFIG = '/api/v1/namespaces/kube-system/configmaps/kube-proxy';
+const FLANNEL_CONFIG = '/api/v1/namespaces/kube-flannel/configmaps/kube-flannel-cfg';
+const SERVICE_CIDRS = '/apis/networking.k8s.io/v1/servicecidrs';
+
+/** Each change stays in effect for the next ones. `restarts`: the workloads that get new pods; the object at `path` then contains `text`. */
+const EFFECTS: readonly (readonly [field: string, value: unknown, restarts: string, path: string, text: string])[] = [
+  ['spec.networking.plugin', 'flannel', 'flannel', FLANNEL_CONFIG, '10.244.0.0/16'],
+  ['spec.networking.podSubnet', '10.244.0.0/15', 'proxy flannel', PROXY_CONFIG, '10.244.0.0/15'],
+  ['spec.networking.vxlanPort', 8473, 'flannel', FLANNEL_CONFIG, '8473'],
+  ['spec.dns', { imageTag: 'v1.14.3' }, 'coreDns', WORKLOADS.coreDns, 'coredns:v1.14.3'],
+  ['spec.proxy.config', { conntrack: { min: 4711 } }, 'proxy', PROXY_CONFIG, 'min: 4711'],
+  ['spec.dns.disabled', true, '', WORKLOADS.coreDns, 'coredns:v1.14.3'],
+  ['spec.proxy.disabled', true, '', WORKLOADS.proxy, 'kube-proxy:'],
+];
+
+describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('in a real API', { timeout: 180_000 }, () => {
+  const api = realApi();
+  let settings: readonly string[] = ['--set', 'spec.networking.podSubnet=10.244.0.0/16'];
+  const set = (field: string, value: unknown) => [...settings, '--set', `${field}=${JSON.stringify(value)}`];
+  const generations = () =>
+    Promise.all(Object.values(WORKLOADS).map(async (path) => (await api.get(path))?.metadata.generation));
+
+  test('the objects of a cluster cause no warning about its ranges', async () => {
+    expect(await api.apply(0, ...settings)).not.toContain('spec.networking.');
+  });
+
+  test.each(EFFECTS)('a change of %s has its documented effect', async (field, value, restarts, path, text) => {
+    const before = await generations();
+    settings = set(field, value);
+    await api.apply(0, ...settings);
+    const after = await generations();
+    expect(
+      Object.keys(WORKLOADS)
+        .filter((_, i) => after[i] !== before[i])
+        .join(' '),
+    ).toBe(restarts);
+    expect(JSON.stringify(await api.get(path))).toContain(text);
+  });
+
+  test("flannel's port can only be removed after it was set to the default", async () => {
+    const without = settings.map((each) =>
+      each.replace(/^spec.networking.vxlanPort=.*/, 'spec.networking.plugin=flannel'),
+    );
+    expect(await api.apply(76, ...without)).toContain('would keep the port 8473 until they reboot');
+    await api.apply(0, ...set('spec.networking.vxlanPort', 8472));
+    await api.apply(0, ...without);
+  });
+
+  test('a resized Service range causes a warning until a ServiceCIDR provides it', async () => {
+    const apply = (range: string) => api.apply(0, ...set('spec.networking.serviceSubnet', range));
+    expect(await apply('10.96.0.0/16')).toContain('still get addresses in 10.96.0.0/12. Restore that range');
+    expect(await apply('10.96.0.0/11')).toContain('To use all of 10.96.0.0/11, add a ServiceCIDR');
+    await api.send('POST', SERVICE_CIDRS, { metadata: { name: 'more' }, spec: { cidrs: ['10.96.0.0/11'] } });
+    expect(await apply('10.96.0.0/11')).not.toContain('ServiceCIDR');
+  });
+
+  test('a second family of pod addresses causes a warning for nodes that cannot get it', async () => {
+    const ranges = (...podCIDRs: readonly string[]) => api.send('PATCH', '/api/v1/nodes/cp1', { spec: { podCIDRs } });
+    expect((await ranges('10.244.0.0/24')).status).toBe(200);
+    expect((await ranges('10.244.0.0/24', 'fd00:244::/64')).status).toBe(422);
+    settings = set('spec.networking.serviceSubnet', '10.96.0.0/12,fd00:96::/112');
+    settings = set('spec.nodes[0].addresses', ['192.0.2.11', '2001:db8::11']);
+    const said = await api.apply(0, ...set('spec.networking.podSubnet', '10.244.0.0/15,fd00:244::/56'));
+    expect(said).toContain('existing nodes get no pod range in fd00:244::/56 (cp1)');
+    expect(said).not.toContain('ServiceCIDR');
+  });
+});
