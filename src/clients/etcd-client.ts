@@ -3,7 +3,7 @@ import type { Reach } from '../machines/transport.ts';
 import { below, isMap, type Json, type JsonMap, listAt, parseJson, textAt } from '../util/json.ts';
 import type { ApiOptions, CallOptions } from './api-client.ts';
 import { type HttpClient, linesOf, openHttp } from './https-client.ts';
-import { ProbeError } from './probe-error.ts';
+import { ProbeError, seenIn } from './probe-error.ts';
 
 /** The status that a member reports. IDs are uint64 in decimal; sizes are bytes. */
 export interface EndpointStatus {
@@ -219,6 +219,14 @@ export async function removeMember(etcd: HttpClient, memberId: string): Promise<
  */
 export async function defragment(etcd: HttpClient, options?: CallOptions): Promise<void> {
   await call(etcd, 'maintenance/defragment', {}, options);
+}
+
+/** Discards all older revisions of keys, and waits until their space is free. Needs a quorum. */
+export async function compact(etcd: HttpClient, options?: CallOptions): Promise<void> {
+  const { revision } = await endpointStatus(etcd, options);
+  await call(etcd, 'kv/compaction', { revision, physical: true }, options).catch((error: unknown) => {
+    if (!/required revision has been compacted/.test(seenIn(error))) throw error;
+  });
 }
 
 export async function disarm(etcd: HttpClient, { memberId, alarm }: EtcdAlarm, options?: CallOptions): Promise<void> {

@@ -64,7 +64,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
 
   const api = async (): Promise<ApiClient> => {
     const { apiServer } = endpoints;
-    if (!apiServer || !us) throw new Error(`${node} has no apiserver`);
+    if (!apiServer || !us) throw new ProbeError(`the apiserver of ${node}`, 'refused', 'it has no manifest');
     const { identity } = apiServer;
     const way = await reach(apiServer);
     return getOrCreate(apis, `${connectionKey(way)} ${identity}`, () =>
@@ -146,7 +146,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   };
 }
 
-/** Returns the result of the first API server that works. @throws the last error if none does */
+/** Returns the result of the first API server that works. @throws if none does: the last error of one that has responded, if any */
 export async function firstAnswer<T>(
   nodeClients: readonly Pick<NodeClient, 'api'>[],
   ask: (api: ApiClient) => Promise<T>,
@@ -156,11 +156,13 @@ export async function firstAnswer<T>(
     try {
       return await ask(await nodeClient.api());
     } catch (error) {
-      failure = error;
+      if (!isResponse(failure) || isResponse(error)) failure = error;
     }
   }
   throw failure;
 }
+
+const isResponse = (error: unknown): boolean => error instanceof ProbeError && error.problem === 'http';
 
 function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPort?: number): Endpoint | undefined {
   const { apiServer, etcd, etcdPeer, controllerManager, scheduler } = endpoints;

@@ -1,4 +1,4 @@
-import type { EtcdMember } from '../clients/etcd-client.ts';
+import type { EtcdAlarm, EtcdMember } from '../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
 import type { MemberReport } from './etcd-report.ts';
 
@@ -44,6 +44,8 @@ export interface EtcdView {
   readonly deadNodes: readonly string[];
   /** Nodes on which a request to etcd timed out. */
   readonly slowNodes: readonly string[];
+  /** etcd keeps the alarms of removed members, and accepts no writes while they are active. */
+  readonly orphanedAlarms?: readonly EtcdAlarm[];
 }
 
 /** Number of healthy members needed for writes. */
@@ -71,6 +73,9 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
     disagreements: disagreementsOf(reports, list),
     deadNodes: reports.filter(({ isDead }) => isDead).map(({ node }) => node),
     slowNodes: reports.filter(({ timedOut }) => timedOut).map(({ node }) => node),
+    orphanedAlarms: (best?.alarms ?? []).filter(
+      ({ memberId }) => memberId !== '0' && list.every(({ id }) => id !== memberId),
+    ),
   };
 }
 

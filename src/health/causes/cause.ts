@@ -44,7 +44,16 @@ export type ProblemCode =
   | 'kubelet-version';
 
 /** Parts of which a cluster has only one, whichever node breaks them. */
-export const CLUSTER_PARTS = ['quorum', 'peers', 'writes', 'endpoint', 'admins', 'dns', 'workloads'] as const;
+export const CLUSTER_PARTS = [
+  'quorum',
+  'peers',
+  'api-service',
+  'writes',
+  'endpoint',
+  'admins',
+  'dns',
+  'workloads',
+] as const;
 
 /** The static pods that are not the user's. */
 export const OWN_PODS = [
@@ -57,7 +66,7 @@ export const OWN_PODS = [
   'keepalived',
 ] as const;
 
-/** What a problem can break, and another one can follow from. `node` is the Node object, `space` the kubelet's file system. */
+/** What a problem can break, and another one can follow from. `node` is the Node object, `space` the kubelet's file system, `api-service` the Service `kubernetes`. */
 export type Part =
   | (typeof OWN_PODS)[number]
   | (typeof CLUSTER_PARTS)[number]

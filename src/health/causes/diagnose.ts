@@ -27,12 +27,14 @@ function rowOf(found: Finding, isWorker: boolean) {
   const place = { component: found.component ?? '' };
   const value = <T>(given: T | ((evidence: unknown, at: typeof place) => T)): T =>
     given instanceof Function ? given(found.evidence, place) : given;
+  const breaks = value<readonly Part[]>(row.breaks ?? []).filter((part) => !isWorker || !NOT_ON_WORKERS.includes(part));
   return {
     found,
     row,
     code: value(row.code),
     action: value(row.action),
-    breaks: value<readonly Part[]>(row.breaks ?? []).filter((part) => !isWorker || !NOT_ON_WORKERS.includes(part)),
+    // all nodes keep using a failed API server until its lease expires
+    breaks: breaks.includes('kube-apiserver') ? [...breaks, 'api-service' as const] : breaks,
     follows: value<readonly Part[]>(row.follows ?? []),
     isTransient: value(row.isTransient ?? false),
     isOnlyCause: value(row.isOnlyCause ?? false),

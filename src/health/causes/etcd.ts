@@ -59,6 +59,13 @@ export const ETCD_CAUSES = {
     breaks: ['etcd', 'writes'],
     leavesBackOff: true,
   }),
+  'alarm-orphaned': cause<{ readonly alarm: string }>({
+    code: 'etcd-member',
+    what: ({ alarm }) => `the alarm ${alarm} of a removed member is still active, so the cluster accepts no writes`,
+    repair: () => '`bootstrap etcd alarms --disarm` clears it',
+    breaks: ['writes'],
+    leavesBackOff: true,
+  }),
   'quota-near': cause<Database>({
     code: 'etcd-member',
     what: ({ bytes, quota }) =>

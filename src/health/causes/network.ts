@@ -117,7 +117,7 @@ export const NETWORK_CAUSES = {
     what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
     repair: ({ why }, { node }) => fixFor(why, node) ?? logHint('kube-proxy'),
     breaks: ['services'],
-    follows: [...OF_NODE, 'services'],
+    follows: ({ why }) => [...OF_NODE, 'services', ...(why ? [] : (['api-service'] as const))],
     isTransient,
   }),
   'proxy-replacement': cause<NoApi>({
@@ -126,14 +126,14 @@ export const NETWORK_CAUSES = {
     repair: () =>
       'spec.proxy.disabled is set: `kubectl get pods -A -o wide` lists the pods that forward Services instead',
     breaks: ['services'],
-    follows: [...OF_NODE, 'services'],
+    follows: [...OF_NODE, 'services', 'api-service'],
   }),
   'pods-not-forwarded': cause<NoApi & Subnets>({
     code: 'service-network',
     what: (all) => `${noApiText(all)}, but it responds to the node`,
     repair: forwardingHint,
     breaks: ['services'],
-    follows: ['services', 'pod-network'],
+    follows: ['services', 'pod-network', 'api-service'],
   }),
   'cloud-provider': cause<{ readonly nodes: readonly string[] }>({
     code: 'cloud-provider',

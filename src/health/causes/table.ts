@@ -23,6 +23,9 @@ export const CAUSES = {
   ...{
     'members-moved': ETCD_CAUSES['members-moved'],
     'restore-interrupted': FILE_CAUSES['restore-interrupted'],
+    // no member can be added during an alarm
+    'quota-exceeded': ETCD_CAUSES['quota-exceeded'],
+    'alarm-orphaned': ETCD_CAUSES['alarm-orphaned'],
     'etcd-damaged': damaged,
     'etcd-data-missing': dataMissing,
     'etcd-removed': removed,

@@ -13,7 +13,7 @@ import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';
 
 /** `starting`: in progress, without errors. `unknown`: could not be checked. */
-export type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
+type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
 
 /** Why a component is unhealthy; see the table of causes. */
 type Cause =
@@ -140,9 +140,11 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
     if (isApiCurrent && reported && reported.state !== 'ok')
       return { ...reported, detail: `${reported.detail}; ${own.detail}` };
     if (isApiCurrent && !reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
+    // its log then has only the retries of its client
+    const lacksEtcd = component === 'kube-apiserver' && node.health[component]?.failing.includes('etcd');
     return own.state === 'failing' && isBusy(contact.facts)
       ? starting(own.detail)
-      : { ...own, detail: own.cause === 'unhealthy' ? withLog(own.detail, log) : own.detail };
+      : { ...own, detail: own.cause === 'unhealthy' && !lacksEtcd ? withLog(own.detail, log) : own.detail };
   }
   if (isApiCurrent) return reported ?? starting('the kubelet has not started its pod');
   return unknown('neither it nor an API server responds');

@@ -47,7 +47,12 @@ export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): re
     .filter(({ foreign }) => foreign)
     .map(({ name, id }) => finding('warning', 'member-unknown', { name, id }, OF_ETCD));
   const quorum = quorumFinding(etcd, observed);
-  return [...(quorum ? [{ ...quorum, ...OF_ETCD }] : sizeFindings(etcd, observed)), ...unknown];
+  const orphaned = (observed.etcd.kind === 'seen' && observed.etcd.view.orphanedAlarms) || [];
+  return [
+    ...(quorum ? [{ ...quorum, ...OF_ETCD }] : sizeFindings(etcd, observed)),
+    ...orphaned.map(({ alarm }) => finding('error', 'alarm-orphaned', { alarm: oneLine(alarm, 40) }, OF_ETCD)),
+    ...unknown,
+  ];
 }
 
 function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding | undefined {

@@ -91,7 +91,7 @@ function partOf(repairs: readonly Repair[]): PlanPart {
     rows: repairs.map(rowOf),
     summary: [`${count(repairs.length, 'repair')} (${subjects})`],
     restarts: repairs.map(subjectOf),
-    done: `restarted ${subjects}`,
+    done: `${repairs.every(({ problem }) => problem.cause === 'runtime-stopped') ? 'started' : 'restarted'} ${subjects}`,
     data: {
       repairs: repairs.map(({ node, action, problem }) => ({
         node: node.name,

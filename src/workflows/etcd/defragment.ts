@@ -1,4 +1,4 @@
-import { defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
+import { compact, defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
 import { healthFailure } from '../../health/component-health.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
 import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
@@ -48,6 +48,12 @@ export async function defragment(
   // with fewer members all API servers wait anyway, and with an alarm all writes fail
   const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
   const gains: DefragResult[] = [];
+  const asked = all.find(({ healthy }) => healthy)?.endpointNode;
+  // API servers compact the history with a write, which the alarm rejects
+  if (asked !== undefined && all.some(({ alarms }) => alarms.includes(NO_SPACE)))
+    await run.step('compacting the history', async () =>
+      compact(await clientOf(connections, asked).etcdClient(), { signal, seconds: DEFRAGMENT_SECONDS }),
+    );
   for (const member of members.toSorted((a, b) => Number(a.leader) - Number(b.leader))) {
     const { name, endpointNode: node = name, dbSizeInUse = 0 } = member;
     const work = async () => {
@@ -129,17 +135,26 @@ export async function alarms(
   isDisarmed: boolean,
 ): Promise<readonly Alarm[]> {
   const view = await look();
-  const found = view.members.flatMap((member) => member.alarms.map((alarm) => ({ member, alarm })));
+  const found = [
+    ...view.members.flatMap((member) =>
+      member.alarms.map((alarm) => ({
+        member: member.name,
+        memberId: member.id,
+        alarm,
+        cause: causeOf(member, alarm),
+      })),
+    ),
+    ...(view.orphanedAlarms ?? []).map((each) => ({ ...each, member: 'a removed member', cause: undefined })),
+  ];
   const asked = view.members.find(({ healthy }) => healthy)?.endpointNode;
   return Promise.all(
-    found.map(async ({ member, alarm }): Promise<Alarm> => {
-      const cause = causeOf(member, alarm);
+    found.map(async ({ member, memberId, alarm, cause }): Promise<Alarm> => {
       const disarmed = isDisarmed && cause === undefined && asked !== undefined;
       if (disarmed) {
         const client = await clientOf(connections, asked).etcdClient();
-        await disarm(client, { memberId: member.id, alarm }, { signal: run.signal });
+        await disarm(client, { memberId, alarm }, { signal: run.signal });
       }
-      return { member: member.name, alarm, cause, disarmed };
+      return { member, alarm, cause, disarmed };
     }),
   );
 }

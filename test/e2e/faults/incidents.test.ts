@@ -83,15 +83,14 @@ const INCIDENTS: readonly Incident[] = [
   {
     title: 'the database reaches its quota',
     cause: async () => {
-      await writeMebibytes(38);
-      await until(
-        'there is a warning',
-        async () => /% of its quota/.test((await bootstrap('status')).stdout) || undefined,
-        30,
-      );
+      await writeMebibytes(24);
+      await until('there is a warning', async () => {
+        await writeMebibytes(2);
+        return /% of its quota/.test((await bootstrap('status')).stdout) || undefined;
+      });
       await writeMebibytes(30);
     },
-    found: 'quota-exceeded cp1',
+    found: 'quota-exceeded',
     commands: 2,
     verify: () => kubectl('create', 'configmap', 'after-the-alarm', '--dry-run=server'),
   },
@@ -141,7 +140,7 @@ const INCIDENTS: readonly Incident[] = [
     effects: ['no-quorum'],
     applyExits: 1,
     manually: [/^free space on cp2/, () => onEach(WITH_DISK, 'rm -r /var/lib/etcd/filler')],
-    verify: async () => must(await bootstrap('etcd', 'defrag', '--yes')),
+    verify: async () => must(await bootstrap('etcd', 'defrag')),
   },
   {
     title: 'the peer port is blocked on one node',

@@ -9,7 +9,7 @@ import { until } from './until.ts';
 export interface Incident {
   readonly title: string;
   readonly cause: () => Promise<unknown>;
-  /** What `status` must report first: `etcd-damaged cp2`. */
+  /** What `status` must report first: a cause, optionally with its node. */
   readonly found: string;
   /** Consequences that must be listed below it before it is repaired. */
   readonly effects?: readonly string[];
@@ -22,6 +22,8 @@ export interface Incident {
   /** The effect in the cluster. */
   readonly verify?: () => Promise<unknown>;
 }
+
+const ASKS = /^bootstrap (?:apply|nodes|recover|preflight)/;
 
 interface Problem {
   readonly cause: string;
@@ -50,11 +52,11 @@ export async function playIncident({
   const [first, ...others] = await until(`\`status\` reports ${[found, ...effects].join(', ')}`, async () => {
     const all = await problems();
     const hasEffects = effects.every((effect) => all.some((each) => each.causedBy !== null && each.cause === effect));
-    return all[0] && label(all[0]) === found && hasEffects ? all : undefined;
+    return all[0] && [label(all[0]), all[0].cause].includes(found) && hasEffects ? all : undefined;
   });
   // for the logs
   await bootstrap('status');
-  expect(others.filter((each) => each.causedBy === null && each.cause !== first?.cause).map(label)).toEqual([]);
+  expect.soft(others.filter((each) => each.causedBy === null && each.cause !== first?.cause)).toEqual([]);
   const planned = await bootstrap('plan');
   expect(planned.status !== 0 || planned.stderr.includes('warning: '), planned.stdout).toBe(true);
   if (applyExits !== undefined) {
@@ -70,7 +72,7 @@ export async function playIncident({
   const afterwards = /Afterwards, `bootstrap apply`/.test(hint) ? ['bootstrap apply'] : [];
   for (const command of [...advised.slice(0, commands ?? (manually ? 0 : 1)), ...afterwards])
     if (command.startsWith('kubectl ')) await asUser(CLUSTER, command);
-    else must(await bootstrap(...command.split(' ').slice(1), '--yes'));
+    else must(await bootstrap(...command.split(' ').slice(1), ...(ASKS.test(command) ? ['--yes'] : [])));
   await until('`status` finds no problems', async () => ((await problems()).length ? undefined : true), 150);
   const seconds = (performance.now() - began) / 1000;
   figure('incidents', title, seconds, 's');
