@@ -34,6 +34,9 @@ interface Objects {
   readonly users: readonly Part[];
 }
 
+/** What a kubelet needs to report that its Node is ready. */
+const OF_KUBELET: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'];
+
 const NAME_HINT = '`bootstrap apply` adds that name to the certificates of all control-plane nodes';
 
 interface EndpointFailure {
@@ -191,12 +194,22 @@ export const API_CAUSES = {
       `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run \`bootstrap apply\`; or set https://${endpoint} there and restart the kubelet`,
     follows: ['endpoint', 'writes', 'kubelet'],
   }),
+  'node-silent': cause({
+    code: 'node',
+    what: () => 'its Node is not ready: the kubelet has stopped reporting its status',
+    repair: (_, { apply, node }) =>
+      `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` on ${node} shows why it cannot connect to the API`,
+    // after an outage of the API, a kubelet can miss this state of its Node, and then reports only every five minutes
+    action: 'restart-kubelet',
+    breaks: ['pod-network', 'services', 'workloads'],
+    follows: OF_KUBELET,
+  }),
   'node-not-ready': cause<{ readonly message: string }>({
     code: 'node',
     what: ({ message }) => `its Node is not ready: ${message}`,
     repair: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
     breaks: ['pod-network', 'services', 'workloads'],
-    follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'],
+    follows: OF_KUBELET,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
     code: 'node',

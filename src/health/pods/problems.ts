@@ -135,7 +135,8 @@ export const fatalMessage = (log: string): string =>
  * @returns '' for an empty log
  */
 export function lastMessage(log: string): string {
-  const lines = linesIn(log);
+  // any check of a port causes these, also ours
+  const lines = linesIn(log).filter(({ text }) => !/TLS handshake error.*EOF|^rejected connection.*EOF/.test(text));
   return fatalMessage(log) || oneLine((lines.findLast(({ level }) => level === 'error') ?? lines.at(-1))?.text ?? '');
 }
 

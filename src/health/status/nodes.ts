@@ -146,11 +146,16 @@ function objectFindings({ object, contact }: ReachedNode, wanted: NodeFiles | un
     return wanted && below(kubeletConfigIn(wanted), 'registerNode') === false
       ? []
       : [finding('error', 'node-missing', undefined)];
-  const message = oneLine(conditionOf(object, 'Ready')?.message || 'the kubelet has not reported its state');
+  const ready = conditionOf(object, 'Ready');
+  const message = oneLine(ready?.message || 'the kubelet has not reported its state');
+  const unready =
+    ready?.status === 'Unknown'
+      ? finding('error', 'node-silent', undefined)
+      : finding('error', 'node-not-ready', { message });
   // a missing pod network is reported separately
   const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;
   return [
-    ...(isUp ? [] : [finding('error', 'node-not-ready', { message })]),
+    ...(isUp ? [] : [unready]),
     ...Object.entries(PRESSURES).flatMap(([type, resource]) =>
       conditionOf(object, type)?.status === 'True' ? [finding('warning', 'node-pressure', { resource })] : [],
     ),

@@ -86,7 +86,7 @@ async function finishingRepairs(input: TaskInput, context: TaskContext) {
   const isFirst = (key: string) => !done.has(key) && done.add(key);
   return async (problems: readonly Problem[]): Promise<void> => {
     for (const { node, action, problem } of repairsFor(problems, machines)) {
-      if (isInBackOff(problem) && isFirst(node.name))
+      if ((isInBackOff(problem) || problem.cause === 'node-silent') && isFirst(node.name))
         await orWarn(context, node, () => node.agent.restartProcesses([]));
       if (action !== 'restart-flannel' || !withNetwork.includes(node.name) || !isFirst(keyOf(problem))) continue;
       await orWarn(context, node, async () => {

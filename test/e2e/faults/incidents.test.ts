@@ -83,9 +83,8 @@ const INCIDENTS: readonly Incident[] = [
   {
     title: 'the database reaches its quota',
     cause: async () => {
-      await writeMebibytes(24);
       await until('there is a warning', async () => {
-        await writeMebibytes(2);
+        await writeMebibytes(4);
         return /% of its quota/.test((await bootstrap('status')).stdout) || undefined;
       });
       await writeMebibytes(30);
