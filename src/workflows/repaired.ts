@@ -15,12 +15,18 @@ export async function unhealthyComponents(
   clients: readonly NodeClient[],
   components: readonly PodComponent[],
 ): Promise<readonly FailedCheck[]> {
-  const found = clients.flatMap((client) =>
-    components.map(async (component) => {
-      const problem = await problemOf(client, component);
-      return problem === undefined ? [] : [prefixed(client.node, { ...problem, component })];
-    }),
+  const found = clients.map(async (client) =>
+    (await failingComponents(client, components)).map((check) => prefixed(client.node, check)),
   );
+  return (await Promise.all(found)).flat();
+}
+
+/** The same for one node, without its name. */
+export async function failingComponents(
+  client: NodeClient,
+  components: readonly PodComponent[],
+): Promise<readonly FailedCheck[]> {
+  const found = components.map(async (component) => blame(component, await problemOf(client, component)));
   return (await Promise.all(found)).flat();
 }
 
@@ -32,11 +38,14 @@ async function problemOf(client: NodeClient, component: PodComponent): Promise<F
   return healthFailure(await client.health(component));
 }
 
-export async function unhealthyKubelet({ name, fileSet, kubeletHealth }: ManagedNode): Promise<readonly FailedCheck[]> {
+export async function failingKubelet({ fileSet, kubeletHealth }: ManagedNode): Promise<readonly FailedCheck[]> {
   const port = kubeletHealthPort(fileSet);
   const failure = port ? healthFailure(await kubeletHealth(port)) : undefined;
-  return blame('kubelet', failure).map((check) => prefixed(name, check));
+  return blame('kubelet', failure);
 }
+
+const unhealthyKubelet = async (node: ManagedNode) =>
+  (await failingKubelet(node)).map((check) => prefixed(node.name, check));
 
 /** The last task of a command that repairs: the chosen nodes must work, also if their files were right before. */
 export const verifyRepair: Task = ({ machines, connections, loaded }) => {

@@ -55,7 +55,7 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
   return [
     `${color.bold(names)}  ${revisionText(plan, isThroughApi)}`,
     ...unfinishedText(plan).flatMap(warn),
-    ...plan.drift.flatMap(({ path, detail }) => warn(driftText(plan, path, detail))),
+    ...driftTexts(plan, io.verbose).flatMap(warn),
     ...unmanagedTexts(plan).flatMap(warn),
     ...newFileCountLines(counted, group.length > 1, io),
     ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
@@ -75,9 +75,16 @@ function unfinishedText({ unfinished }: NodePlan): readonly string[] {
   return [`revision ${revision} ${how}; apply resolves this`];
 }
 
-function driftText({ changes, currentRevision }: NodePlan, path: string, detail: string): string {
-  const isSetRight = changes.some((change) => change.path === path && change.after);
-  return `changed since revision ${currentRevision}: ${path} ${detail}${isSetRight ? '; apply restores it' : ''}`;
+function driftTexts({ changes, currentRevision, drift }: NodePlan, isVerbose = false): readonly string[] {
+  const isRestored = (path: string) => changes.some((change) => change.path === path && change.after);
+  const missing = drift.filter(({ path, what }) => what === 'missing' && isRestored(path));
+  const counted = missing.length > MAX_LISTED_FILES && !isVerbose ? missing : [];
+  return [
+    ...(counted.length ? [`${counted.length} files are missing; apply restores them`] : []),
+    ...drift
+      .filter((each) => !counted.includes(each))
+      .map(({ path, detail }) => `${path} ${detail}${isRestored(path) ? '; apply restores it' : ''}`),
+  ].map((text) => `changed since revision ${currentRevision}: ${text}`);
 }
 
 function unmanagedTexts({ strays, clashes }: NodePlan): readonly string[] {

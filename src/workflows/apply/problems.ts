@@ -21,14 +21,16 @@ const matters = (cause: Problem, all: readonly Problem[]): boolean =>
 /**
  * What fails in the cluster, by the checks of `status`.
  * @param alsoStarting includes what has not finished starting
+ * @param isPlanning the API servers have just been checked, which takes long while they fail
  * @returns causes, each followed by its consequences
  */
 export async function findProblems(
   input: TaskInput,
-  options: Pick<HealthInput, 'quick'> & { readonly alsoStarting?: boolean } = {},
+  options: Pick<HealthInput, 'quick'> & { readonly alsoStarting?: boolean; readonly isPlanning?: boolean } = {},
 ): Promise<readonly Problem[]> {
   const { loaded, connections, machines, rendered } = input;
-  const api = options.quick && input.controlPlane ? input.api : await readyApi(connections, 0).catch(() => undefined);
+  const api =
+    options.isPlanning && input.controlPlane ? input.api : await readyApi(connections, 0).catch(() => undefined);
   const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
   const chosen = new Set([
     ...loaded.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
@@ -50,15 +52,17 @@ export const problemsBefore = shared(async (input): Promise<readonly Problem[]> 
   const { controlPlane, connections, surveyed, generations } = input;
   if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return [];
   if (!controlPlane) await refreshAll(connections);
+  else if (controlPlane.survey.view.readyApis.size < connections.controlPlane.length)
+    return findProblems(input, { isPlanning: true });
   const [symptoms, diff] = await Promise.all([
-    findProblems(input, { quick: { facts: (node) => surveyed.get(node)?.facts } }),
+    findProblems(input, { isPlanning: true, quick: { facts: (node) => surveyed.get(node)?.facts } }),
     // a later task reports its error
     objectDiff(input).catch(() => undefined),
   ]);
   const lacksWorkload = diff?.changes.some(
     ({ kind, ref }) => kind === 'create' && (ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet'),
   );
-  return symptoms.length || lacksWorkload ? findProblems(input) : [];
+  return symptoms.length || lacksWorkload ? findProblems(input, { isPlanning: true }) : [];
 });
 
 export const causesIn = (problems: readonly Problem[]): readonly Problem[] =>

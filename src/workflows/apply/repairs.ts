@@ -10,7 +10,7 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
-import { unhealthyComponents, unhealthyKubelet } from '../repaired.ts';
+import { failingComponents, failingKubelet } from '../repaired.ts';
 import { problemsBefore, rejectIfDown } from './problems.ts';
 import { shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 
@@ -45,7 +45,7 @@ export function repairsFor(
       : !causedBy || cause === 'stale-mount'
         ? problem.action
         : undefined;
-    const isDoneAnyway = action === 'restart-kubelet' && kubelet !== 'none' && !pods.length;
+    const isDoneAnyway = action === 'restart-kubelet' && component !== 'etcd' && kubelet !== 'none' && !pods.length;
     return action && action !== 'plan' && !isDoneAnyway ? [{ node, action, problem }] : [];
   });
 }
@@ -160,7 +160,12 @@ function restartsOf(all: readonly Repair[]): readonly Restarts[] {
       ({ cause, component }) => cause === 'stale-mount' || (cause === 'hangs' && component === 'etcd'),
     );
     const isServing = stopped.some(({ component, severity }) => component === 'etcd' && severity === 'warning');
-    const names = [...stopped.map(({ component }) => component), ...(isServing ? ['kube-vip', 'kube-apiserver'] : [])];
+    const names = [
+      ...stopped.map(({ component }) => component),
+      ...(isServing ? ['kube-vip'] : []),
+      // a new kubelet creates the mirror pod before it starts etcd, and an API server without etcd blocks that for minutes
+      ...(repairs.some(({ problem }) => problem.component === 'etcd') ? ['kube-apiserver'] : []),
+    ];
     return {
       node,
       repairs,
@@ -168,6 +173,11 @@ function restartsOf(all: readonly Repair[]): readonly Restarts[] {
       working: working.map(({ component = '' }) => component),
     };
   });
+}
+
+/** Restarts the kubelet, and the processes that these repairs need, without any checks. */
+export async function restartNow(repairs: readonly Repair[]): Promise<void> {
+  for (const each of restartsOf(repairs)) await restart(each);
 }
 
 async function restart({ node: { agent }, repairs, pods }: Restarts): Promise<void> {
@@ -200,7 +210,7 @@ export const restartFailing: Task = async (input) => {
           ({ problem }) => waitsForFiles(own) || problem.cause === 'stale-mount' || isInBackOff(problem),
         ) ?? [];
       if (done.has(name)) return;
-      for (const each of restartsOf(lasting)) await restart(each);
+      await restartNow(lasting);
       done.add(name);
     },
   };
@@ -265,7 +275,7 @@ async function restartAll(input: TaskInput, context: TaskContext, all: readonly 
 async function stillFailing({ connections }: TaskInput, node: ManagedNode, names: readonly (string | undefined)[]) {
   const client = connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => names.includes(component));
-  return [...(await unhealthyComponents(client ? [client] : [], components)), ...(await unhealthyKubelet(node))];
+  return [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
 }
 
 /** Leaves out processes that respond again: the plan may be old, or the machine was only busy. */

@@ -6,11 +6,12 @@ import { mirrorPodOf } from '../../health/pods/mirror-pod.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { namespaceOf, nodeNameOf, PATHS, type Pod } from '../../kubernetes/objects.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
+import { groupByKey } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { changingApi, deliverObjects, desiredObjects } from './api-objects.ts';
 import { causesIn, findProblems, problemsBefore, rejectIfDown } from './problems.ts';
-import { orWarn, plannedRepairs, REPAIR_SECONDS, repairsFor } from './repairs.ts';
+import { orWarn, plannedRepairs, REPAIR_SECONDS, repairsFor, restartNow } from './repairs.ts';
 import { always, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
@@ -85,9 +86,11 @@ async function finishingRepairs(input: TaskInput, context: TaskContext) {
   const done = new Set<string>();
   const isFirst = (key: string) => !done.has(key) && done.add(key);
   return async (problems: readonly Problem[]): Promise<void> => {
-    for (const { node, action, problem } of repairsFor(problems, machines)) {
-      if ((isInBackOff(problem) || problem.cause === 'node-silent') && isFirst(node.name))
-        await orWarn(context, node, () => node.agent.restartProcesses([]));
+    const repairs = repairsFor(problems, machines);
+    const ofKubelets = repairs.filter(({ problem }) => isInBackOff(problem) || problem.cause === 'node-silent');
+    for (const [node, own] of groupByKey(ofKubelets.map((each) => [each.node, each])))
+      if (isFirst(node.name)) await orWarn(context, node, () => restartNow(own));
+    for (const { node, action, problem } of repairs) {
       if (action !== 'restart-flannel' || !withNetwork.includes(node.name) || !isFirst(keyOf(problem))) continue;
       await orWarn(context, node, async () => {
         if (problem.cause === 'pod-range-changed') await node.agent.resetPodNetwork();

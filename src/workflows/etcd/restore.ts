@@ -279,23 +279,37 @@ async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
   await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
 }
 
-async function runningOn({ name, agent }: ManagedNode): Promise<readonly string[]> {
+async function runningComponents({ name, agent }: ManagedNode) {
   const { source, pods, problem } = await agent.runtimePods();
-  if (source === 'none')
-    return [`${name}: its container runtime does not list the pods${problem ? `: ${problem}` : ''}`];
   const running = pods.filter(({ containers }) => containers.some(({ state }) => state === 'running'));
   const isRunning = (component: PodComponent) =>
     running.some((pod) => pod.namespace === 'kube-system' && pod.name === nameOnNode(component, name));
-  return POD_COMPONENTS.filter(isRunning).map((component) => `${name}: ${component} is still running`);
+  return { source, problem, running: POD_COMPONENTS.filter(isRunning) };
 }
 
-/** Puts the manifests back on all nodes in parallel, and waits until their pods are healthy. */
+async function runningOn(node: ManagedNode): Promise<readonly string[]> {
+  const { source, problem, running } = await runningComponents(node);
+  return source === 'none'
+    ? [`${node.name}: its container runtime does not list the pods${problem ? `: ${problem}` : ''}`]
+    : running.map((component) => `${node.name}: ${component} is still running`);
+}
+
+/** Puts the manifests back on all nodes, and waits until their pods are healthy. */
 async function start(run: Run, connections: Connections, components: readonly PodComponent[]) {
   await run.step(`starting ${components.join(' and ')}`, async () => {
     const paths = components.map((component) => `${MANIFESTS}/${component}.yaml`);
-    await Promise.all(connections.controlPlane.map(({ agent }) => agent.moveManifests('show', paths)));
+    const nodes = connections.controlPlane;
+    if (components.includes('etcd')) for (const node of nodes.slice(1)) await startMember(run, node);
+    await Promise.all(nodes.map(({ agent }) => agent.moveManifests('show', paths)));
     await awaitComponents(run, connections, components);
   });
+}
+
+/** Members that start at the same moment wait for each other in their initial corruption check, until it times out for each peer. */
+async function startMember({ signal }: Run, node: ManagedNode): Promise<void> {
+  await node.agent.moveManifests('show', [ETCD_MANIFEST]);
+  const look = async () => checkResult((await runningComponents(node)).running.includes('etcd') ? [] : ['etcd']);
+  await waitFor(look, { seconds: 5, pauseMs: 200, signal });
 }
 
 function awaitComponents(run: Run, { nodeClients }: Connections, components: readonly PodComponent[]): Promise<void> {

@@ -29,6 +29,7 @@ stop_apiserver() { stop_pod "$KUBE_VIP" && stop_pod "$API_SERVER"; }
 remove_pods() {
   uids='' is_stuck=''
   for manifest; do
+    [ "$manifest" != "$API_SERVER" ] || kill_apiserver_without_etcd
     stop_pod "$manifest" || return 1
     [ -n "$pod" ] || pod_of "$hidden"
     [ -n "$pod" ] && is_kubelet_active || continue
@@ -41,6 +42,16 @@ remove_pods() {
   for uid in $uids; do
     for id in $(crictl pods -q --label "io.kubernetes.pod.uid=$uid"); do crictl rmp -f "$id" || :; done
   done >/dev/null 2>&1
+}
+
+# An API server whose only etcd member is down serves no requests, but would wait its whole grace period for them.
+kill_apiserver_without_etcd() {
+  pod_of "$ETCD"
+  [ -n "$pod" ] && ! find_process etcd && ! grep -qs -- '--etcd-servers=.*,' "$API_SERVER" || return 0
+  pod_of "$API_SERVER"
+  find_process kube-apiserver || return 0
+  # after the kubelet has seen that the manifest is gone
+  { sleep 2 && find_process kube-apiserver && kill -KILL "$process"; } >/dev/null 2>&1 </dev/null &
 }
 
 # Restores both manifests, if they are hidden.

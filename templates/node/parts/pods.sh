@@ -43,9 +43,9 @@ do_logs() {
   # shellcheck disable=SC2012
   before=$(ls -1t -- "$@" 2>/dev/null | head -n 2 | tail -n 1)
   [ "$before" != "$newest" ] || before=
-  # of the previous run only if this one has just begun
+  # of the previous run only if this one has just begun, which has changed the directory
   [ "$which" != fatal ] || grep -aE -m 1 "$FATAL" -- "$newest" || {
-    [ -z "$before" ] || [ $(($(date +%s) - $(stat -L -c %Y -- "$before"))) -gt 330 ] || grep -aE -m 1 "$FATAL" -- "$before"
+    [ -z "$before" ] || [ $(($(date +%s) - $(stat -L -c %Y -- "${newest%/*}"))) -gt 15 ] || grep -aE -m 1 "$FATAL" -- "$before"
   } 2>/dev/null
   cat -- ${before:+"$before"} "$newest" 2>/dev/null | tail -n "$lines"
   exit 0

@@ -71,6 +71,10 @@ do_restart_processes() {
   systemd stop kubelet.service || fail "the kubelet cannot be stopped: $said"
   control_plane_processes "$2"
   shift 2
+  # an API server without its etcd member finishes no request
+  grace=$ENDING
+  [ ! -f "$root/etc/kubernetes/manifests/etcd.yaml" ] || grace=1
+  for entry in $found; do [ "${entry%:*}" != etcd ] || is_frozen "${entry#*:}" || grace=$ENDING; done
   for pod; do
     for entry in $found; do [ "${entry%:*}" != "$pod" ] || terminate "$pod" "${entry#*:}"; done
   done
@@ -89,7 +93,7 @@ terminate() {
     [ -z "$freezer" ] || echo THAWED >"$freezer"
   else
     kill -TERM "$2"
-    if [ "$1" = kube-apiserver ]; then await_exit "$2" "$ENDING"; else await_exit "$2" 5; fi || kill -KILL "$2"
+    if [ "$1" = kube-apiserver ]; then await_exit "$2" "$grace"; else await_exit "$2" 5; fi || kill -KILL "$2"
   fi 2>/dev/null
   await_exit "$2" 10 || fail "the process $2 of $1 does not exit: \`dmesg\` shows whether a disk hangs"
 }

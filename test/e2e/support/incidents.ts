@@ -56,7 +56,9 @@ export async function playIncident({
   });
   // for the logs
   await bootstrap('status');
-  expect.soft(others.filter((each) => each.causedBy === null && each.cause !== first?.cause)).toEqual([]);
+  // leaders exit when they lose their Lease, and start again
+  const isOther = ({ causedBy, cause }: Problem) => causedBy === null && ![first?.cause, 'starting'].includes(cause);
+  expect.soft(others.filter(isOther)).toEqual([]);
   const planned = await bootstrap('plan');
   expect(planned.status !== 0 || planned.stderr.includes('warning: '), planned.stdout).toBe(true);
   if (applyExits !== undefined) {
