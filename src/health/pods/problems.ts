@@ -140,6 +140,15 @@ export function lastMessage(log: string): string {
   return fatalMessage(log) || oneLine((lines.findLast(({ level }) => level === 'error') ?? lines.at(-1))?.text ?? '');
 }
 
+/** Whether a log ends with an ordinary entry, and has no fatal error: then its process was killed. */
+export function endsWithoutError(log: string): boolean {
+  const last = log.trimEnd().split('\n').at(-1) ?? '';
+  return (KLOG.test(last) || etcdEntry(last) !== undefined) && linesIn(log).every(({ level }) => level === 'other');
+}
+
+/** Why a process has exited; '' if its log does not say. */
+export const exitMessage = (log: string): string => (endsWithoutError(log) ? '' : lastMessage(log));
+
 /** kube-vip: `2026/12/29 13:02:25 ERROR lost leadership, restarting`. */
 const GO_LOG = /^\d{4}\/\d\d\/\d\d [\d:.]+ ([A-Z]+) (.*)$/;
 
@@ -154,7 +163,7 @@ function parseLine(line: string): Line {
   if (entry) return entry;
   const [, level = '', text = ''] = COREDNS.exec(line) ?? GO_LOG.exec(line) ?? [];
   if (text) return { text, level: level === 'FATAL' ? 'fatal' : level === 'ERROR' ? 'error' : 'other' };
-  if (/^(Error|panic|fatal error): /.test(line)) return { text: line, level: 'fatal' };
+  if (/^(Error|panic|fatal error|flag provided but not defined): /.test(line)) return { text: line, level: 'fatal' };
   return { text: line, level: /^(Error|error|panic|fatal|F\d{4})\b/.test(line.trimStart()) ? 'error' : 'other' };
 }
 

@@ -6,7 +6,7 @@ import { type Damage, damageText } from '../etcd-damage.ts';
 import { digestIn, nameOnNode } from '../manifest.ts';
 import type { NodeState } from '../node-state.ts';
 import type { MirrorPod } from '../pods/mirror-pod.ts';
-import { fatalMessage, lastMessage } from '../pods/problems.ts';
+import { exitMessage, fatalMessage, lastMessage } from '../pods/problems.ts';
 import { judgePod, mirrorState } from '../pods/verdict.ts';
 import { MAX_LAG_ENTRIES } from '../quorum.ts';
 import type { EtcdObservation } from './observe.ts';
@@ -136,7 +136,10 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
     // between two crashes, its container runs for a moment
     const hasCrashed = inRuntime === 'exited' || (fatalMessage(log) !== '' && own.cause === 'unhealthy');
     if (hasCrashed && !isBusy(contact.facts))
-      return failing(withLog(`it crashes${restarts ? ` (${count(restarts, 'restart')})` : ''}`, log), 'crashes');
+      return failing(
+        withLog(`it crashes${restarts ? ` (${count(restarts, 'restart')})` : ''}`, log, exitMessage),
+        'crashes',
+      );
     if (isApiCurrent && reported && reported.state !== 'ok')
       return { ...reported, detail: `${reported.detail}; ${own.detail}` };
     if (isApiCurrent && !reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
@@ -168,8 +171,8 @@ function healthText({ failing: checks, seen }: Health): string {
   return checks.length ? `not ready: ${listed(checks.map((name) => oneLine(name, 60)))}` : oneLine(seen, 120);
 }
 
-function withLog(text: string, log: string | undefined): string {
-  const message = lastMessage(log ?? '');
+function withLog(text: string, log: string | undefined, messageIn = lastMessage): string {
+  const message = messageIn(log ?? '');
   return message ? `${text}: "${message}"` : text;
 }
 
@@ -211,7 +214,7 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
   const head = [what, last ? `exit ${last.exitCode}` : '', reason].filter(Boolean).join(', ');
   // the kubelet's message only helps if no process was started; otherwise it is "back-off 5m0s restarting …"
   const message =
-    lastMessage(log) || lastMessage(last?.message ?? '') || (last ? '' : oneLine(pod.waitingMessage ?? ''));
+    exitMessage(log) || exitMessage(last?.message ?? '') || (last ? '' : oneLine(pod.waitingMessage ?? ''));
   return `${head}${restarts ? ` (${count(restarts, 'restart')})` : ''}${message ? `: "${message}"` : ''}`;
 }
 

@@ -5,7 +5,7 @@ import { BALANCER_PODS } from '../containers.ts';
 import { haveQuorumWithout } from '../etcd-damage.ts';
 import { nameOnNode } from '../manifest.ts';
 import { isReached, type NodeState } from '../node-state.ts';
-import { fatalMessage, lastMessage } from '../pods/problems.ts';
+import { endsWithoutError, fatalMessage, lastMessage } from '../pods/problems.ts';
 import { judgePod } from '../pods/verdict.ts';
 import type { ClusterObservation } from './observe.ts';
 import type { ComponentStatus, NodeStatus } from './status.ts';
@@ -88,7 +88,8 @@ function crashFinding(
   if (ending === 'OOMKilled' || startErrors.get(component)?.startsWith('OOMKilled'))
     return finding('error', 'out-of-memory', { detail }, on);
   const isWaiting = component !== 'kubelet' && machine.size > 0 && !containers.running.has(component);
-  return finding('error', isWaiting && FROM_OUTSIDE.test(lastMessage(log)) ? 'back-off' : 'crashes', { detail }, on);
+  const isFromOutside = endsWithoutError(log) || FROM_OUTSIDE.test(lastMessage(log));
+  return finding('error', isWaiting && isFromOutside ? 'back-off' : 'crashes', { detail }, on);
 }
 
 function balancerFindings(seen: NodeState): readonly Finding[] {

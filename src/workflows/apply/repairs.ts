@@ -82,13 +82,18 @@ function rowOf(repair: Repair): string {
   return `${node.name}: ${subject} ${verb}${more[problem.cause] ?? ''}: ${problem.what}`;
 }
 
+function alsoRestarted({ node, repairs, pods }: Restarts): readonly string[] {
+  const others = pods.filter((pod) => !repairs.some((each) => subjectOf(each) === pod));
+  return others.includes('kube-apiserver') ? [`${node.name}: the API server restarts with its etcd member`] : [];
+}
+
 function partOf(repairs: readonly Repair[]): PlanPart {
   const subjects = [...groupByKey(repairs.map((each) => [each.node.name, subjectOf(each)]))]
     .map(([node, names]) => `${listed([...new Set(names)], 5)} on ${node}`)
     .join(', ');
   return {
     label: 'repair',
-    rows: repairs.map(rowOf),
+    rows: [...repairs.map(rowOf), ...restartsOf(repairs).flatMap(alsoRestarted)],
     summary: [`${count(repairs.length, 'repair')} (${subjects})`],
     restarts: repairs.map(subjectOf),
     done: `${repairs.every(({ problem }) => problem.cause === 'runtime-stopped') ? 'started' : 'restarted'} ${subjects}`,

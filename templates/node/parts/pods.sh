@@ -15,7 +15,7 @@ do_pods() {
 }
 
 # How Go, klog, cobra and etcd report the error with which a process exits.
-FATAL=' [FP] (panic: |fatal error: |Error: |F[0-9]{4} |E[0-9]{4} .*"command failed"|\{"level":"(fatal|panic)")'
+FATAL=' [FP] (flag provided but not defined: |panic: |fatal error: |Error: |F[0-9]{4} |E[0-9]{4} .*"command failed"|\{"level":"(fatal|panic)")'
 
 # POD LINES [fatal]; always succeeds. POD includes the node's name: etcd-cp1, default/static-web-cp1. With `fatal`, the last lines come after
 # the first one that reports a panic or a fatal error, because a stack trace or a list of flags can follow that.

@@ -126,6 +126,7 @@ do_reset_pod_network() {
   find_crictl || fail 'crictl is not installed, so its pods cannot get new addresses: reboot the node'
   rm -f -- "$root/run/flannel/subnet.env"
   # the CNI plugin host-local has a file for each address, with the ID of its sandbox
+  # shellcheck disable=SC2013 # each line is an ID
   for id in $(grep -hsoE '^[0-9a-f]{64}' "$root"/var/lib/cni/networks/cbr0/*); do crictl stopp "$id" & done >/dev/null 2>&1
   wait
   find_program ip || fail 'ip is not installed, so the network devices cannot be removed: reboot the node'
