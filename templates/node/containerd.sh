@@ -49,8 +49,8 @@ read_settings() {
   esac
 }
 
-# TABLE KEY
-setting() { printf '%s\n' "$settings" | sed -n "/\.$1\]\$/,/^ *\[/s/^ *$2 = //p"; }
+# TABLE KEY. containerd 2 prints the settings of a disabled plugin twice.
+setting() { printf '%s\n' "$settings" | sed -n "/\.$1\]\$/,/^ *\[/s/^ *$2 = //p" | uniq; }
 
 # Whether pods already run with the cgroup driver that containerd 2 has reported to the kubelet (KEP 4033): they would be lost.
 keeps_driver() {

@@ -55,8 +55,7 @@ export const API_CAUSES = {
     repair: (all, place) =>
       `${deletion(all, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
     breaks: brokenByRejection,
-    // while it rejects Leases, nothing else can be repaired
-    follows: ({ resources }) => (resources.includes('leases') ? [] : ['services', 'pod-network']),
+    // it follows from nothing, because it also prevents the repair of pods
     leavesBackOff: true,
   }),
   'writes-denied': cause<Admission & RejectedWrites>({

@@ -8,6 +8,7 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
+import { afterRejectedWrites, checkCluster } from './result.ts';
 import {
   type ApiContext,
   type ApiInput,
@@ -15,6 +16,7 @@ import {
   isApiTask,
   type NodePlans,
   type PlannedTask,
+  type Task,
   type TaskInput,
   type TaskList,
 } from './task.ts';
@@ -54,8 +56,16 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
   if (!controlPlane && !workers.length) rejectUnreachable([...unreached.values()]);
   const input = taskInput(cluster, nodes);
   const tasks: PlannedTask[] = [];
+  const planTask = async (task: Task) => {
+    try {
+      return await task(input, tasks);
+    } catch (error) {
+      if (!list.includes(checkCluster)) throw error;
+      return afterRejectedWrites(input, task, error);
+    }
+  };
   for (const task of list) {
-    const planned = typeof task === 'function' ? await task(input, tasks) : ofNodes.get(task);
+    const planned = typeof task === 'function' ? await planTask(task) : ofNodes.get(task);
     if (planned) tasks.push(planned);
   }
   const own = controlPlane?.plan ?? emptyPlan(cluster.loaded.cluster.name);

@@ -6,13 +6,14 @@ import { mirrorPodOf } from '../../health/pods/mirror-pod.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { namespaceOf, nodeNameOf, PATHS, type Pod } from '../../kubernetes/objects.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { groupByKey } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { changingApi, deliverObjects, desiredObjects } from './api-objects.ts';
+import { changingApi, deliverObjects, desiredObjects, objectDiff } from './api-objects.ts';
 import { causesIn, findProblems, problemsBefore, rejectIfDown } from './problems.ts';
 import { orWarn, plannedRepairs, REPAIR_SECONDS, repairsFor, restartNow } from './repairs.ts';
-import { always, type Task, type TaskContext, type TaskInput } from './task.ts';
+import { always, isApiTask, type PlannedTask, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const AFTERMATH_SECONDS = scaled(40);
@@ -40,6 +41,29 @@ export const checkCluster: Task = async (input) => {
   };
   return { problems: lasting, when: always, run, ...(before.length > 0 && { step: 'checking the result' }) };
 };
+
+/**
+ * Replaces a task that could not plan itself because the API rejects writes, so that nodes are still repaired: a webhook may need them.
+ * @throws BootstrapError `failed` with the cause if there is nothing to repair; `error` if it has another reason
+ */
+export async function afterRejectedWrites(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
+  const isOfApi = isApiTask(task) || error === (await objectDiff(input).catch((its: unknown) => its));
+  if (!isOfApi || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
+  const rejection = (await problemsBefore(input)).find(
+    ({ code, severity }) => code === 'admission' && severity === 'error',
+  );
+  if (!rejection) throw error;
+  const message = `the API objects cannot be compared: ${rejection.what}`;
+  const hasRepairs = input.changing.length > 0 || (await plannedRepairs(input)).length > 0;
+  if (!hasRepairs || !input.changing.every(({ plan }) => plan.recorded))
+    throw new BootstrapError('failed', message, { hint: rejection.hint, cause: error });
+  const hint = `the repairs of the nodes may have fixed that: run \`bootstrap apply\` again. Otherwise, ${rejection.hint}`;
+  return {
+    objects: 'unknown',
+    when: always,
+    run: () => Promise.reject(new BootstrapError('failed', message, { hint })),
+  };
+}
 
 /** @param lasting the keys of the problems that `apply` does not repair. @returns the problems in the end */
 async function awaitRepairs(

@@ -65,6 +65,8 @@ export async function playIncident({
     const applied = await bootstrap('apply', '--yes');
     expect(applied.status, applied.stderr).toBe(applyExits);
     expect(applied.stderr).toMatch(applyExits ? /error: / : /warning: /);
+    // the connection and the node's own refusals have their own advice
+    if (applyExits < 2) expect(applied.stderr).toContain(first?.hint.slice(0, 30));
   }
   const began = performance.now();
   const hint = first?.hint ?? '';
