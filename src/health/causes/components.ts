@@ -41,6 +41,9 @@ const logCommand = ({ node, component }: Place): string =>
 const correctIt = (_: Detail, place: Place): string =>
   rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
 
+/** The error of runc. */
+const hasOtherCgroupDriver = ({ detail }: Detail): boolean => detail.includes('expected cgroupsPath');
+
 /** Causes in the kubelet, or in a static pod that is not the user's. Those that are certain come first. */
 export const COMPONENT_CAUSES = {
   'kubelet-missing': cause<Detail>({
@@ -115,6 +118,18 @@ export const COMPONENT_CAUSES = {
       ),
     breaks: itself,
     follows: ['runtime'],
+  }),
+  'not-started': cause<Detail>({
+    ...SYMPTOM,
+    repair: (evidence, place) =>
+      hasOtherCgroupDriver(evidence)
+        ? `the kubelet reads the cgroup driver of the container runtime only when it starts: ${place.apply} restarts it`
+        : rollbackOr(
+            place,
+            `correct what the runtime reports; \`journalctl -u kubelet -u containerd -u crio\` on ${place.node} shows more`,
+          ),
+    action: (evidence) => (hasOtherCgroupDriver(evidence) ? 'restart-kubelet' : undefined),
+    breaks: (evidence, place) => itself(evidence, hasOtherCgroupDriver(evidence) ? { component: 'kubelet' } : place),
   }),
   'out-of-memory': cause<Detail>({
     code: 'component',

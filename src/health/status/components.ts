@@ -23,6 +23,7 @@ type Cause =
   | 'manifest-missing'
   | 'older-manifest'
   | 'image'
+  | 'not-started'
   | 'crashes'
   | 'hangs'
   | 'slow'
@@ -129,7 +130,11 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
   if (startError !== undefined && (!isApiCurrent || reported?.state !== 'failing' || reported.cause === 'image'))
     return failing(
       startError,
-      /^\w*Image/.test(startError) ? 'image' : inRuntime === 'exited' ? 'crashes' : 'unhealthy',
+      /^\w*Image/.test(startError)
+        ? 'image'
+        : inRuntime === 'exited' && !/^CreatePodSandbox/.test(startError)
+          ? 'crashes'
+          : 'not-started',
     );
   if (own) {
     if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;

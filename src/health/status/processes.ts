@@ -112,7 +112,7 @@ function balancerFindings(seen: NodeState): readonly Finding[] {
         ),
       ];
     if (error !== undefined)
-      return [finding('error', /^\w*Image/.test(error) ? 'image' : 'unhealthy', { detail: error }, on)];
+      return [finding('error', /^\w*Image/.test(error) ? 'image' : 'not-started', { detail: error }, on)];
     return [finding('warning', 'starting', { detail: 'the kubelet has not started its pod' }, on)];
   });
 }

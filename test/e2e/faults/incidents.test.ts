@@ -184,7 +184,7 @@ const REPORTED: readonly Incident[] = [
     title: 'the CRI plugin of containerd is disabled',
     cause: on(
       'cp2',
-      `sed -i '1i disabled_plugins = ["io.containerd.grpc.v1.cri"]' /etc/containerd/config.toml; systemctl restart containerd kubelet`,
+      `sed -i -e '1i disabled_plugins = ["io.containerd.grpc.v1.cri"]' -e '/^disabled_plugins/d' /etc/containerd/config.toml; systemctl restart containerd kubelet`,
     ),
     found: 'requirement cp2',
     effects: ['runtime-fails'],
