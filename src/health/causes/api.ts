@@ -44,7 +44,12 @@ interface EndpointFailure {
   readonly why: string;
   /** The certificate is for other names. */
   readonly lacksName: boolean;
+  readonly hasVirtualIp: boolean;
 }
+
+/** A virtual IP needs some seconds to leave a node that has failed. */
+const ofEndpoint = ({ hasVirtualIp }: EndpointFailure): readonly Part[] =>
+  hasVirtualIp ? ['endpoint', 'kube-apiserver', 'haproxy'] : ['endpoint'];
 
 /** Causes in the API, its objects and its endpoint. */
 export const API_CAUSES = {
@@ -153,7 +158,7 @@ export const API_CAUSES = {
     },
     action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
     breaks: ['endpoint'],
-    follows: ({ holder }) => ['endpoint', ...(holder ? (['kube-apiserver', 'haproxy'] as const) : [])],
+    follows: ofEndpoint,
   }),
   'endpoint-unreliable': cause<EndpointFailure & { readonly failed: number; readonly tries: number }>({
     code: 'endpoint',
@@ -162,7 +167,7 @@ export const API_CAUSES = {
     repair: ({ lacksName }) =>
       lacksName ? NAME_HINT : 'the load balancer must only use API servers that respond to `/readyz` with 200',
     action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
-    follows: ['endpoint'],
+    follows: ofEndpoint,
   }),
   'endpoint-partly': cause<EndpointFailure & { readonly nodes: readonly string[] }>({
     code: 'endpoint',
@@ -170,7 +175,7 @@ export const API_CAUSES = {
       `${listed(nodes, 5)} cannot connect to the API at ${endpoint}, but others can: ${why}`,
     repair: () =>
       'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends',
-    follows: ['endpoint'],
+    follows: ofEndpoint,
   }),
   'endpoint-name-missing': cause<{
     readonly endpoint: string;

@@ -62,6 +62,7 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
     endpoint: oneLine(observed.endpoint ?? ''),
     why: oneLine(why?.seen ?? ''),
     lacksName: why?.problem === 'wrong-name',
+    hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
   });
   const { holders, findings } = virtualIp(observed);
   if (isEndpointDown(looks))
