@@ -135,11 +135,16 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
   const { facts } = contact;
   const paths = [...new Set(parts.contents?.(facts))];
   const { nodeClient } = parts.processes ?? {};
-  const [served, runtime, contents, kubeletIdentity, processes] = await Promise.all([
+  // one after the other: each further script that runs in parallel needs a new root shell
+  const readFiles = async () =>
+    [
+      paths.length ? await agent.read(paths) : new Map<string, Buffer>(),
+      parts.identity ? await agent.kubeletIdentity() : '',
+    ] as const;
+  const [served, runtime, [contents, kubeletIdentity], processes] = await Promise.all([
     nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
     parts.runtime ? runtimeOf(node) : undefined,
-    paths.length ? agent.read(paths) : new Map<string, Buffer>(),
-    parts.identity ? agent.kubeletIdentity() : '',
+    readFiles(),
     parts.processes ? checkProcesses(node, facts, parts.processes) : undefined,
   ]);
   const manifests = [...contents]
@@ -246,7 +251,12 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
 async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient, api, questions }: Processes) {
   const { fileSet, name } = node;
   const isNode = facts.current !== undefined;
-  const [kubelet, ofPods, pods, object, containers, machine] = await Promise.all([
+  const readMachine = async () =>
+    [
+      await readContainers(node).catch(() => NO_CONTAINERS),
+      await node.recheck('recheck', questions).catch(() => NOTHING_SEEN.machine),
+    ] as const;
+  const [kubelet, ofPods, pods, object, [containers, machine]] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
@@ -254,8 +264,7 @@ async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient,
       (found) => found ?? ('missing' as const),
       () => undefined,
     ),
-    isNode ? readContainers(node).catch(() => NO_CONTAINERS) : NO_CONTAINERS,
-    isNode ? node.recheck('recheck', questions).catch(() => NOTHING_SEEN.machine) : NOTHING_SEEN.machine,
+    isNode ? readMachine() : ([NO_CONTAINERS, NOTHING_SEEN.machine] as const),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { dirname } from 'node:path/posix';
 import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
 import { ignoreProbeError, ProbeError } from '../clients/probe-error.ts';
@@ -23,6 +24,7 @@ import { type ClusterObject, objectName, objectPath } from '../render/cluster/ob
 import { apiEndpoint } from '../render/view/common.ts';
 import { diffObject } from '../rollout/objects/diff-objects.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
+import { listAt, textAt } from '../util/json.ts';
 import { groupByKey, listed, oneLine } from '../util/text.ts';
 import { objectsOf } from './apply/api-objects.ts';
 
@@ -172,8 +174,18 @@ async function missingObjects(
   api: ApiClient,
 ): Promise<readonly Finding[]> {
   const { objects } = objectsOf(loaded, rendered);
-  const isMissing = async (object: ClusterObject) => ((await api.get(objectPath(object), { signal })) ? [] : [object]);
-  const missing = (await mapConcurrent(objects, isMissing).catch(ignoreProbeError)) ?? [];
+  const collections = groupByKey(objects.map((object) => [dirname(objectPath(object)), object]));
+  const missingIn = async ([path, all]: readonly [string, readonly ClusterObject[]]) => {
+    // one page from the cache of the API server saves most requests; what it lacks is read again
+    const request = { query: { resourceVersion: 0, limit: 200 }, metadataOnly: true, signal };
+    const page = all.length > 2 ? listAt((await api.request('GET', path, request)).body, 'items') : [];
+    const found = new Set(page.map((each) => textAt(each, 'metadata', 'name')));
+    const missing = all.map(async (object) =>
+      found.has(object.name) || (await api.get(objectPath(object), { signal })) ? [] : [object],
+    );
+    return (await Promise.all(missing)).flat();
+  };
+  const missing = (await mapConcurrent([...collections], missingIn).catch(ignoreProbeError)) ?? [];
   return byUsers(missing.flat()).map((evidence) =>
     finding(evidence.users.length ? 'error' : 'warning', 'objects-missing', evidence),
   );
