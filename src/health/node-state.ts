@@ -131,6 +131,8 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     const facts = parts.facts ?? (await agent.facts({ ...request, paths }));
     return { kind: 'reached', facts, clock: { sent, received: Date.now() } } as const;
   };
+  const rechecked =
+    parts.processes && node.recheck('recheck', parts.processes.questions).catch(() => NOTHING_SEEN.machine);
   const contact = await readFacts();
   const { facts } = contact;
   const paths = [...new Set(parts.contents?.(facts))];
@@ -145,7 +147,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
     parts.runtime ? runtimeOf(node) : undefined,
     readFiles(),
-    parts.processes ? checkProcesses(node, facts, parts.processes) : undefined,
+    parts.processes && rechecked ? checkProcesses(node, facts, parts.processes, rechecked) : undefined,
   ]);
   const manifests = [...contents]
     .filter(([path]) => path.startsWith(`${MANIFESTS}/`))
@@ -248,15 +250,15 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
   });
 }
 
-async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient, api, questions }: Processes) {
+async function checkProcesses(
+  node: ManagedNode,
+  facts: NodeFacts,
+  { nodeClient, api, questions }: Processes,
+  rechecked: Promise<NodeState['machine']>,
+) {
   const { fileSet, name } = node;
   const isNode = facts.current !== undefined;
-  const readMachine = async () =>
-    [
-      await readContainers(node).catch(() => NO_CONTAINERS),
-      await node.recheck('recheck', questions).catch(() => NOTHING_SEEN.machine),
-    ] as const;
-  const [kubelet, ofPods, pods, object, [containers, machine]] = await Promise.all([
+  const [kubelet, ofPods, pods, object, containers, machine] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
@@ -264,7 +266,8 @@ async function checkProcesses(node: ManagedNode, facts: NodeFacts, { nodeClient,
       (found) => found ?? ('missing' as const),
       () => undefined,
     ),
-    isNode ? readMachine() : ([NO_CONTAINERS, NOTHING_SEEN.machine] as const),
+    isNode ? readContainers(node).catch(() => NO_CONTAINERS) : NO_CONTAINERS,
+    rechecked.then((found) => (isNode ? found : NOTHING_SEEN.machine)),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];

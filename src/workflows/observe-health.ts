@@ -126,7 +126,9 @@ async function probesOf({
   }));
   if (quick) return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
   const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
-  return probeEndpoint(endpoint, [here, ...machines], nodes.length, rendered.identities, signal);
+  // kube-vip gives all connections to the API server of one node
+  const tries = holderOf(loaded.cluster) === 'kube-vip' ? 1 : nodes.length;
+  return probeEndpoint(endpoint, [here, ...machines], tries, rendered.identities, signal);
 }
 
 async function readyFlannel(
