@@ -131,8 +131,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     const facts = parts.facts ?? (await agent.facts({ ...request, paths }));
     return { kind: 'reached', facts, clock: { sent, received: Date.now() } } as const;
   };
-  const rechecked =
-    parts.processes && node.recheck('recheck', parts.processes.questions).catch(() => NOTHING_SEEN.machine);
+  const ofMachine = parts.processes && readMachine(node, parts.processes);
   const contact = await readFacts();
   const { facts } = contact;
   const paths = [...new Set(parts.contents?.(facts))];
@@ -147,7 +146,7 @@ export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promis
     nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
     parts.runtime ? runtimeOf(node) : undefined,
     readFiles(),
-    parts.processes && rechecked ? checkProcesses(node, facts, parts.processes, rechecked) : undefined,
+    parts.processes && ofMachine ? checkProcesses(node, facts, parts.processes, ofMachine) : undefined,
   ]);
   const manifests = [...contents]
     .filter(([path]) => path.startsWith(`${MANIFESTS}/`))
@@ -250,15 +249,20 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
   });
 }
 
+const readMachine = async (node: ManagedNode, { questions }: Processes) => ({
+  machine: await node.recheck('recheck', questions).catch(() => NOTHING_SEEN.machine),
+  containers: await readContainers(node).catch(() => NO_CONTAINERS),
+});
+
 async function checkProcesses(
   node: ManagedNode,
   facts: NodeFacts,
   { nodeClient, api, questions }: Processes,
-  rechecked: Promise<NodeState['machine']>,
+  ofMachine: ReturnType<typeof readMachine>,
 ) {
   const { fileSet, name } = node;
   const isNode = facts.current !== undefined;
-  const [kubelet, ofPods, pods, object, containers, machine] = await Promise.all([
+  const [kubelet, ofPods, pods, object, { containers, machine }] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
@@ -266,8 +270,7 @@ async function checkProcesses(
       (found) => found ?? ('missing' as const),
       () => undefined,
     ),
-    isNode ? readContainers(node).catch(() => NO_CONTAINERS) : NO_CONTAINERS,
-    rechecked.then((found) => (isNode ? found : NOTHING_SEEN.machine)),
+    ofMachine.then((found) => (isNode ? found : NOTHING_SEEN)),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];

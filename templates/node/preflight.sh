@@ -300,9 +300,9 @@ recheck() { # SOCKET NAME PEERS DATA
   of_kernel
   name_servers
   of_network
-  # reading its settings takes long: only if they have changed since the machine became a node
+  # reading its settings takes long: only if they have changed since it has started
   # shellcheck disable=SC3013 # POSIX since 2024
-  [ "$root/var/lib/bootstrap/generations" -nt "$root/etc/containerd/config.toml" ] || [ ! -f "$root/etc/containerd/config.toml" ] || of_runtime
+  [ "$root$socket" -nt "$root/etc/containerd/config.toml" ] || [ ! -f "$root/etc/containerd/config.toml" ] || of_runtime
   wait
   say end
 }
