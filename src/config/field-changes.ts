@@ -115,11 +115,7 @@ export const FIELD_CHANGES = {
     note: 'the peer URL of its etcd member is changed when that node is updated',
   },
   'spec.nodes[].labels': { restarts: ['kubelet'], only: 'for labels that a kubelet may set itself' },
-  'spec.nodes[].taints': {
-    restarts: ['kubelet'],
-    only: 'on workers',
-    note: 'NoExecute evicts pods that do not tolerate it',
-  },
+  'spec.nodes[].taints': { restarts: [], note: 'NoExecute evicts pods that do not tolerate it' },
 
   'spec.transport': { restarts: [] },
   'spec.ssh': {

@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
+import { apiClient } from './api-client.ts';
 import { listAt, textAt } from './json.ts';
 import type { WorldNode } from './node.ts';
 import { eventually, type World } from './world.ts';
@@ -57,6 +58,17 @@ export function takeScheduledSnapshot(node: WorldNode): void {
   const [, , ...args] = (/^ExecStart=((?:.*\\\n)*.*)/m.exec(unit)?.[1] ?? '').split(/[\s\\]+/);
   const env = { PATH: process.env['PATH'], BOOTSTRAP_NODE_ROOT: node.root };
   execFileSync('sh', [join(node.root, 'var/lib/bootstrap/node.sh'), ...args], { env, stdio: 'pipe' });
+}
+
+/** Calls the JSON API of the etcd member of cp1, such as `kv/put`. */
+export async function callEtcd(world: World, path: string, body = {}) {
+  const [ca = '', cert = '', key = ''] = [
+    'etcd/ca-bundle.crt',
+    'apiserver-etcd-client.crt',
+    'apiserver-etcd-client.key',
+  ].map((name) => world.node('cp1').read(`/etc/kubernetes/pki/${name}`));
+  const client = apiClient('127.0.0.1', world.ports('cp1').etcdClient, { ca, cert, key });
+  return (await client.request(`/v3/${path}`, { method: 'POST', body })).body;
 }
 
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';

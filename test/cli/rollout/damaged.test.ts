@@ -1,11 +1,10 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, readdirSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { cpSync, readdirSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
-import { apiClient } from '../../world/api-client.ts';
 import { parsed, run, sharedWorld } from '../../world/commands.ts';
-import { awaitCrash, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
+import { awaitCrash, callEtcd, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
@@ -83,19 +82,8 @@ describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
   });
 
   test('a member with the alarm CORRUPT is rebuilt, and the cluster accepts writes again', async () => {
-    const [pki, { etcdClient }] = [join(given().node('cp1').root, 'etc/kubernetes/pki'), given().ports('cp1')];
-    const [ca = '', cert = '', key = ''] = [
-      'etcd/ca-bundle.crt',
-      'apiserver-etcd-client.crt',
-      'apiserver-etcd-client.key',
-    ].map((name) => readFileSync(join(pki, name)));
-    const etcd = (path: string, body = {}) =>
-      apiClient('127.0.0.1', etcdClient, { ca, cert, key }).request(`/v3/maintenance/${path}`, {
-        method: 'POST',
-        body,
-      });
-    const memberID = textAt((await etcd('status')).body, 'header', 'member_id');
-    await etcd('alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID });
+    const memberID = textAt(await callEtcd(given(), 'maintenance/status'), 'header', 'member_id');
+    await callEtcd(given(), 'maintenance/alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID });
     expect(damagedIn(given())).toEqual([expect.stringMatching(/^cp1: its data differs.*CORRUPT/)]);
     bootstrap(0, 'nodes', 'replace', 'cp1', '--yes');
     await mark(given(), 'c');

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { alive, parsed, run, sharedWorld } from '../../world/commands.ts';
-import { awaitCrash, damage, mark, marksOn } from '../../world/damage.ts';
+import { awaitCrash, callEtcd, damage, mark, marksOn } from '../../world/damage.ts';
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
@@ -57,6 +57,20 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     await expectCauses('drift cp3');
     bootstrap(0, 'apply', '--yes');
     expect(await marksOn(given(), 'cp3')).toEqual(['a', 'b']);
+    await expectCauses();
+  });
+
+  test('leaves NOSPACE to `etcd defrag`, which also releases the history, and to `etcd alarms`', async () => {
+    const etcd = (path: string, body = {}) => callEtcd(given(), path, body);
+    for (let i = 0; i < 20; i++) await etcd('kv/put', { key: btoa('filler'), value: btoa('x'.repeat(500_000)) });
+    // the second one belongs to no member, like that of a removed one
+    for (const memberID of [textAt(await etcd('maintenance/status'), 'header', 'member_id'), '1234'])
+      await etcd('maintenance/alarm', { action: 'ACTIVATE', alarm: 'NOSPACE', memberID });
+    await expectCauses('quota-exceeded cp1', 'alarm-orphaned ');
+    bootstrap(0, 'etcd', 'defrag');
+    expect(Number(textAt(await etcd('maintenance/status'), 'dbSize'))).toBeLessThan(5_000_000);
+    bootstrap(0, 'etcd', 'alarms', '--disarm');
+    await mark(given(), 'c');
     await expectCauses();
   });
 
