@@ -54,7 +54,8 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   const send = (method: string, path: string, body = {}) =>
     api.request(path, {
       method,
-      body,
+      // Node would send the body of a DELETE without its length
+      ...(method !== 'DELETE' && { body }),
       timeoutMs: 30_000,
       ...(method === 'PATCH' && { type: 'application/merge-patch+json' }),
     });

@@ -132,7 +132,7 @@ export const servedNames = (world: World): Promise<string> =>
   });
 
 /** Places where programs other than bootstrap write, below a node's root. */
-const OTHERS = ['run', 'tmp', 'var/log', 'var/lib/etcd', 'var/lib/kubelet/pods', 'var/lib/kubelet/pki'];
+const OTHERS = ['proc', 'run', 'tmp', 'var/log', 'var/lib/etcd', 'var/lib/kubelet/pods', 'var/lib/kubelet/pki'];
 
 /** Path → mode, inode and time of the last change of every file and directory of a node that only bootstrap writes. */
 export function marks(world: World, node: string): Readonly<Record<string, string>> {

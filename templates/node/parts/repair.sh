@@ -66,7 +66,7 @@ do_restart_processes() {
   [ $# -ge 2 ] || usage
   begin_change "$1"
   [ "$tx_state" != placing ] || refuse "revision $tx_to is only partly installed on this node; install it again"
-  at_exit="$at_exit start_kubelet"
+  at_exit="$at_exit revive_kubelet"
   # otherwise the API server would return while its etcd member stops
   systemd stop kubelet.service || fail "the kubelet cannot be stopped: $said"
   control_plane_processes "$2"
@@ -78,10 +78,10 @@ do_restart_processes() {
   for pod; do
     for entry in $found; do [ "${entry%:*}" != "$pod" ] || terminate "$pod" "${entry#*:}"; done
   done
-  start_kubelet || fail "the kubelet cannot be started: $said"
+  revive_kubelet || fail "the kubelet cannot be started: $said"
 }
 
-start_kubelet() {
+revive_kubelet() {
   systemd reset-failed kubelet.service
   systemd start kubelet.service
 }

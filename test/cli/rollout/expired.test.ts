@@ -64,10 +64,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
       const status = run(world.dir, ['status'], { status: 2 });
       expect(status.stdout.replace(/\s+/g, ' ')).toMatch(
-        /problems error certificates of cp1, cp2 and cp3 have expired, the first 5 days ago: .* what to do: components that use them cannot connect\. `bootstrap apply` issues new ones/,
-      );
-      expect(status.stdout.replace(/\s+/g, ' ')).toMatch(
-        /error etcd: no member responds: .* what to do: certificates have expired: members connect again when they have new ones; do not remove members or data/,
+        /error certificates of cp1, cp2 and cp3 have expired, the first 5 days ago: .* - etcd: .* what to do: `bootstrap apply` issues new ones.* do not remove etcd members or data/,
       );
       expect(status.stdout).not.toContain('rollback');
     });

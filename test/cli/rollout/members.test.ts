@@ -61,7 +61,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       rmSync(join(given().node('cp3').root, 'var/lib/etcd'), { recursive: true });
       await given().node('cp3').start();
       const problems = listAt(parsed(run(given().dir, ['status', '-o', 'json'], { status: 2 })), 'problems');
-      const problem = problems.find((each) => textAt(each, 'hint').includes('has no etcd data, but cp1 and cp2 do'));
+      const problem = problems.find((each) => textAt(each, 'what').includes('has no etcd data, but cp1 and cp2 do'));
       expect(textAt(problem, 'hint')).toMatch(/`findmnt` on cp3.* `bootstrap apply` to add it to etcd as a new member/);
       const { stderr } = run(given().dir, ['apply', '--yes'], { status: 0 });
       expect(stderr).toContain('cp3 leaves (its data is lost): 2 members, 2 needed, 2 up');

@@ -77,10 +77,11 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
   test('warns of a failed member that it cannot repair, and exits with 0', async () => {
     await damage([given().node('cp2')]);
     await expectCauses('etcd-damaged cp2');
-    for (const command of [['plan'], ['apply', '--yes']])
-      expect(bootstrap(0, ...command).stderr).toMatch(
-        /warning: .*cp2 etcd: its database is damaged.*nodes replace cp2/s,
-      );
+    for (const command of [['plan'], ['apply', '--yes']]) {
+      const { stdout, stderr } = bootstrap(0, ...command);
+      expect(stderr).toContain('warning: ');
+      expect(`${stdout}${stderr}`).toMatch(/cp2 etcd: its database is damaged.*nodes replace cp2/s);
+    }
   });
 
   test('exits with 1 without a quorum, and names the repair', async () => {

@@ -327,9 +327,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       }
       await eventually('both have ended', () => !lost.some((name) => world.node(name).pods()['etcd']?.running));
       const said = run(world.dir, ['status'], { status: 2 }).stdout.replaceAll(/\s+/g, ' ');
-      expect(said).toContain('etcd on cp1 and cp3: /etc/kubernetes/manifests/etcd.yaml is missing');
-      expect(said).toContain('`bootstrap apply --node cp1 --node cp3`');
-      run(world.dir, ['apply', '--node', 'cp1', '--node', 'cp3', '--yes'], { status: 0 });
+      expect(said).toMatch(/error cp1.*etcd\.yaml \(is missing\).* - etcd: quorum lost/);
+      expect(said).toContain('what to do: `bootstrap apply` restores the files');
+      run(world.dir, ['apply', '--yes'], { status: 0 });
       expect(run(world.dir, ['status'], { status: 0 }).stdout).toMatch(/\nNo problems found\.\n$/);
     });
 
