@@ -65,7 +65,10 @@ describe('`kubeadm join` adds a worker', { timeout: 10 * 60_000 }, () => {
     expect(await kubectl('-n', 'kube-system', 'exec', 'etcd-cp1', '--', 'etcdctl', 'version')).toMatch(
       /etcdctl version: 3\./,
     );
-    expect(await kubectl('-n', 'kube-system', 'logs', 'etcd-cp1', '--tail=1')).not.toBe('');
+    // kubelets cache for 30 s that they have denied the requests of the first `apply`, before the binding existed
+    await expect
+      .poll(() => kubectl('-n', 'kube-system', 'logs', 'etcd-cp1', '--tail=1'), { timeout: 45_000, interval: 2000 })
+      .not.toBe('');
   });
 });
 
