@@ -1,5 +1,6 @@
 import { disarmWhere } from '../../clients/etcd-client.ts';
 import { type Damage, type DamagedMembers, haveQuorumWithout } from '../../health/etcd-damage.ts';
+import type { NodeClient } from '../../health/node-client.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
@@ -8,6 +9,8 @@ import { outsiders } from '../../rollout/control-plane/members.ts';
 import { survey } from '../../rollout/survey.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
 import { damagedMembers } from './data-state.ts';
 import { timeInName } from './snapshot.ts';
 
@@ -91,7 +94,7 @@ function rejectIfNeeded(
 /** Stops these members and moves their data aside, without any check. @returns by node: where its data was moved */
 export function discardMembers(
   run: Run,
-  { controlPlane }: Pick<Connections, 'controlPlane'>,
+  { controlPlane, nodeClients }: Pick<Connections, 'controlPlane' | 'nodeClients'>,
   damaged: DamagedMembers,
 ): Promise<ReadonlyMap<string, string>> {
   const time = timeInName(Date.now());
@@ -99,6 +102,7 @@ export function discardMembers(
     const damage = damaged.get(name);
     const place = damage && (await agent.discardMember(node.etcd.dataDir, time, damage.kind));
     if (place === undefined) return [];
+    await awaitStop(run, nodeClients.get(name));
     run.note(`its etcd data was moved to ${place}`, name);
     return [[name, place] as const];
   };
@@ -106,4 +110,15 @@ export function discardMembers(
     'moving the damaged data aside',
     async () => new Map((await Promise.all(controlPlane.map(discard))).flat()),
   );
+}
+
+const STOP_SECONDS = scaled(60);
+
+/** The node waits only for pods whose cgroups it finds. While the member responds, it would be taken for one that works. */
+async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promise<void> {
+  if (!client) return;
+  const look = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
+  const [pending] = await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 200, signal });
+  const hint = 'check that the kubelet is running there, then run the same command again';
+  if (pending) throw new BootstrapError('failed', pending, { node: client.node, hint });
 }
