@@ -1,7 +1,8 @@
 import { resolve } from 'node:path';
 import { cidrsIn, contains, parseEndpoint } from '../kubernetes/addresses.ts';
+import { minimumContainerd } from '../kubernetes/containerd-releases.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
-import { parseVersion } from '../kubernetes/version.ts';
+import { type KubernetesVersion, parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
 import { buildAccess } from './access.ts';
 import { hostCACertDirs } from './ca-directories.ts';
@@ -139,7 +140,7 @@ export function buildCluster(
     extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
     registries: buildRegistries(spec, contents.cas),
     httpProxy: at(spec, ['httpProxy']) && { url: text('httpProxy', 'url'), noProxy: noProxy(spec, endpoint, nodes) },
-    packages: buildPackages(at(spec, ['packages']), contents.packages),
+    packages: buildPackages(at(spec, ['packages']), contents.packages, version),
     checksKubelets: [common, ...nodes].every(({ kubelet }) => kubelet.serverCertificates),
     common,
     dns: checked<DnsSettings>(at(spec, ['dns'])),
@@ -203,9 +204,15 @@ function buildEncryption(encryption: Tree | undefined): Cluster['encryption'] {
 function buildPackages(
   packages: Tree | undefined,
   { key, files }: SpecContents['packages'],
+  version: KubernetesVersion,
 ): PackageSettings | undefined {
   if (!packages) return undefined;
   const text = (...path: readonly string[]) => asText(at(packages, path)) ?? '';
+  const fallback = {
+    dnf: text('containerd', 'dnfRepository'),
+    apt: text('containerd', 'aptRepository').replace(/\/+$/, ''),
+    minimum: minimumContainerd(version),
+  };
   const originOf = (program: string, repository: string): PackageOrigin => {
     const [source, sha256] = [text(program, 'source'), text(program, 'sha256')];
     if (source) return { kind: files.has(source) ? 'file' : 'url', place: files.get(source) ?? source, sha256 };
@@ -214,7 +221,7 @@ function buildPackages(
       name: text(program, 'name') || program,
       url: repository,
       key,
-      dnfRepository: text(program, 'dnfRepository'),
+      ...(program === 'containerd' && { fallback }),
     };
   };
   return {

@@ -179,13 +179,23 @@ export type PackageOrigin =
       readonly url: string;
       /** '' = the key that the repository itself publishes. */
       readonly key: string;
-      /** URL of a .repo file to add if dnf has no such package; '' = none. */
-      readonly dnfRepository?: string;
+      /** Only for containerd. */
+      readonly fallback?: FallbackRepositories;
     }
   /** The offline bundle, whose packages were copied to the machine before. */
   | { readonly kind: 'bundle'; readonly name: string }
   /** `file`: on this machine. */
   | { readonly kind: 'url' | 'file'; readonly place: string; readonly sha256: string };
+
+/** One of these repositories is added if the package sources of a machine have no suitable containerd. '' = none. */
+export interface FallbackRepositories {
+  /** URL of a .repo file. */
+  readonly dnf: string;
+  /** URL without the distribution. */
+  readonly apt: string;
+  /** The oldest suitable version, unless the cluster file sets one. */
+  readonly minimum: string;
+}
 
 export type KeyAlgorithm = 'RSA-2048' | 'RSA-3072' | 'RSA-4096' | 'ECDSA-P256' | 'ECDSA-P384';
 

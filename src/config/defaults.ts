@@ -4,6 +4,15 @@ import type { Json } from '../util/json.ts';
 import { isWorker } from './cluster.ts';
 import { asList, asText, at, fromJson, type MapTree, type Segment, setAt, type Tree } from './tree.ts';
 
+/** The official package repository of Kubernetes, and Docker's for distributions without a recent containerd. */
+export const PUBLIC_PACKAGES = {
+  repository: 'https://pkgs.k8s.io/core:/stable:',
+  containerd: {
+    aptRepository: 'https://download.docker.com/linux',
+    dnfRepository: 'https://download.docker.com/linux/rhel/docker-ce.repo',
+  },
+} as const;
+
 interface Default {
   readonly path: readonly Segment[];
   /** Undefined if the field has no default in this cluster. */

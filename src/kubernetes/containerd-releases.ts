@@ -30,6 +30,11 @@ export function unsupportedContainerd(version: string, kubernetes: KubernetesVer
   const effect = losesImages ? ', and lets the kubelet delete the images of the bundle' : '';
   return {
     what: `containerd ${version} is not supported with Kubernetes 1.${kubernetes.minor}${effect}`,
-    hint: `install ${needed} or later, for example the package containerd.io from Docker's repository (spec.packages.containerd)`,
+    hint: `install ${needed} or later. \`apply\` does that with spec.packages.containerd: on Debian and Ubuntu, set aptRepository: https://download.docker.com/linux; on Red Hat, set version`,
   };
+}
+
+/** The version from which on all versions of containerd support a Kubernetes version. */
+export function minimumContainerd({ minor }: Pick<KubernetesVersion, 'minor'>): string {
+  return SUPPORTED.findLast(([first]) => first <= minor)?.[1].at(-1) ?? '';
 }

@@ -1,5 +1,5 @@
 import { createReadStream } from 'node:fs';
-import type { PackageOrigin } from '../config/cluster.ts';
+import type { FallbackRepositories, PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
 import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
@@ -48,6 +48,8 @@ export interface InstalledPrograms {
   readonly versions: Readonly<Record<Program, string>>;
   /** Programs that were updated, but not restarted yet. */
   readonly stale: ReadonlySet<Program>;
+  /** The Debian package that containerd belongs to, if any. */
+  readonly containerdPackage?: string;
   /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
   readonly platform: string;
   /** It has age and curl. */
@@ -68,6 +70,10 @@ const TIMEOUT_SECONDS = {
   'upload-programs': 900,
 } as const;
 
+/** The last arguments of the verbs `prepare-repository` and `collect`. */
+export const fallbackArguments = (fallback: FallbackRepositories | undefined): readonly string[] =>
+  fallback ? [fallback.dnf, fallback.apt, fallback.minimum] : [];
+
 export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): MachinePackages {
   const call = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => {
     const options = verb === 'install' || verb === 'back' ? scripts : { ...scripts, signal };
@@ -77,20 +83,22 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
     async installed() {
       const records = await call('look', []);
       const of = (program: Program) => records.get(program)?.[0] ?? [];
+      const containerdPackage = records.get('package')?.[0]?.[0];
       return {
         versions: { kubelet: of('kubelet')[0] ?? '', containerd: of('containerd')[0] ?? '' },
         stale: new Set(PROGRAMS.filter((program) => of(program)[1] === 'stale')),
+        ...(containerdPackage && { containerdPackage }),
         platform: records.get('platform')?.[0]?.[0] ?? '',
         ...(records.has('can-upload') && { canUpload: true }),
       };
     },
     async prepare(program, version, origin) {
       if (origin.kind === 'repository') {
-        const { name, url, key, dnfRepository = '' } = origin;
+        const { name, url, key, fallback } = origin;
         const [, minor = ''] = /^(\d+\.\d+)/.exec(version) ?? [];
         await call(
           'prepare-repository',
-          [program, version, name, url && `${url}/v${minor}`, dnfRepository],
+          [program, version, name, url && `${url}/v${minor}`, ...fallbackArguments(fallback)],
           Buffer.from(key),
         );
         return;

@@ -30,6 +30,8 @@ renewed=
 expired=
 # options that make apt and dnf use other package sources
 sources=
+removal=--no-remove
+minimum=
 DNF_KEY=/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
 # Timeout in seconds for a new kubelet or container runtime to run stably.
 PATIENCE=60
@@ -45,7 +47,7 @@ has_dnf() { has dnf && [ -d "$root/etc/dnf" ]; }
 # Prints the error of a failed program: apt and dnf mark their errors, others print them last.
 why() {
   case $nl$said in
-    *"${nl}E: "*) printf '%s\n' "$said" | grep '^E: ' | head -n 4 ;;
+    *"${nl}E: "*) printf '%s\n' "$said" | sed -nE '/^dpkg: error/{N;p;d};/^E: |^ .* (Depends|Conflicts|Breaks): /p' | head -n 6 ;;
     # the cause follows in the next lines
     *"${nl}Error: "*":$nl"*) printf '%s\n' "$said" | sed -n '/^Error: /,$p' | head -n 4 ;;
     *) printf '%s\n' "$said" | tail -n 4 ;;
@@ -54,6 +56,8 @@ why() {
 
 # shellcheck source=bundle.sh source-path=SCRIPTDIR
 . "${0%/*}/bundle.sh"
+# shellcheck source=containerd-package.sh source-path=SCRIPTDIR
+. "${0%/*}/containerd-package.sh"
 
 # ---- current state
 
@@ -96,7 +100,7 @@ do_look() {
     printf '%s\t%s\t%s\n' "$program" "$version" "$stale"
   done
   ! { find_program age && find_program curl; } || echo can-upload
-  printf 'platform\t%s\nend\n' "$(platform 2>/dev/null)"
+  printf 'package\t%s\nplatform\t%s\nend\n' "$(containerd_package)" "$(platform 2>/dev/null)"
 }
 
 # ---- preparation: does not affect running programs
@@ -125,8 +129,9 @@ download() { # URL FILE
   fi
 }
 
-# PROGRAM VERSION NAME REPOSITORY [REPO_FILE]; the repository's key on standard input. NAME is the package, VERSION may be incomplete.
-# REPOSITORY is a URL, `bundle`, or '' for the package sources of this machine. The URL REPO_FILE is added if dnf has no containerd.
+# PROGRAM VERSION NAME REPOSITORY [REPO_FILE APT_REPOSITORY MINIMUM]; the repository's key on standard input. NAME is the package, VERSION
+# may be incomplete. REPOSITORY is a URL, `bundle`, or '' for the package sources of this machine. One of the URLs REPO_FILE and
+# APT_REPOSITORY is added if these have no containerd of VERSION or, if that is '', of MINIMUM or later.
 do_prepare_repository() {
   [ $# -ge 4 ] || exit 64
   program=$1 wanted=$2 name=$3 repository=$4 kind=repository
@@ -141,34 +146,38 @@ do_prepare_repository() {
     finish_dpkg
     apt_update
     case $repository in '' | bundle) ;; *) check_apt_key ;; esac
-    spec=
-    versions=
-    while IFS=' |' read -r _ candidate _; do
-      versions="$versions${candidate:+ $candidate}"
-      ! fits "$candidate" || [ -n "$spec" ] || spec=$name=$candidate
-    done <<EOF
-$(apt-cache $sources madison "$name" 2>/dev/null)
-EOF
-    [ -n "$spec$versions$repository$expired" ] || [ "$program" != kubelet ] ||
-      refuse "the apt sources of this node have no kubelet: set spec.packages.repository, for example to https://pkgs.k8s.io/core:/stable:"
-    [ -n "$spec" ] || refuse "apt has no $name ${wanted:+$wanted }here:${versions:- none at all}${updated:+$nl$updated}"
-    [ "$program" != kubelet ] || find_program crictl || [ -z "$(apt-cache $sources madison cri-tools 2>/dev/null)" ] || spec="$spec cri-tools"
-    apt --download-only $spec || { forget_packages; fail "$spec cannot be downloaded: $(why)"; }
+    if [ "$program" = containerd ]; then apt_containerd "${6:-}" "${7:-}"; else apt_kubelet; fi
+  elif has_dnf && [ "$program" = containerd ]; then
+    dnf_containerd "${5:-}" "${7:-0}"
   elif has_dnf; then
-    dnf_fetch "$name" || case $name:$said in
-      containerd:*' match'*)
-        # the package name in Docker's repository; RHEL, Rocky Linux and AlmaLinux have no containerd package
-        dnf_fetch containerd.io || { add_repo_file "${5:-}" && dnf_fetch containerd.io; } ||
-          refuse "dnf has no containerd${wanted:+ $wanted} here: set spec.packages.containerd.dnfRepository to a repository that has it, \
-such as https://download.docker.com/linux/rhel/docker-ce.repo" ;;
-      *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;;
-    esac
+    dnf_fetch "$name" || { forget_packages; refuse "dnf cannot download $spec: $(why)"; }
     # the kubelet package does not depend on it, only kubeadm's does
-    [ "$program" != kubelet ] || find_program crictl || dnf_run install --downloadonly cri-tools || :
+    find_program crictl || dnf_run install --downloadonly cri-tools || :
   else
     refuse "this node has neither apt nor dnf: install $program with its own package manager, or set spec.packages.$program to an .rpm"
   fi
   printf '%s %s %s\n' "${wanted:--}" "$kind" "$spec" >"$state/$program.next"
+}
+
+# Downloads the package, and sets $spec.
+apt_kubelet() {
+  apt_find "$name" || [ -n "$versions$repository$expired" ] ||
+    refuse "the apt sources of this node have no kubelet: set spec.packages.repository, for example to https://pkgs.k8s.io/core:/stable:"
+  [ -n "$spec" ] || refuse "apt has no $name ${wanted:+$wanted }here:${versions:- none at all}${updated:+$nl$updated}"
+  find_program crictl || [ -z "$(apt-cache $sources madison cri-tools 2>/dev/null)" ] || spec="$spec cri-tools"
+  apt --download-only $spec || { forget_packages; fail "$spec cannot be downloaded: $(why)"; }
+}
+
+# PACKAGE…: sets $spec to the newest suitable version of the first package that has one, and $versions to the unsuitable ones.
+apt_find() {
+  spec='' versions=''
+  for package; do
+    for candidate in $(apt-cache $sources madison "$package" 2>/dev/null | sed -n 's/^[^|]*| *\([^ ]*\) *|.* Packages$/\1/p'); do
+      fits "$candidate" && dpkg --compare-versions "${candidate#?:}" ge "${minimum:-0}~" && spec=$package=$candidate && return
+      versions="$versions $candidate"
+    done
+  done
+  return 1
 }
 
 # Finishes installations that were interrupted by a power failure, because they block all others.
@@ -216,7 +225,7 @@ fits() { case $1 in "$wanted" | "$wanted"[-.+~]* | [0-9]:"$wanted" | [0-9]:"$wan
 # `put_back` may have replaced files without dpkg.
 apt() {
   try apt-get -q -y $sources -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold \
-    --no-install-recommends --no-remove --allow-downgrades --allow-change-held-packages --reinstall install "$@"
+    --no-install-recommends $removal --allow-downgrades --allow-change-held-packages --reinstall install "$@"
 }
 
 # The file names are those of the Kubernetes documentation, so that users who have followed it do not get the source twice.
@@ -240,13 +249,6 @@ gpgcheck=1
 gpgkey=file://$root$DNF_KEY
 exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni
 EOF
-}
-
-# URL
-add_repo_file() {
-  file=$root/etc/yum.repos.d/${1##*/}
-  [ -n "$1" ] && [ ! -e "$file" ] && mkdir -p -- "${file%/*}" || return 1
-  download "$1" "$file.new" && try mv -f -- "$file.new" "$file" || fail "$1 cannot be downloaded: $(why)"
 }
 
 # FILE URL: saves the key from standard input or, if that is empty, from the URL.
@@ -364,7 +366,8 @@ do_prepare_file() {
       finish_dpkg
       ln -f -- "$file" "$file.deb" && version=$(dpkg-deb -f "$file" Version) || exit 1
       fits "$version" || refuse "${url:-the file} contains $version, not $wanted"
-      apt --download-only "$file.deb" || fail "the dependencies of $program cannot be downloaded: $(why)"
+      if [ "$program" = containerd ]; then apt_replace --download-only "$file.deb"; else apt --download-only "$file.deb"; fi ||
+        fail "the dependencies of $program cannot be downloaded: $(why)"
       kind=deb ;;
     edabeedb)
       has rpm || refuse 'it is an RPM, but this node has no rpm'
@@ -428,14 +431,19 @@ do_install() {
   case $kind in
     repository)
       if has_apt; then
-        apt $what
+        if [ "$program" = containerd ]; then apt_replace $what; else apt $what; fi
       else
         dnf_change $what && { [ "$program" != kubelet ] || find_program crictl || dnf_run install cri-tools || :; }
       fi ;;
-    deb) apt "$what.deb" ;;
+    deb) if [ "$program" = containerd ]; then apt_replace "$what.deb"; else apt "$what.deb"; fi ;;
     rpm) if has_dnf; then dnf_change "$what.rpm"; else try rpm -U --oldpackage --replacepkgs "$what.rpm"; fi ;;
     program) place "$what" ;;
-  esac || fail "$program cannot be installed: $(why)"
+  esac && { [ "$program" = kubelet ] || restore_containerd_files; } || {
+    trouble=$(why)
+    [ "$program" = containerd ] && [ -n "$before" ] && put_back containerd && start containerd &&
+      fail "containerd cannot be installed, and $before was restored: $trouble"
+    fail "$program cannot be installed: $trouble"
+  }
   rm -f -- "$state/$program.begun"
   installed "$program"
   [ "$wanted" = - ] || fits "$version" || fail "$wanted was installed, but $tool is ${version:-not there}"
@@ -449,7 +457,7 @@ do_install() {
     put_back "$program" && start "$program" && fail "$program did not keep running, and $before was restored: $trouble"
     fail "$program did not keep running, and neither does $before: $trouble"
   fi
-  [ "$program" = kubelet ] || own_pause
+  [ "$program" = kubelet ] || { rm -f -- "$state/containerd.package"; own_pause; }
   case $kind in repository) ;; *) rm -f -- "$what" "$what.deb" "$what.rpm" ;; esac
   rm -f -- "$state/$program.next"
 }
@@ -506,14 +514,17 @@ keep() {
       fail "the installed version cannot be saved: $said"
     printf '%s' "$tool" >"$state/$1.before/$part.path"
   done
+  [ "$1" = kubelet ] || keep_containerd_files
 }
 
 put_back() {
   for part in $(parts_of "$1"); do
     [ -f "$state/$1.before/$part" ] || continue
-    tool=$(cat -- "$state/$1.before/$part.path")
-    try cp -p -- "$state/$1.before/$part" "$tool.new" && try mv -fT -- "$tool.new" "$tool" || return 1
+    # Debian has runc in /usr/sbin, Docker in /usr/bin
+    find_installed "$part" || tool=$(cat -- "$state/$1.before/$part.path")
+    try mkdir -p -- "${tool%/*}" && try cp -p -- "$state/$1.before/$part" "$tool.new" && try mv -fT -- "$tool.new" "$tool" || return 1
   done
+  [ "$1" = kubelet ] || restore_containerd_files || return 1
   rm -f -- "$state/$1.begun"
 }
 

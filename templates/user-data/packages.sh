@@ -1,19 +1,21 @@
 # The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
 # templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
 # Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime ('' if it is not containerd),
-# runtime_version and runtime_repo. /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
+# runtime_version, runtime_repo (for dnf), runtime_apt and runtime_min. /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
 # shellcheck shell=sh disable=SC2034,SC2154
 
 what='containerd and the kubelet cannot be installed'
 umask 022
+
+# FILE: downloads $url.
+get() { if command -v curl; then curl -fsL --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1; }
 
 # FILE PATH: saves the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
 save_key() {
   mkdir -p "${1%/*}"
   cp "$here/packages.asc" "$1" 2>/dev/null || for each in $(seq $((minor + 9)) -1 "$minor"); do
     url=$repository/v1.$each/$2
-    if command -v curl; then curl -fsL --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1 &&
-      grep -q PGP "$1" && break
+    get "$1" && grep -q PGP "$1" && break
     rm -f "$1"
   done
   chmod 644 "$1" || fail "cannot download $url; the next boot retries"
@@ -32,7 +34,21 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   fi
   [ "$root" ] || dpkg --configure -a || : # after a power failure
   # automatic updates often have the lock at first boot
-  for each in $(seq 30); do apt-get -q update && break; sleep 5; done
+  update() { for each in $(seq 30); do apt-get -q update && break; sleep 5; done; }
+  update
+  [ ! "$runtime" ] || [ ! "$runtime_apt" ] ||
+    if [ "$runtime_version" ]; then apt-get -s install "$runtime=$runtime_version*"; else apt-get -s satisfy "$runtime (>= $runtime_min~)"; fi >/dev/null 2>&1 || {
+    runtime=containerd.io
+    apt-cache madison $runtime | grep -q . || {
+      # shellcheck source=/dev/null
+      each=$(. "$root/etc/os-release" && [ "${UBUNTU_CODENAME:-}" ] && echo "ubuntu $UBUNTU_CODENAME" || echo "$ID $VERSION_CODENAME")
+      key=${key%/*}/docker.asc url=$runtime_apt/${each% *}/gpg
+      mkdir -p "${key%/*}"
+      get "$key" || fail "cannot download $url; the next boot retries"
+      echo "deb [signed-by=$key] $runtime_apt/$each stable" >"$root/etc/apt/sources.list.d/containerd.list"
+      update
+    }
+  }
   add "$kubelet=$kubelet_version-*" ${runtime:+"$runtime${runtime_version:+=$runtime_version*}"}
   apt-mark hold "$kubelet" ${runtime:+"$runtime"}
 else
@@ -45,7 +61,8 @@ else
   fi
   add "$kubelet-$kubelet_version"
   each=${runtime_version:+-$runtime_version*}
-  [ ! "$runtime" ] || add "$runtime$each" || {
+  ! grep -qsx ID=fedora "$root/etc/os-release" || runtime_repo=$(echo "$runtime_repo" | sed s,/linux/rhel/,/linux/fedora/,)
+  [ ! "$runtime" ] || add "$runtime${each:-${runtime_repo:+ >= $runtime_min}}" || {
     [ ! "$runtime_repo" ] || curl -fsSL --retry 5 -o "$root/etc/yum.repos.d/${runtime_repo##*/}" "$runtime_repo"
     add "containerd.io$each"
   }

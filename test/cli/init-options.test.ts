@@ -154,7 +154,10 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
       networking: { plugin: 'flannel' },
       packages: {
         ...PACKAGES,
-        containerd: { dnfRepository: expect.stringContaining('docker-ce.repo') },
+        containerd: {
+          aptRepository: 'https://download.docker.com/linux',
+          dnfRepository: expect.stringContaining('docker-ce.repo'),
+        },
         openFirewalld: true,
         permissiveSelinux: true,
       },

@@ -13,6 +13,7 @@ import { type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/30-user-data.conf';
+const SETTINGS = '/etc/bootstrap/settings';
 const FETCH = ['--secrets', 'fetch', '--url', 'https://127.0.0.1:1/'];
 
 function cluster(spec = ''): string {
@@ -58,6 +59,22 @@ describe('spec.packages in user-data', () => {
     expect(String(installed)).toBe('containerd 2.2.1 hold ok installed\nkubelet 1.36.2-1.1 hold ok installed\n');
   });
 
+  test.runIf(needTool('apt-get') && needTool('curl'))(
+    "takes containerd from Docker's repository if apt's is too old",
+    () => {
+      const box = makeAptBox();
+      onTestFinished(() => box.remove());
+      box.publish(box.packageOf('kubelet', '1.36.2-1.1', 'Kubernetes v1.36.2'), ...box.debianContainerd('1.7.24'));
+      const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'));
+      const boot = machineFor(cluster('packages: {containerd: {aptRepository: "https://127.0.0.1:1"}}'), box.root);
+      // the cluster file accepts no file: URL
+      boot.write(SETTINGS, boot.read(SETTINGS).replace('https://127.0.0.1:1', docker));
+      const ran = boot.run({ ...box.env, PATH: `${boot.path}:${process.env['PATH']}` });
+      expect(ran.status, ran.stderr).toBe(0);
+      expect(boot.read('/usr/bin/containerd')).toContain('v2.3.4');
+    },
+  );
+
   test.runIf(needTool('apt-get'))('stops before the files are installed if a package is missing', () => {
     const box = makeAptBox();
     onTestFinished(() => box.remove());
@@ -74,7 +91,7 @@ describe('spec.packages in user-data', () => {
     const repo = boot.at('/etc/yum.repos.d/docker.repo');
     const dnf = (situation: string) => replay('dnf-4.23.0', situation);
     const programs = {
-      dnf: `echo "$*" >>${bin}/calls; case "$*" in *containerd) ${dnf('unknown package')} ;; *containerd.io) [ -e ${repo} ] ;; *) ${dnf('install')} ;; esac`,
+      dnf: `echo "$*" >>${bin}/calls; case "$*" in *'containerd >= '*) ${dnf('unknown package')} ;; *containerd.io) [ -e ${repo} ] ;; *) ${dnf('install')} ;; esac`,
       curl: `while [ "$1" != -o ]; do shift; done; case $3 in */v1.37/*|*.repo) echo "PGP $3" ;; */kubelet) printf '${KUBELET}' ;; *) exit 22 ;; esac >"$2"`,
     };
     for (const [name, text] of Object.entries(programs))
@@ -92,7 +109,7 @@ describe('spec.packages in user-data', () => {
     expect(boot.read('/etc/yum.repos.d/kubernetes.repo')).toContain('baseurl=https://127.0.0.1:1/k8s/v1.36/rpm/\n');
     expect(boot.read('/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes')).toContain('/v1.37/rpm/');
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
-    expect(installed).toEqual(['kubelet-1.36.2', 'containerd', 'containerd.io', 'cri-tools']);
+    expect(installed).toEqual(['kubelet-1.36.2', '2.2.0', 'containerd.io', 'cri-tools']);
     expect(boot.systemctl()).toContain('enable --now containerd.service');
   });
 
@@ -123,6 +140,10 @@ describe('spec.packages in user-data', () => {
     expect([good.ran.status, good.boot.has('/usr/bin/kubelet')], good.ran.stderr).toEqual([0, true]);
     const { boot, ran } = from('a'.repeat(64));
     expect([ran.stderr, boot.has('/etc/kubernetes')]).toEqual([expect.stringContaining('its SHA-256 is'), false]);
+  });
+
+  test('causes a warning if Debian would install an unsupported containerd', () => {
+    expect(warnings(cluster('packages: {}'))).toMatch(/Debian's containerd 1\.7\.24 is not supported.*aptRepository/s);
   });
 
   test('causes a warning if the format cannot install it', () => {

@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
@@ -53,12 +53,25 @@ describe('with dnf', () => {
       message: expect.stringContaining('set spec.packages.containerd.dnfRepository'),
     });
     const added = recording(
-      `*containerd.io) [ -e "$BOOTSTRAP_NODE_ROOT/etc/yum.repos.d/docker.repo" ] || ${missing} *containerd) ${missing}`,
+      `*containerd.io) [ -e "$BOOTSTRAP_NODE_ROOT/etc/yum.repos.d/docker.repo" ] || ${missing} *'containerd >= 2.2.0') ${missing}`,
     );
     program(join(added.box.dir, 'bin/curl'), 'while [ "$1" != -o ]; do shift; done; echo "$3" >"$2"');
-    const origin = { ...named('containerd'), dnfRepository: 'https://example.com/docker.repo' };
-    await added.packages.prepare('containerd', '', origin);
-    expect(readFileSync(added.box.at('etc/yum.repos.d/docker.repo'), 'utf8')).toBe(`${origin.dnfRepository}\n`);
+    const fallback = { dnf: 'https://example.com/linux/rhel/docker.repo', apt: '', minimum: '2.2.0' };
+    const source = async () => {
+      rmSync(added.box.at('etc/yum.repos.d'), { recursive: true, force: true });
+      await added.packages.prepare('containerd', '', { ...named('containerd'), fallback } as PackageOrigin);
+      return added.box.read('/etc/yum.repos.d/docker.repo');
+    };
+    expect(await source()).toBe(`${fallback.dnf}\n`);
+    added.box.write('/etc/os-release', 'ID=fedora\n');
+    expect(await source()).toBe('https://example.com/linux/fedora/docker.repo\n');
+  });
+
+  test("if Docker's package cannot be downloaded, the error has dnf's reason", async () => {
+    const { packages } = recording(`*containerd) ${dnf('unknown package')} ;; *.io) ${dnf('read-only /usr')} ;;`);
+    await expect(packages.prepare('containerd', '', named('containerd'))).rejects.toThrow(
+      'dnf cannot download containerd.io: Error: Transaction test error',
+    );
   });
 
   test('the error of a failed installation is shown, not that of the downgrade after it', async () => {

@@ -361,7 +361,9 @@ export const ALONE: readonly string[] = [
   'spec.bundle.url',
   ...['repository', 'key', 'kubelet.source', 'kubelet.sha256', 'drain'].map((name) => `spec.packages.${name}`),
   ...['openFirewalld', 'permissiveSelinux'].map((name) => `spec.packages.${name}`),
-  ...['name', 'dnfRepository', 'version', 'source', 'sha256'].map((name) => `spec.packages.containerd.${name}`),
+  ...['name', 'aptRepository', 'dnfRepository', 'version', 'source', 'sha256'].map(
+    (name) => `spec.packages.containerd.${name}`,
+  ),
 ];
 
 /** More changes that are rejected in a running cluster, with the field that the error must name. */

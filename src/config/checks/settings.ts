@@ -188,6 +188,11 @@ function* checkPackages(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(kubelet, 'conflicts with spec.packages.repository', hint);
   }
   if (key && !repository) yield errorAt(key, 'has no effect without spec.packages.repository');
+  const apt = field('containerd', 'aptRepository');
+  if (/\/(?:debian|ubuntu)\/*$/.test(asText(apt) ?? ''))
+    yield errorAt(apt, 'ends with a distribution', 'remove that part: each machine adds its own');
+  if (asText(apt)?.startsWith('http:'))
+    yield warningAt(apt, 'uses http: an attacker in the network could replace its key', 'use https');
   const [source, sum] = [field('containerd', 'source'), field('containerd', 'sha256')];
   if (Boolean(source) !== Boolean(sum))
     yield errorAt(containerd, `"${source ? 'sha256' : 'source'}" is missing: one needs the other`);

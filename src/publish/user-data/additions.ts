@@ -1,4 +1,6 @@
-import { type Cluster, type ClusterNode, holdsAddress } from '../../config/cluster.ts';
+import { type Cluster, type ClusterNode, holdsAddress, type PackageSettings } from '../../config/cluster.ts';
+import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { fallbackArguments } from '../../machines/packages.ts';
 import { type Generation, generationsText } from '../../pki/generation.ts';
 import { proxyExport } from '../../render/containerd.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
@@ -34,10 +36,11 @@ export function packageInstaller(
   const { text, minor } = upgradedFrom ?? version;
   const key = kubelet.kind === 'repository' && kubelet.key ? { 'packages.asc': kubelet.key } : {};
   if (kubelet.kind === 'repository' && containerd.kind === 'repository') {
+    const { dnf = '', apt = '', minimum = '' } = containerd.fallback ?? {};
     const settings = {
       ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
       ...{ runtime: usesContainerd(node) ? containerd.name : '', runtime_version: containerdVersion },
-      runtime_repo: containerd.dnfRepository ?? '',
+      ...{ runtime_repo: dnf, runtime_apt: apt, runtime_min: minimum },
     };
     return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
   }
@@ -60,7 +63,7 @@ export function packageInstaller(
             wanted,
             origin.name,
             origin.url && `${origin.url}/v1.${minor}`,
-            origin.dnfRepository ?? '',
+            ...fallbackArguments(origin.fallback),
           ]
         : ['prepare-file', program, wanted, origin.sha256, origin.place];
     const run = `${wanted ? '' : `find_program ${program} || `}{ sh "$here/installer.sh"`;
@@ -121,6 +124,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
       : !bundle && isLocal
         ? [noPackages('packages from files on this machine', 'use a URL as their source')]
         : []),
+    ...(packages && !bundle && format === 'cloud-config' ? oldContainerd(cluster, packages) : []),
     ...(format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))
       ? [
           warning(
@@ -138,4 +142,17 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
         ]
       : []),
   ];
+}
+
+/** In Debian 13. */
+const DEBIAN_CONTAINERD = '1.7.24';
+
+/** At the first boot, nobody would see this warning. */
+function oldContainerd(
+  { version }: Cluster,
+  { containerd, containerdVersion }: PackageSettings,
+): readonly Diagnostic[] {
+  const isChosen = containerd.kind !== 'repository' || containerd.name !== 'containerd' || containerd.fallback?.apt;
+  const found = isChosen ? undefined : unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
+  return found ? [warning(containerdVersion ? found.what : `Debian's ${found.what}`, found.hint)] : [];
 }

@@ -73,7 +73,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
         obstacles.push(`${node}: the bundle has no packages for ${platform}: create it with --distribution`);
       return [];
     }
-    const programs = programChanges(cluster, settings, machine, installed);
+    const programs = programChanges(cluster, settings, machine, installed, files.length > 0);
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
     const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
@@ -128,7 +128,7 @@ async function planDownloads(
     run: async ({ run }) => {
       await preparePackages(run, input, settings, changes);
       // the plan could not know which version the repositories of these machines have
-      const unknown = changes.filter(({ node }) => runtimes.get(node) === '');
+      const unknown = changes.filter((change) => lacksKubeletOrRuntime(change) && runtimes.get(change.node) === '');
       const versions = await mapConcurrent(unknown, async ({ node, machine }) => {
         const installed = await machine.packages?.installed();
         return [node, installed?.versions.containerd ?? ''] as const;
@@ -153,7 +153,7 @@ export function containerdWarnings(
 function changeText({ programs, drains, isCordoned }: PackageChange): string {
   const each = programs.map(({ program, from, to }) => {
     if (!from) return `${program}${to && ` ${to}`} installed`;
-    return from === to ? `${program} ${to} restarted` : `${program} ${from} → ${to}`;
+    return from === to ? `${program} ${to} restarted` : `${program} ${from} → ${to || 'the newest version'}`;
   });
   return [...each, ...(drains ? ['after draining'] : []), ...(isCordoned ? ['then uncordoned'] : [])].join(', ');
 }
@@ -392,21 +392,35 @@ const lacksKubeletOrRuntime = ({ programs }: PackageChange): boolean => programs
 
 function programChanges(
   cluster: Pick<Cluster, 'version' | 'upgradedFrom'>,
-  { containerdVersion }: PackageSettings,
+  settings: PackageSettings,
   machine: ManagedNode,
-  { versions, stale }: InstalledPrograms,
+  installed: InstalledPrograms,
+  isBundled: boolean,
 ) {
+  const { versions, stale } = installed;
   const { kubelet, containerd } = versions;
   const wanted = wantedKubelet(cluster, kubelet);
-  // the package version may be more detailed than the program's
-  const isOther = !isVersion(containerd, containerdVersion) && !isVersion(containerdVersion, containerd);
   // `from`: '' if it is not installed; `to`: '' = the newest available version; both without `v`
   return [
-    ...(usesContainerd(machine.node) && (!containerd || isOther)
-      ? [{ program: 'containerd' as const, from: containerd, to: containerdVersion }]
+    ...(usesContainerd(machine.node) && needsContainerd(cluster, settings, installed, isBundled)
+      ? [{ program: 'containerd' as const, from: containerd, to: settings.containerdVersion }]
       : []),
     ...(wanted !== kubelet || stale.has('kubelet') ? [{ program: 'kubelet' as const, from: kubelet, to: wanted }] : []),
   ];
+}
+
+/** Whether containerd must be installed or replaced. @param isBundled its package comes from a bundle, which has only one version */
+export function needsContainerd(
+  { version }: Pick<Cluster, 'version'>,
+  { containerd: origin, containerdVersion: wanted }: PackageSettings,
+  { versions: { containerd: now }, containerdPackage }: InstalledPrograms,
+  isBundled: boolean,
+): boolean {
+  // the package version may be more detailed than the program's
+  if (!now || (!isVersion(now, wanted) && !isVersion(wanted, now))) return true;
+  if (origin.kind !== 'repository' || !containerdPackage) return false;
+  if (origin.name === 'containerd.io' && containerdPackage !== origin.name) return true;
+  return !wanted && !isBundled && Boolean(origin.fallback?.apt && unsupportedContainerd(now, version, false));
 }
 
 /**

@@ -12,8 +12,11 @@ import {
 import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
+import { PUBLIC_PACKAGES } from '../../config/defaults.ts';
+import { minimumContainerd } from '../../kubernetes/containerd-releases.ts';
 import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
+import { fallbackArguments } from '../../machines/packages.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -132,8 +135,22 @@ async function addPackages(
   const kubelet = packages?.kubelet.kind === 'repository' ? packages.kubelet : UPSTREAM;
   const containerd = packages && 'name' in packages.containerd ? packages.containerd.name : 'containerd';
   const repository = `${kubelet.url || UPSTREAM.url}/v1.${version.minor}`;
-  const repoFile = (packages?.containerd.kind === 'repository' && packages.containerd.dnfRepository) || '';
-  const args = ['collect', containerd, packages?.containerdVersion ?? '', version.text.slice(1), repository, repoFile];
+  const { aptRepository: apt, dnfRepository: dnf } = PUBLIC_PACKAGES.containerd;
+  // the nodes never connect to these repositories, so the cluster file does not need to name them
+  const own = packages?.containerd.kind === 'repository' ? packages.containerd.fallback : undefined;
+  const fallback = fallbackArguments({
+    dnf: own?.dnf || dnf,
+    apt: own?.apt || apt,
+    minimum: minimumContainerd(version),
+  });
+  const args = [
+    'collect',
+    containerd,
+    packages?.containerdVersion ?? '',
+    version.text.slice(1),
+    repository,
+    ...fallback,
+  ];
   const others = s3Of({ etcd }) ? ['age', 'curl', 'ca-certificates'] : [];
   const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
   const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
@@ -154,7 +171,7 @@ async function addPackages(
     throw new BootstrapError('failed', `${from.distribution}: the packages cannot be downloaded: ${why}`);
 }
 
-const UPSTREAM = { url: 'https://pkgs.k8s.io/core:/stable:', key: '' };
+const UPSTREAM = { url: PUBLIC_PACKAGES.repository, key: '' };
 
 /** Adds this program and the checksums, and writes the file. */
 async function pack(run: Run, dir: string, out: string, packageDir: string, blobs: readonly string[]): Promise<void> {

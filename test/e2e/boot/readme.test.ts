@@ -64,6 +64,7 @@ async function quickStart(): Promise<readonly Written[]> {
   expect(reset).toMatch(/^bootstrap reset .*--all/);
   for (const command of QUICK_START.slice(0, -1)) written.push(...(await typed(command)));
   await expectService();
+  for (const node of NAMES) expect(await inHost(node, 'apt-mark showhold'), node).toContain('containerd.io');
   expect((await typed('bootstrap status --dir prod')).map(({ text }) => text).join('')).toContain('No problems found.');
   await typed(reset);
   const left = `ls -d /etc/kubernetes /var/lib/etcd/member /var/lib/bootstrap /sys/class/net/cni0 2>/dev/null

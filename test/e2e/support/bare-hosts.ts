@@ -8,17 +8,20 @@ import { CLUSTER, RIG } from './places.ts';
 import { forRig, QUICK_START } from './quick-start.ts';
 import { rig } from './rig.ts';
 
-/** Creates a flat apt repository with Debian's package of containerd. */
-export function shelveContainerd(dir: string): void {
+/** Creates a flat apt repository with Debian's package of containerd. @param file the beginning of its name: by default, version 2 */
+export function shelveContainerd(dir: string, file = 'containerd'): void {
   mkdirSync(dir, { recursive: true });
-  const [deb = ''] = readdirSync(join(RIG, 'debs')).filter((name) => name.startsWith('containerd'));
+  const [deb = ''] = readdirSync(join(RIG, 'debs')).filter((name) => name.startsWith(file));
   copyFileSync(join(RIG, 'debs', deb), join(dir, deb));
   const index = `cd "$1" && { dpkg-deb -f "$2"; echo "Filename: ./$2"; echo "Size: $(stat -c %s "$2")"
     echo "SHA256: $(sha256sum "$2" | cut -d " " -f 1)"; } >Packages`;
   execFileSync('sh', ['-c', index, 'sh', dir, deb]);
 }
 
-/** Creates three stopped hosts without containerd, a kubelet and a pod network. Each has its own copy of pkgs.k8s.io. */
+/**
+ * Creates three stopped hosts without containerd, a kubelet and a pod network. apt finds containerd 1.7, as in Debian 13. Each host has
+ * its own copy of pkgs.k8s.io and of Docker's repository.
+ */
 export async function bareHosts(): Promise<void> {
   needNetworkImages();
   await rig('down');
@@ -26,8 +29,8 @@ export async function bareHosts(): Promise<void> {
   process.env['RIG_NO_CNI'] = '1';
   try {
     for (const name of NAMES) {
-      await rig('guise', name, 'cloud-image', 'stock-containerd', 'no-containerd');
-      shelveContainerd(join(RIG, 'hosts', name, 'upper/srv/debian'));
+      await rig('guise', name, 'cloud-image', 'stock-containerd', 'docker-apt', 'no-containerd');
+      shelveContainerd(join(RIG, 'hosts', name, 'upper/srv/debian'), 'trixie-containerd');
     }
   } finally {
     delete process.env['RIG_NO_CNI'];

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { isVersion, parseVersion } from '../../../src/kubernetes/version.ts';
-import { containerdWarnings, wantedKubelet } from '../../../src/workflows/apply/packages.ts';
+import { containerdWarnings, needsContainerd, wantedKubelet } from '../../../src/workflows/apply/packages.ts';
+import { clusterOf, file } from '../../support/spec.ts';
 
 const release = (text: string) => {
   const version = parseVersion(text);
@@ -35,4 +36,27 @@ test('nodes with the same unsupported containerd share a warning', () => {
   expect(containerdWarnings({ version: release('v1.36.6'), bundle: undefined }, versions)).toEqual([
     expect.stringMatching(/^cp1 and cp3: containerd 1\.7\.24~ds1 is not supported with Kubernetes 1\.36: install 2\.2/),
   ]);
+});
+
+test.each([
+  ['{}', '1.7.24~ds1', 'containerd', false],
+  ['{version: "2.3"}', '1.7.24~ds1', 'containerd', true],
+  ['{name: containerd.io}', '1.7.24~ds1', 'containerd', true],
+  ['{name: containerd.io}', '1.7.28', 'containerd.io', false],
+  ['{aptRepository: "https://a.example"}', '1.7.24~ds1', 'containerd', true],
+  ['{aptRepository: "https://a.example"}', '1.7.28', 'containerd.io', true],
+  ['{aptRepository: "https://a.example"}', '2.2.1', 'containerd', false],
+  ['{aptRepository: "https://a.example", version: "1.7"}', '1.7.28', 'containerd.io', false],
+  // from an RPM, or installed manually
+  ['{aptRepository: "https://a.example"}', '1.7.28', '', false],
+])('with containerd: %s, version %s of the package "%s" is replaced: %s', (settings, containerd, name, expected) => {
+  const nodes = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
+  const cluster = clusterOf(file(`kubernetesVersion: v1.36.2\npackages: {containerd: ${settings}}\n${nodes}`));
+  const installed = {
+    versions: { containerd, kubelet: '' },
+    containerdPackage: name,
+    stale: new Set([]),
+    platform: '',
+  };
+  expect(cluster.packages && needsContainerd(cluster, cluster.packages, installed, false)).toBe(expected);
 });

@@ -4,6 +4,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { Document, isCollection, type Node, parse } from 'yaml';
 import { controlPlaneTrees, isWorker } from '../../../config/cluster.ts';
+import { PUBLIC_PACKAGES } from '../../../config/defaults.ts';
 import { FILE_HEAD } from '../../../config/editor-schema.ts';
 import { FORMATS } from '../../../config/formats.ts';
 import { convertKubeadm, type KubeadmConversion } from '../../../config/from-kubeadm/convert.ts';
@@ -36,14 +37,7 @@ import { withRun } from '../../run.ts';
 import { describeCluster } from './describe.ts';
 import type { InitOptions } from './init.ts';
 import type { NewNode } from './new-node.ts';
-import {
-  asSet,
-  COMMUNITY_PACKAGES,
-  diagnosticsAsWritten,
-  type Setting,
-  settingsOf,
-  withDiagnosticsAsWritten,
-} from './settings.ts';
+import { asSet, diagnosticsAsWritten, type Setting, settingsOf, withDiagnosticsAsWritten } from './settings.ts';
 
 /**
  * Returns the existing cluster file, or a new one: from a kubeadm configuration, options, questions or this machine.
@@ -236,7 +230,7 @@ function newClusterText(cluster: InitOptions, inProfiles: (...path: readonly str
       ...(needsNetwork && { networking: { plugin: 'flannel' } }),
       // not part of the profile: on a running cluster, `encryption rotate` must introduce it
       ...(profiles.includes('hardened') && { encryption: { provider: 'secretbox' } }),
-      ...(installs && { packages: { repository: COMMUNITY_PACKAGES } }),
+      ...(installs && { packages: PUBLIC_PACKAGES }),
       nodes: nodes.map(({ name, role, addresses, isHere }) => ({
         name,
         ...(role && { role }),

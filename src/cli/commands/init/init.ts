@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { PUBLIC_PACKAGES } from '../../../config/defaults.ts';
 import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../../config/editor-schema.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
 import { isSchedulable, NO_SCHEDULABLE_NODE_YET } from '../../../health/schedulable.ts';
@@ -31,7 +32,7 @@ import {
 } from './cluster-text.ts';
 import { readOptions } from './describe.ts';
 import type { NewNode } from './new-node.ts';
-import { COMMUNITY_PACKAGES, diagnosticsAsWritten, type FieldOptions, withDiagnosticsAsWritten } from './settings.ts';
+import { diagnosticsAsWritten, type FieldOptions, withDiagnosticsAsWritten } from './settings.ts';
 
 export interface InitOptions extends CommonOptions, FieldOptions, SshOptions {
   readonly name?: string;
@@ -243,7 +244,7 @@ const adoptionSteps = (flags: string): readonly string[] => [
   `  bootstrap apply${flags}    applies it, one control-plane node at a time`,
 ];
 
-const PACKAGES = `packages: {repository: "${COMMUNITY_PACKAGES}"}`;
+const PACKAGES = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
 
 function nextSteps(space: Workspace, cluster: Cluster, flags: string): readonly string[] {
   const nodes = allNodes(cluster);

@@ -2,7 +2,7 @@ import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
 import { pathBelow } from '../../../config/contents.ts';
-import { CONTROL_PLANE_TAINT } from '../../../config/defaults.ts';
+import { CONTROL_PLANE_TAINT, PUBLIC_PACKAGES } from '../../../config/defaults.ts';
 import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { emitYaml } from '../../../util/yaml-emit.ts';
@@ -16,12 +16,6 @@ export interface Setting {
   readonly path: string;
   readonly value: Json;
 }
-
-/** The official package repository of Kubernetes. */
-export const COMMUNITY_PACKAGES = 'https://pkgs.k8s.io/core:/stable:';
-
-/** RHEL and its rebuilds have no package of containerd. */
-const DOCKER_PACKAGES = 'https://download.docker.com/linux/rhel/docker-ce.repo';
 
 /** Options with a value, by their names in `InitOptions`, and their fields. */
 const FIELDS = {
@@ -49,8 +43,11 @@ export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clus
     return value === undefined ? [] : [{ source: `${flag} ${value}`, path, value }];
   });
   const packages = [
-    { path: 'spec.packages.repository', value: COMMUNITY_PACKAGES },
-    { path: 'spec.packages.containerd.dnfRepository', value: DOCKER_PACKAGES },
+    { path: 'spec.packages.repository', value: PUBLIC_PACKAGES.repository },
+    ...Object.entries(PUBLIC_PACKAGES.containerd).map(([key, value]) => ({
+      path: `spec.packages.containerd.${key}`,
+      value,
+    })),
     { path: 'spec.packages.openFirewalld', value: true },
     { path: 'spec.packages.permissiveSelinux', value: true },
   ].map((each) => ({ ...each, source: '--install-packages' }));

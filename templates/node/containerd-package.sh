@@ -1,0 +1,114 @@
+# shellcheck shell=sh disable=SC2015,SC2016,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# Chooses between the distribution's package of containerd and Docker's, and replaces one by the other. Part of packages.sh.
+
+# Docker's package. It includes runc, and conflicts with the packages containerd and runc.
+DOCKERS=containerd.io
+
+# Prints the Debian package of the installed containerd; after an unfinished or failed installation, the previous one.
+containerd_package() {
+  has_apt || return 0
+  # /bin is a link
+  [ ! -f "$state/containerd.begun" ] && find_program containerd &&
+    dpkg-query --admindir="$root/var/lib/dpkg" -S "${tool#"$root"}" "/usr${tool#"$root"}" 2>/dev/null | sed -n '1s/: .*//p' | grep . ||
+    cat "$state/containerd.package" 2>/dev/null
+}
+
+# REPOSITORY MINIMUM: downloads the package, and sets $spec. The repository is added only if the node's sources have no suitable version.
+apt_containerd() {
+  [ -z "$1" ] || [ -n "$wanted" ] || minimum=$2
+  names=$name
+  if [ "$name" = containerd ]; then
+    if [ "$(containerd_package)" = $DOCKERS ]; then names="$DOCKERS $name"; else names="$name $DOCKERS"; fi
+  fi
+  apt_find $names || { [ -n "$1" ] && add_apt_repository "$1" && apt_find $names; } || {
+    # a source that apt cannot read makes each `apt-get update` fail
+    [ -z "${added:-}" ] || rm -f -- "$added"
+    advice="${nl}Set spec.packages.containerd.aptRepository to a repository that has it, such as https://download.docker.com/linux"
+    [ -z "$1" ] && [ "$kind" != bundle ] || advice=
+    refuse "apt has no $name ${wanted:+$wanted }${minimum:+$minimum or later }here:${versions:- none at all}${updated:+$nl$updated}$advice"
+  }
+  apt_replace --download-only $spec || { forget_packages; fail "$spec cannot be downloaded: $(why)"; }
+}
+
+# URL, without the distribution. The key has the name from Docker's instructions: apt rejects a source that is listed with two keys.
+add_apt_repository() {
+  # shellcheck source=/dev/null
+  read -r family suite <<EOF
+$(. "$root/etc/os-release" && if [ -n "${UBUNTU_CODENAME:-}" ]; then echo "ubuntu $UBUNTU_CODENAME"; else echo "$ID ${VERSION_CODENAME:-}"; fi)
+EOF
+  [ -n "$suite" ] || refuse "/etc/os-release has no VERSION_CODENAME, so $1 cannot be added: add a source of $DOCKERS on this node"
+  url=${1%/}/$family key=$root/etc/apt/keyrings/docker.asc
+  ! apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -qxF "$url/" || return 1
+  mkdir -p -- "${key%/*}" "$root/etc/apt/sources.list.d" || exit 1
+  [ -s "$key" ] || { download "$url/gpg" "$key.new" && try mv -f -- "$key.new" "$key"; } ||
+    fail "the key of the repository cannot be downloaded from $url/gpg: $(why)"
+  added=$root/etc/apt/sources.list.d/containerd.list
+  printf 'deb [signed-by=%s] %s %s stable\n' "$key" "$url" "$suite" >"$added" || exit 1
+  apt_update
+}
+
+# Like `apt`, but may remove the other package of containerd, and runc. Anything else, such as docker.io, belongs to the user.
+apt_replace() {
+  removal=--ignore-hold
+  if apt --simulate "$@"; then
+    others=$(printf '%s\n' "$said" | sed -n 's/^Remv \([^ :]*\).*/\1/p' | grep -vxF -e containerd -e $DOCKERS -e runc | xargs)
+    [ -z "$others" ] || refuse "the new containerd would remove these packages, which need the old one: $others. Remove them first"
+    apt "$@"
+  else
+    false
+  fi
+  set -- $?
+  removal=--no-remove
+  return "$1"
+}
+
+# REPO_FILE MINIMUM: downloads the package, and sets $spec. RHEL, Rocky Linux and AlmaLinux have no package containerd.
+dnf_containerd() {
+  if [ "$name" = containerd ] && [ -n "$1" ] && [ -z "$wanted" ]; then
+    spec=$name
+    dnf_run install --downloadonly "$name >= $2"
+  else
+    dnf_fetch "$name"
+  fi && return
+  case $name:$said in
+    containerd:*' match'* | $DOCKERS:*' match'*) ;;
+    *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;;
+  esac
+  dnf_fetch $DOCKERS || { add_repo_file "$1" && dnf_fetch $DOCKERS; } || case $1:$said in
+    :*' match'*) refuse "dnf has no containerd${wanted:+ $wanted} here: set spec.packages.containerd.dnfRepository to a repository \
+that has it, such as https://download.docker.com/linux/rhel/docker-ce.repo" ;;
+    *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;;
+  esac
+}
+
+# URL. Docker's packages for Fedora are in a different directory.
+add_repo_file() {
+  url=$1 file=$root/etc/yum.repos.d/${1##*/}
+  [ -n "$1" ] && [ ! -e "$file" ] && mkdir -p -- "${file%/*}" || return 1
+  ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(printf '%s' "$url" | sed 's,/linux/rhel/,/linux/fedora/,')
+  download "$url" "$file.new" && try mv -f -- "$file.new" "$file" || fail "$url cannot be downloaded: $(why)"
+}
+
+# Saves what a different package replaces or removes, besides the programs.
+keep_containerd_files() {
+  [ -n "$before" ] && has_apt || return 0
+  package=$(containerd_package)
+  echo "$package" >"$state/containerd.package" || exit 1
+  [ ! -f "$root/etc/containerd/config.toml" ] || cp -p -- "$root/etc/containerd/config.toml" "$state/containerd.before/" || exit 1
+  [ ! -f "$root/lib/systemd/system/containerd.service" ] || cp -p -- "$root/lib/systemd/system/containerd.service" "$state/containerd.before/"
+}
+
+# Docker's configuration disables the CRI plugin. dpkg installs it if the node had none, or the unchanged one of the distribution.
+restore_containerd_files() {
+  [ -f "$state/containerd.before/containerd" ] && has_apt || return 0
+  file=$root/etc/containerd/config.toml
+  if [ -f "$state/containerd.before/config.toml" ]; then
+    try cp -p -- "$state/containerd.before/config.toml" "$file.new" && try mv -f -- "$file.new" "$file" || return 1
+  elif grep -qs '^disabled_plugins.*"cri"' "$file"; then
+    rm -f -- "$file"
+  fi
+  # the installation has failed after the old package was removed
+  file=$root/lib/systemd/system/containerd.service
+  [ -f "$file" ] || [ ! -f "$state/containerd.before/containerd.service" ] ||
+    { try cp -p -- "$state/containerd.before/containerd.service" "$file" && try systemctl unmask containerd.service; }
+}
