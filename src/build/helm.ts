@@ -2,10 +2,11 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { VERSIONS } from '../kubernetes/default-versions.ts';
 import { sha256 } from '../util/sha256.ts';
 import { installedLayer } from './packages.ts';
 
-export const HELM_VERSION = '4.2.0';
+export const HELM_VERSION = VERSIONS.helm;
 
 /** The platform at conda-forge, and the SHA-256 of its package. Without one, only micromamba checks the package, against the channel's index. */
 const PACKAGES: Readonly<Record<'amd64' | 'arm64', { readonly platform: string; readonly checksum?: string }>> = {

@@ -1,4 +1,5 @@
 import { basename } from 'node:path';
+import { VERSIONS } from '../kubernetes/default-versions.ts';
 import { isDnsLabel } from '../kubernetes/names.ts';
 import { type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
@@ -109,7 +110,11 @@ const MAX_RELEASE_LENGTH = 53;
 export function* checkCharts(spec: Tree): Generator<Diagnostic> {
   const [plugin, cilium] = ['plugin', 'cilium'].map((field) => at(spec, ['networking', field]));
   if (asText(plugin) === 'cilium' && !cilium)
-    yield errorAt(plugin, "needs the version of Cilium's chart", 'add `cilium: {version: 1.19.5}` to spec.networking');
+    yield errorAt(
+      plugin,
+      "needs the version of Cilium's chart",
+      `add \`cilium: {version: ${VERSIONS.cilium}}\` to spec.networking`,
+    );
   if (cilium && asText(plugin) !== 'cilium') yield errorAt(cilium, 'has no effect', 'set `plugin: cilium`');
   const charts = buildCharts(spec);
   for (const each of charts) {

@@ -1,7 +1,7 @@
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { didYouMean, quote } from '../util/text.ts';
 import { parseGoBool } from './go-values.ts';
-import { absence, availabilityIn, availableIn, type Histories, type Program } from './history.ts';
+import { absence, availabilityIn, availableIn, type Histories, isCompletelyKnown, type Program } from './history.ts';
 import { minorText } from './version.ts';
 
 /** Keys of --runtime-config that select several versions. */
@@ -53,7 +53,9 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   const groupVersion = `${group}/${version}`;
   const minor = minorText(program);
   const own = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
-  const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`);
+  // a new version differs from the previous one by a character, so this is no sign of a misspelling
+  const isPlausible = own.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
+  const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, isPlausible);
   if (absent) return { ...absent, hint: absent.hint ?? `its group has ${own.join(', ') || 'no versions'}` };
   if (resource !== undefined && resource !== resource.toLowerCase())
     return error(`${quote(resource)} is not a resource`, `write ${groupVersion}/${resource.toLowerCase()}`);
@@ -63,6 +65,8 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
     return error(message, 'set it after `bootstrap upgrade --finish`');
   }
   const resources = availableIn(program, versions).get(groupVersion)?.split(' ') ?? [];
+  // the release notes of a version do not list all resources that it adds
+  if (resources[0] === '' && !isCompletelyKnown(program)) return undefined;
   if (resources[0] === '') return warning(`${groupVersion} has no resources in ${minor}`, 'remove it');
   return resource === undefined || resources.includes(resource)
     ? undefined

@@ -1,15 +1,5 @@
+import { VERSIONS } from './default-versions.ts';
 import { isOlder, type KubernetesVersion, minorsBetween, type Release, releaseOf } from './version.ts';
-
-/**
- * By Kubernetes minor version: the first patch of each containerd minor version that is tested with it, oldest first (containerd's
- * RELEASES.md, "Kubernetes Support"). The last row also applies to later minor versions.
- */
-const SUPPORTED: readonly (readonly [minor: number, containerd: readonly string[]])[] = [
-  [33, ['1.6.36', '1.7.24', '2.0.4', '2.1.0']],
-  [34, ['1.6.39', '1.7.28', '2.0.6', '2.1.3']],
-  [35, ['1.7.28', '2.1.5', '2.2.0']],
-  [36, ['2.2.0']],
-];
 
 /** Older versions ignore the label that keeps the kubelet from deleting an image. */
 const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
@@ -21,8 +11,9 @@ const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
  */
 export function unsupportedContainerd(version: string, kubernetes: KubernetesVersion, hasBundle: boolean) {
   const release = releaseOf(version) ?? releaseOf(`${version}.9999`);
-  const [, listed = []] = SUPPORTED.findLast(([minor]) => minor <= kubernetes.minor) ?? [];
-  const firsts = listed.flatMap((text) => releaseOf(text) ?? []);
+  const rows = Object.entries(VERSIONS.containerd);
+  const [, listed = ''] = rows.findLast(([minor]) => Number(minor.slice('1.'.length)) <= kubernetes.minor) ?? [];
+  const firsts = listed.split(' ').flatMap((text) => releaseOf(text) ?? []);
   const next = release && firsts.find((first) => minorsBetween(release, first) >= 0);
   if (!next || !isOlder(release, next)) return undefined;
   const needed = `${next.major}.${next.minor}.${next.patch}`;

@@ -1,12 +1,11 @@
 import { type Diagnostic, error, warning } from '../util/errors.ts';
+import { VERSIONS } from './default-versions.ts';
 import { isOlder, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
-export type EtcdMinor = '3.5' | '3.6' | '3.7';
-export const ETCD_MINORS: readonly EtcdMinor[] = ['3.5', '3.6', '3.7'];
+export type EtcdMinor = keyof typeof VERSIONS.etcd;
+export const ETCD_MINORS = Object.keys(VERSIONS.etcd) as readonly EtcdMinor[];
 
 interface EtcdReleases {
-  /** The image tag for this minor version. */
-  readonly tag: string;
   /**
    * The minimum version of every member before the first one is upgraded to this minor version (etcd.io, upgrade_3_6.md and
    * upgrade_3_7.md). Otherwise removed members can reappear, or the versions are incompatible.
@@ -17,14 +16,14 @@ interface EtcdReleases {
 }
 
 const RELEASES: Readonly<Record<EtcdMinor, EtcdReleases>> = {
-  '3.5': { tag: '3.5.33-0', fixed: '3.5.33' },
-  '3.6': { tag: '3.6.16-0', after: '3.5.32', fixed: '3.6.14' },
-  '3.7': { tag: '3.7.3-0', after: '3.6.11', fixed: '3.7.1' },
+  '3.5': { fixed: '3.5.33' },
+  '3.6': { after: '3.5.32', fixed: '3.6.14' },
+  '3.7': { after: '3.6.11', fixed: '3.7.1' },
 };
 
-/** The image tag to use for a minor version: `3.6.16-0`. */
+/** The image tag to use for a minor version: `3.6.8-0`. */
 export function newestEtcdTag(minor: EtcdMinor): string {
-  return RELEASES[minor].tag;
+  return VERSIONS.etcd[minor];
 }
 
 /** `3.6.8-0` → `3.6`; undefined for a tag without a version, or with an unknown one. */
@@ -66,12 +65,22 @@ export function etcdViolations(tag: string): readonly Diagnostic[] {
     return [error(message, `use ${newestEtcdTag('3.5')} or newer`)];
   }
   const minor = release && knownMinor(release);
-  if (!minor) return [];
+  if (!minor) return unknownMinorViolations(tag);
   const fixed = releaseOf(RELEASES[minor].fixed);
   if (!fixed || !isOlder(release, fixed)) return [];
   const what = 'any client that can connect to its port can make it hang, without a certificate';
   const message = `etcd ${tag} has a known vulnerability: ${what} (GHSA-6vch-q96h-7gc3)`;
   return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreViolations(tag)];
+}
+
+/** Flags, probes and the steps of an upgrade can change with each minor version. */
+function unknownMinorViolations(tag: string): readonly Diagnostic[] {
+  const release = releaseOf(tag) ?? releaseOf(`${tag}.0`);
+  const newest = Object.values(VERSIONS.etcd).at(-1) ?? '';
+  const known = releaseOf(newest);
+  if (!release || !known || minorsBetween(known, release) < 1) return [];
+  const message = `etcd ${tag} is newer than this version of bootstrap, which cannot check its flags or the upgrade to it`;
+  return [warning(message, `update bootstrap, or use ${newest}`)];
 }
 
 /** The images that Kubernetes has built have no etcdutl, and etcdctl 3.6 cannot restore snapshots (kubernetes/k8s.io#8530). */

@@ -1,25 +1,18 @@
 import { BootstrapError } from '../util/errors.ts';
-import { type EtcdMinor, etcdMinorOfTag, newestEtcdTag } from './etcd-releases.ts';
+import { VERSIONS } from './default-versions.ts';
+import { ETCD_MINORS, type EtcdMinor, etcdMinorOfTag, newestEtcdTag } from './etcd-releases.ts';
 import type { Release } from './version.ts';
-
-/** What kubeadm of each minor version uses: etcd's minor version, and the tags of CoreDNS and pause (`kubeadm config images list`). */
-const DEFAULTS: Readonly<Record<number, readonly [etcd: EtcdMinor, coreDnsTag: string, pauseTag: string]>> = {
-  33: ['3.5', 'v1.12.0', '3.10'],
-  34: ['3.6', 'v1.12.1', '3.10.1'],
-  35: ['3.6', 'v1.13.1', '3.10.1'],
-  36: ['3.6', 'v1.14.2', '3.10.2'],
-  37: ['3.7', 'v1.14.6', '3.10.2'],
-};
 
 /** Differences between Kubernetes minor versions that affect a control-plane node; throws an internal error for unknown ones. */
 export function minorFacts(minor: number) {
-  const [etcd, coreDnsTag, pauseTag] = DEFAULTS[minor] ?? [];
-  if (!etcd || !coreDnsTag || !pauseTag) throw new BootstrapError('internal', `no facts about Kubernetes 1.${minor}`);
+  const versions = VERSIONS.kubernetes[`1.${minor}`];
+  const etcd = ETCD_MINORS.find((each) => each === versions?.etcd);
+  if (!versions || !etcd) throw new BootstrapError('internal', `no facts about Kubernetes 1.${minor}`);
   return {
     minor,
     etcd,
-    coreDnsTag,
-    pauseTag,
+    coreDnsTag: versions.coreDns,
+    pauseTag: versions.pause,
     /** Whether probes use the container port `probe-port` or a number (kubernetes/kubernetes#132776). */
     probePort: minor >= 34 ? 'named' : 'number',
     /** Whether kube-controller-manager mounts the flexvolume directory (removed by kubernetes/kubernetes#136423). */
@@ -38,7 +31,7 @@ export const FLEX_VOLUME = {
   flag: 'flex-volume-plugin-dir',
 } as const;
 
-/** The default etcd image tag for a Kubernetes minor version: `3.6.16-0`. */
+/** The default etcd image tag for a Kubernetes minor version: `3.6.8-0`. */
 export function etcdImageTag(minor: number): string {
   return newestEtcdTag(minorFacts(minor).etcd);
 }

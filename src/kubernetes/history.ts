@@ -62,15 +62,22 @@ export function isCompletelyKnown({ major, minor }: Pick<Program, 'major' | 'min
 /**
  * Reports a name that this version of the program does not have.
  * @param what for messages: `feature gate WatchList`
+ * @param isPlausible whether the name may be a new one, although it is similar to a known one
  */
-export function absence(program: Program, histories: Histories, name: string, what: string): Diagnostic | undefined {
+export function absence(
+  program: Program,
+  histories: Histories,
+  name: string,
+  what: string,
+  isPlausible = false,
+): Diagnostic | undefined {
   const found = availabilityIn(program, histories, name);
   const message = `${programText(program)} has no ${what}`;
   if (found.kind === 'there') return undefined;
   if (found.kind === 'removed') return error(`${message}: it was removed in ${found.in}`, 'remove it');
   if (found.kind === 'later') return error(`${message} yet: it was added in ${found.from}`);
   const hint = name === '' ? undefined : didYouMean(name, availableIn(program, histories).keys());
-  if (hint || name === '' || isCompletelyKnown(program)) return error(message, hint);
+  if ((hint && !isPlausible) || name === '' || isCompletelyKnown(program)) return error(message, hint);
   return warning(`unknown ${what} of ${programText(program)}`, 'if it does not exist, the program will not start');
 }
 

@@ -1,3 +1,4 @@
+import { warning } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
 import { checkFields, type FieldFinding, fieldTree } from './kubelet-config.ts';
 
@@ -28,11 +29,29 @@ export const KUBE_PROXY_FIELDS: ReadonlyMap<string, string> = new Map(
   Object.entries(FIELDS).flatMap(([type, paths]) => paths.split(/\s+/).map((path) => [path, type] as const)),
 );
 
-/** Checks the names and types of all fields. */
-export function checkKubeProxyConfig(config: JsonMap): readonly FieldFinding[] {
+/** The values with which kube-proxy starts on Linux, written as in `data/takes.json` (pkg/proxy/apis/config/validation). */
+const LIMITS: Readonly<Record<string, string>> = {
+  mode: '=|iptables|ipvs|nftables',
+  detectLocalMode: '=|ClusterCIDR|NodeCIDR|BridgeInterface|InterfaceNamePrefix',
+  bindAddress: 'ip',
+  oomScoreAdj: '-1000..1000',
+  'clientConnection.burst': '0..',
+  'conntrack.maxPerCore': '0..',
+  'conntrack.min': '0..',
+  'iptables.masqueradeBit': '0..31',
+};
+
+/**
+ * Checks the names, types and values of all fields.
+ * @param minor of the cluster's Kubernetes version
+ */
+export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly FieldFinding[] {
   const version = { major: 1, minor: 36 };
-  const fields = fieldTree(version, Object.fromEntries(KUBE_PROXY_FIELDS), {}, 'KubeProxyConfiguration');
-  return checkFields(fields, version.minor, [], config);
+  const limits = { ...LIMITS, ...(config['mode'] === 'nftables' && { 'nftables.masqueradeBit': '0..31' }) };
+  const fields = fieldTree(version, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');
+  const found = checkFields(fields, version.minor, [], config);
+  if (config['mode'] !== 'ipvs' || minor < 35) return found;
+  return [...found, { ...warning('"ipvs" is deprecated since Kubernetes 1.35', 'use nftables'), path: ['mode'] }];
 }
 
 /** Pointers in Go: for these, zero or false is a setting; for all others it means the same as no value. */

@@ -1,4 +1,5 @@
 import parse from 'semver/functions/parse.js';
+import { VERSIONS } from './default-versions.ts';
 
 /** A supported Kubernetes version: major 1, minor in `KNOWN_MINORS`. */
 export interface KubernetesVersion {
@@ -8,19 +9,20 @@ export interface KubernetesVersion {
   readonly patch: number;
 }
 
-export const KNOWN_MINORS = [33, 34, 35, 36, 37] as const;
+interface InvalidVersion {
+  readonly error: string;
+  readonly hint: string;
+  /** Only a later version of bootstrap can support it. */
+  readonly isTooNew?: true;
+}
 
-/** The newest patch of each minor version in December 2026. Supported minor versions get a new patch every month. */
-const NEWEST_PATCH: ReadonlyMap<number, number> = new Map([
-  [33, 13],
-  [34, 10],
-  [35, 10],
-  [36, 6],
-  [37, 4],
-]);
+const minorOf = (text: string): number => Number(text.slice('1.'.length));
 
-/** The newest patch of 1.36, the minor version whose flags and behavior were measured. */
-export const DEFAULT_VERSION = 'v1.36.6';
+/** Oldest first. */
+export const KNOWN_MINORS = Object.keys(VERSIONS.kubernetes).map(minorOf) as [number, ...number[]];
+
+/** The newest patch of the default minor version. */
+export const DEFAULT_VERSION = newestVersion(minorOf(VERSIONS.default));
 
 const knownMinors = `supported minor versions: ${KNOWN_MINORS.map((m) => `1.${m}`).join(', ')}`;
 
@@ -28,7 +30,7 @@ const knownMinors = `supported minor versions: ${KNOWN_MINORS.map((m) => `1.${m}
  * Parses a Kubernetes version: `v1.36.2`, `1.36.2`, `v1.37.0-rc.1`.
  * Returns an error with a hint for anything else, including unsupported minor versions.
  */
-export function parseVersion(text: string): KubernetesVersion | { readonly error: string; readonly hint: string } {
+export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
   const isShort = /^v?\d{1,4}\.\d{1,4}$/.test(text);
   const version = /^v?\d.*(?<!\s)$/.test(text) ? parse(isShort ? `${text}.0` : text) : null;
   if (!version) {
@@ -39,8 +41,12 @@ export function parseVersion(text: string): KubernetesVersion | { readonly error
   // an image tag cannot contain a plus sign
   if (version.build.length) return { error: `"${text}" contains build metadata`, hint: `write v${version.version}` };
   const newest = major === 1 ? newestPatch(minor) : undefined;
-  if (newest === undefined)
-    return { error: `Kubernetes ${major}.${minor} is not supported by this version of bootstrap`, hint: knownMinors };
+  if (newest === undefined) {
+    const error = `Kubernetes ${major}.${minor} is not supported by this version of bootstrap`;
+    return minorsBetween({ major: 1, minor: Math.max(...KNOWN_MINORS), patch: 0 }, version) > 0
+      ? { error, hint: `update bootstrap; ${knownMinors}`, isTooNew: true }
+      : { error, hint: knownMinors };
+  }
   if (isShort) {
     const hint = `write v1.${minor}.${newest}, the newest known; ${knownMinors}`;
     return { error: `"${text}" is not a full version: the patch number is missing`, hint };
@@ -50,7 +56,17 @@ export function parseVersion(text: string): KubernetesVersion | { readonly error
 
 /** The newest known patch; undefined for an unsupported minor version. */
 export function newestPatch(minor: number): number | undefined {
-  return NEWEST_PATCH.get(minor);
+  return releaseOf(VERSIONS.kubernetes[`1.${minor}`]?.newest ?? '')?.patch;
+}
+
+/** The newest known patch of a supported minor version: `v1.36.2`. */
+export function newestVersion(minor: number): string {
+  return `v1.${minor}.${newestPatch(minor) ?? 0}`;
+}
+
+/** Whether this patch was released after this version of bootstrap. */
+export function isNewerThanKnown({ minor, patch }: KubernetesVersion): boolean {
+  return patch > (newestPatch(minor) ?? 0);
 }
 
 /** A version number of Kubernetes, the kubelet or etcd. */

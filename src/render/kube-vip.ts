@@ -5,10 +5,7 @@ import type { ClusterObject } from './cluster/object.ts';
 import type { NodeInput } from './context.ts';
 import { KUBERNETES, MANIFESTS, PKI } from './layout.ts';
 import { fillAndParse } from './parse.ts';
-import { advertiseAddress, repositoryOf, securePort } from './view/common.ts';
-
-/** Released in August 2026; 1.2.2 used the address that it should hold for leader election. */
-const IMAGE = 'kube-vip:v1.2.3';
+import { advertiseAddress, defaultImage, securePort } from './view/common.ts';
 
 export const KUBE_VIP_MANIFEST = `${MANIFESTS}/kube-vip.yaml`;
 
@@ -42,7 +39,7 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
     routerId: node.addresses.find((address) => familyOf(address) === 4) ?? '',
     health: `https://${ready}/readyz`,
     node: node.name.toLowerCase(),
-    image: `${repositoryOf(cluster, 'ghcr.io/kube-vip')}/${IMAGE}`,
+    image: defaultImage(cluster, 'kube-vip'),
   });
 }
 

@@ -8,13 +8,7 @@ import { HAPROXY_DIR, KEEPALIVED_DIR, PORTS } from './layout.ts';
 import type { Listener } from './listeners.ts';
 import { fillAndParse } from './parse.ts';
 import { templateOf } from './template/template.ts';
-import { advertiseAddress, loopback, machinesPlace, repositoryOf, securePort } from './view/common.ts';
-
-/** The LTS version of 2026, released in August. */
-const HAPROXY = 'haproxy:3.4.4';
-
-/** Released in March 2026. The keepalived project publishes no image (github.com/acassen/keepalived/issues/2309). */
-const KEEPALIVED = 'keepalived:2.3.4';
+import { advertiseAddress, defaultImage, loopback, machinesPlace, securePort } from './view/common.ts';
 
 /** A static pod that forwards connections to the API servers. */
 interface BalancerPod {
@@ -44,7 +38,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
   const haproxy = {
     name: 'haproxy',
     data: fillAndParse(input, 'manifests/haproxy.yaml', {
-      image: `${repositoryOf(cluster, 'docker.io/library')}/${HAPROXY}`,
+      image: defaultImage(cluster, 'haproxy'),
       healthHost: health.host,
       healthPort: health.port,
     }),
@@ -78,7 +72,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     name: 'keepalived',
     data: fillAndParse(input, 'manifests/keepalived.yaml', {
       endpoint: formatHostPort(endpoint),
-      image: loadBalancer.keepalivedImage ?? `${repositoryOf(cluster, 'docker.io/osixia')}/${KEEPALIVED}`,
+      image: loadBalancer.keepalivedImage ?? defaultImage(cluster, 'keepalived'),
     }),
     starts: new Set([KEEPALIVED_DIR]),
   };

@@ -4,6 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import { afterEach, expect, test, vi } from 'vitest';
 import { helmLayer } from '../../src/build/helm.ts';
 import { billOfMaterials } from '../../src/build/texts.ts';
+import { VERSIONS } from '../../src/kubernetes/default-versions.ts';
 import { unpackFiles } from '../../src/util/tar.ts';
 import { emptyDir } from '../support/cli.ts';
 import { programs } from '../support/transport-fixtures.ts';
@@ -27,7 +28,7 @@ test('the layer contains Helm for its architecture and the licenses, and is repr
   const layer = await helmLayer('arm64');
   const files = await unpackFiles(gunzipSync(layer ?? ''));
   expect(Object.fromEntries([...files].map(([path, content]) => [path, String(content)]))).toEqual({
-    'usr/bin/helm': '--override-channels --channel=conda-forge --platform=linux-aarch64 kubernetes-helm=4.2.0=*_0',
+    'usr/bin/helm': `--override-channels --channel=conda-forge --platform=linux-aarch64 kubernetes-helm=${VERSIONS.helm}=*_0`,
     'usr/share/doc/helm/LICENSE': 'Apache',
     'usr/share/doc/helm/modules/oras.land/NOTICE': 'ORAS',
   });

@@ -13,6 +13,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
+import { DEFAULT_VERSION, newestVersion, releaseOf } from '../../src/kubernetes/version.ts';
 import { BOOTSTRAP, bootstrapHere, emptyDir, HA_OPTIONS, type Ran } from '../support/cli.ts';
 import { withoutRootsRights } from '../support/rights.ts';
 
@@ -35,6 +36,7 @@ interface Situation {
 }
 
 const CLUSTER = 'cluster.yaml';
+const NEXT_MINOR = newestVersion((releaseOf(DEFAULT_VERSION)?.minor ?? 0) + 1);
 
 /** The words of a line for a shell, as a shell takes them. */
 const wordsOf = (line: string): readonly string[] =>
@@ -209,10 +211,10 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   },
   'a different version is requested': {
     typed: 'bootstrap upgrade',
-    says: /v1\.37\.4 {2}bootstrap upgrade --to v1\.37\.4\n/,
+    says: new RegExp(`${NEXT_MINOR} {2}bootstrap upgrade --to ${NEXT_MINOR}\n`),
     after: async (dir) => {
-      expect((await bootstrapHere(dir, 'upgrade', '--to', 'v1.37.4', '--no-apply')).status).toBe(0);
-      expect(readFileSync(join(dir, CLUSTER), 'utf8')).toContain('upgrade: {from: v1.36.6, since: ');
+      expect((await bootstrapHere(dir, 'upgrade', '--to', NEXT_MINOR, '--no-apply')).status).toBe(0);
+      expect(readFileSync(join(dir, CLUSTER), 'utf8')).toContain(`upgrade: {from: ${DEFAULT_VERSION}, since: `);
       expect((await bootstrapHere(dir, 'upgrade', '--undo', '--no-apply')).status).toBe(0);
       expect((await bootstrapHere(dir, 'render')).status).toBe(0);
     },

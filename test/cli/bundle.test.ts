@@ -2,6 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { minorFacts } from '../../src/kubernetes/facts.ts';
 import { openOfflineBundle } from '../../src/offline/bundle.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
@@ -46,7 +47,7 @@ test('bundle create writes the images for each architecture, this program and th
   const { status, stdout } = create('--arch', 'amd64,arm64', '-o', 'json');
   expect(status).toBe(0);
   const { images } = JSON.parse(stdout);
-  expect(images).toContain('registry.k8s.io/pause:3.10.2');
+  expect(images).toContain(`registry.k8s.io/pause:${minorFacts(36).pauseTag}`);
 
   const bundle = openOfflineBundle(join(dir, 'offline.tar'));
   expect([...bundle.images.keys()]).toEqual(images);
@@ -54,15 +55,17 @@ test('bundle create writes the images for each architecture, this program and th
     bootstrap(dir, 'images', 'list', '--set', 'spec.bundle.file=offline.tar', '-o', 'json').stdout,
   );
   expect(listed).toContainEqual({
-    image: 'registry.k8s.io/pause:3.10.2',
-    digest: bundle.images.get('registry.k8s.io/pause:3.10.2'),
+    image: `registry.k8s.io/pause:${minorFacts(36).pauseTag}`,
+    digest: bundle.images.get(`registry.k8s.io/pause:${minorFacts(36).pauseTag}`),
     usedBy: ['container runtime'],
   });
-  expect(['arm64', 's390x'].map((each) => bundle.has('registry.k8s.io/pause:3.10.2', each))).toEqual([true, false]);
-  const blobs = bundle.blobs(['registry.k8s.io/pause:3.10.2'], 'arm64');
+  expect(
+    ['arm64', 's390x'].map((each) => bundle.has(`registry.k8s.io/pause:${minorFacts(36).pauseTag}`, each)),
+  ).toEqual([true, false]);
+  const blobs = bundle.blobs([`registry.k8s.io/pause:${minorFacts(36).pauseTag}`], 'arm64');
   const content = blobs.map(({ read, size }) => read(0, size).toString());
-  expect(content).toContain('layer of docker://registry.k8s.io/pause:3.10.2 for arm64');
-  expect(content).not.toContain('layer of docker://registry.k8s.io/pause:3.10.2 for amd64');
+  expect(content).toContain(`layer of docker://registry.k8s.io/pause:${minorFacts(36).pauseTag} for arm64`);
+  expect(content).not.toContain(`layer of docker://registry.k8s.io/pause:${minorFacts(36).pauseTag} for amd64`);
 
   mkdirSync(join(dir, 'unpacked'));
   execFileSync('tar', ['-xf', 'offline.tar', '-C', 'unpacked'], { cwd: dir });

@@ -1,6 +1,7 @@
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { minorFacts } from '../../src/kubernetes/facts.ts';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
@@ -41,12 +42,12 @@ test('images list prints each image that the nodes pull, also those of static po
     'example.com/web:2',
     expect.stringMatching(/^ghcr.io\/flannel-io\/flannel-cni-plugin:v/),
     expect.stringMatching(/^ghcr.io\/flannel-io\/flannel:v/),
-    'registry.k8s.io/coredns/coredns:v1.14.2',
+    `registry.k8s.io/coredns/coredns:${minorFacts(36).coreDnsTag}`,
     expect.stringMatching(/^registry.k8s.io\/etcd:3.6/),
     ...['kube-apiserver', 'kube-controller-manager', 'kube-proxy', 'kube-scheduler'].map(
       (name) => `registry.k8s.io/${name}:v1.36.2`,
     ),
-    'registry.k8s.io/pause:3.10.2',
+    `registry.k8s.io/pause:${minorFacts(36).pauseTag}`,
   ]);
   expect(JSON.parse(bootstrap(dir, 'images', 'list', '-o', 'json').stdout)).toContainEqual({
     image: 'example.com/clean:4',
@@ -70,7 +71,7 @@ test('images mirror copies the images with skopeo, then selects the registry in 
   expect(mirror().status).toBe(0);
   const copied = readFileSync(join(dir, 'copied'), 'utf8');
   expect(copied).toContain(
-    'docker://registry.k8s.io/coredns/coredns:v1.14.2 docker://registry.example.com/k8s/coredns:v1.14.2\n',
+    `docker://registry.k8s.io/coredns/coredns:${minorFacts(36).coreDnsTag} docker://registry.example.com/k8s/coredns:${minorFacts(36).coreDnsTag}\n`,
   );
   // the names of other images do not change
   expect(copied).toContain('docker://example.com/web:2 docker://registry.example.com/k8s/example.com/web:2\n');

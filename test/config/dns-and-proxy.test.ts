@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { locate } from '../../src/config/tree.ts';
+import { minorFacts } from '../../src/kubernetes/facts.ts';
 import { describeOrigin } from '../../src/util/errors.ts';
 import { clusterOf, diagnosticsOf, file } from '../support/spec.ts';
 
@@ -8,7 +9,11 @@ const NODE = 'kubernetesVersion: v1.36.2\nnodes: [{name: cp1, addresses: [10.0.0
 describe('spec.dns and spec.proxy', () => {
   it('default to the values of kubeadm, with the rule as their origin', () => {
     const cluster = clusterOf(file(`${NODE}imageRepository: r.example.com`));
-    expect(cluster.dns).toEqual({ disabled: false, imageRepository: 'r.example.com', imageTag: 'v1.14.2' });
+    expect(cluster.dns).toEqual({
+      disabled: false,
+      imageRepository: 'r.example.com',
+      imageTag: minorFacts(36).coreDnsTag,
+    });
     expect(cluster.proxy).toEqual({ disabled: false, config: {} });
     const { origin } = locate(cluster.spec, ['dns', 'imageTag']);
     expect(origin).toEqual({
@@ -32,6 +37,13 @@ describe('spec.dns and spec.proxy', () => {
     ['dns: {imageTag: "a b"}', 'spec.dns.imageTag: "a b" is not'],
     ['dns: {replicas: 3}', 'spec.dns.replicas: unknown field'],
     ['proxy: {config: {mode: 5}}', 'spec.proxy.config.mode: 5 is not a string; write "5" in quotes'],
+    ['proxy: {config: {mode: nftable}}', 'spec.proxy.config.mode: "nftable" is not allowed; did you mean "nftables"?'],
+    ['proxy: {config: {mode: userspace}}', '"userspace" is not allowed; write iptables, ipvs or nftables'],
+    ['proxy: {config: {detectLocalMode: nodeCIDR}}', 'did you mean "NodeCIDR"?'],
+    ['proxy: {config: {bindAddress: "0.0.0.0:10249"}}', 'is not an IP address'],
+    ['proxy: {config: {oomScoreAdj: -1001}}', 'is out of range (-1000 to 1000)'],
+    ['proxy: {config: {conntrack: {min: -1}}}', 'is out of range (at least 0)'],
+    ['proxy: {config: {mode: nftables, nftables: {masqueradeBit: 32}}}', 'is out of range (0 to 31)'],
     ['proxy: {config: {kind: X}}', 'spec.proxy.config.kind: is set by bootstrap; remove it'],
     ['proxy: {config: {ipvs: [1]}}', 'spec.proxy.config.ipvs: a list is not a map'],
     [

@@ -2,6 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
+import { newestVersion } from '../../src/kubernetes/version.ts';
 import { clusterOf, diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
@@ -320,7 +321,7 @@ describe('special cases', () => {
     [
       'a version that YAML reads as a number',
       `${ONE}\nkubernetesVersion: 1.36`,
-      '"1.36" is not a full version: the patch number is missing; write v1.36.6',
+      `"1.36" is not a full version: the patch number is missing; write ${newestVersion(36)}`,
     ],
     ['a wildcard address as the endpoint', `${ONE}\ncontrolPlaneEndpoint: 0.0.0.0:6443`, 'is the wildcard address'],
     [

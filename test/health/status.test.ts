@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../src/health/causes/diagnose.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
+import { endOfLife } from '../../src/kubernetes/end-of-life.ts';
 import { listed } from '../../src/util/text.ts';
 import {
   BUNDLES,
@@ -583,4 +584,12 @@ test('certificates are sorted by expiry date, and shared CAs are listed once', (
     ['ca', 'cp1,cp2,cp3', 3649],
   ]);
   expect(certificates[0]?.notAfter).toBe(new Date(NOW + 364.5 * DAY).toISOString());
+});
+
+test('the end of life of the Kubernetes version is a note, not a problem', () => {
+  const end = endOfLife('v1.36.2') ?? '';
+  const text = expect.stringContaining(`Kubernetes 1.36 reached its end of life on ${end}`);
+  expect(statusOf(wellCluster(), BUNDLES, NOW).notes).toEqual([]);
+  const later = statusOf(wellCluster(), BUNDLES, Date.parse(end) + DAY);
+  expect([later.notes, later.problems]).toEqual([[{ topic: 'version', text }], []]);
 });

@@ -19,11 +19,11 @@ describe('the default etcd', () => {
 
 describe('the etcd denial-of-service vulnerability', () => {
   it.each([
-    ['3.5.21-0', '3.5.33-0'],
-    ['3.5.32-0', '3.5.33-0'],
-    ['3.6.8-0', '3.6.16-0'],
-    ['v3.6.13', '3.6.16-0'],
-    ['3.7.0-0', '3.7.3-0'],
+    ['3.5.21-0', newestEtcdTag('3.5')],
+    ['3.5.32-0', newestEtcdTag('3.5')],
+    ['3.6.8-0', newestEtcdTag('3.6')],
+    ['v3.6.13', newestEtcdTag('3.6')],
+    ['3.7.0-0', newestEtcdTag('3.7')],
   ])('etcd %s gets a warning that recommends %s', (tag, better) => {
     expect(etcdViolations(tag)).toEqual([
       {
@@ -34,9 +34,19 @@ describe('the etcd denial-of-service vulnerability', () => {
     ]);
   });
 
-  it.each(['3.5.33-0', '3.6.14-0', '3.7.1-0', '3.8.0-0', 'my-build'])('etcd %s gets no warning', (tag) => {
+  it.each(['3.5.33-0', '3.6.14-0', '3.7.1-0', '3.7.99-0', 'my-build'])('etcd %s gets no warning', (tag) => {
     expect(etcdViolations(tag)).toEqual([]);
   });
+});
+
+it.each(['3.8.0-0', 'v3.8.1', '3.8', '4.0.0-0'])('etcd %s is newer than bootstrap, and gets a warning', (tag) => {
+  expect(etcdViolations(tag)).toEqual([
+    {
+      severity: 'warning',
+      message: expect.stringContaining(`etcd ${tag} is newer than this version of bootstrap`),
+      hint: `update bootstrap, or use ${newestEtcdTag('3.7')}`,
+    },
+  ]);
 });
 
 it('an etcd without the health checks that its pod needs is rejected with the reason', () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { etcdMinorOfTag } from '../../src/kubernetes/etcd-releases.ts';
+import { etcdMinorOfTag, newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
 import { etcdImageTag, etcdMinorFor, kubeletClientOrganization, minorFacts } from '../../src/kubernetes/facts.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
 
@@ -10,7 +10,7 @@ describe('the facts of a minor version', () => {
   });
 
   it('contain the newest patch of the etcd version that kubeadm uses', () => {
-    expect(KNOWN_MINORS.map(etcdImageTag)).toEqual(['3.5.33-0', '3.6.16-0', '3.6.16-0', '3.6.16-0', '3.7.3-0']);
+    expect(KNOWN_MINORS.map(etcdImageTag)).toEqual((['3.5', '3.6', '3.6', '3.6', '3.7'] as const).map(newestEtcdTag));
   });
 
   it('differ between kubeadm 1.33 and later ones', () => {

@@ -1,5 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { DEFAULT_VERSION, KNOWN_MINORS, newestPatch, parseVersion } from '../../src/kubernetes/version.ts';
+import { VERSIONS } from '../../src/kubernetes/default-versions.ts';
+import {
+  DEFAULT_VERSION,
+  KNOWN_MINORS,
+  newestPatch,
+  newestVersion,
+  parseVersion,
+} from '../../src/kubernetes/version.ts';
 
 describe('a Kubernetes version', () => {
   it.each([
@@ -14,18 +21,19 @@ describe('a Kubernetes version', () => {
   it('a version without a patch number is rejected, and the newest patch release is suggested', () => {
     expect(parseVersion('1.36')).toEqual({
       error: '"1.36" is not a full version: the patch number is missing',
-      hint: 'write v1.36.6, the newest known; supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37',
+      hint: `write ${newestVersion(36)}, the newest known; supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37`,
     });
   });
 
-  it.each(['v1.32.9', '1.38.0', 'v2.0.0', '1.3.0', 'v0.36.0', '1.32', '2.1'])(
-    '%s is rejected with the supported minor versions',
-    (text) => {
-      const result = parseVersion(text);
-      expect(result).toMatchObject({ error: expect.stringContaining('is not supported by this version of bootstrap') });
-      expect(result).toMatchObject({ hint: 'supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37' });
-    },
-  );
+  it.each(['v1.32.9', '1.3.0', 'v0.36.0', '1.32'])('%s is rejected with the supported minor versions', (text) => {
+    const result = parseVersion(text);
+    expect(result).toMatchObject({ error: expect.stringContaining('is not supported by this version of bootstrap') });
+    expect(result).toMatchObject({ hint: 'supported minor versions: 1.33, 1.34, 1.35, 1.36, 1.37' });
+  });
+
+  it.each([`1.${Math.max(...KNOWN_MINORS) + 1}.0`, '1.99', 'v2.0.0'])('%s needs a newer bootstrap', (text) => {
+    expect(parseVersion(text)).toMatchObject({ hint: expect.stringMatching(/^update bootstrap; supported minor/) });
+  });
 
   it.each([
     'latest',
@@ -41,7 +49,7 @@ describe('a Kubernetes version', () => {
     '1',
     '9'.repeat(5000),
   ])('%j is rejected with an example', (text) => {
-    expect(parseVersion(text)).toMatchObject({ hint: expect.stringContaining('v1.36.6') });
+    expect(parseVersion(text)).toMatchObject({ hint: expect.stringContaining(DEFAULT_VERSION) });
   });
 
   it('a version with build metadata is rejected, because image tags cannot contain a plus sign', () => {
@@ -57,6 +65,6 @@ describe('a Kubernetes version', () => {
   });
 
   it('the default version is supported', () => {
-    expect(parseVersion(DEFAULT_VERSION)).toEqual({ text: 'v1.36.6', minor: 36, patch: 6 });
+    expect(parseVersion(DEFAULT_VERSION)).toMatchObject({ text: VERSIONS.kubernetes[VERSIONS.default]?.newest });
   });
 });

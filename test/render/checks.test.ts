@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest';
+import { newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
 import { diagnosticsOf, specOf } from '../support/render-fixtures.ts';
 
 /** Faults of one control-plane node with `more`, without line and column. */
@@ -41,7 +42,7 @@ describe('a cluster with default settings', () => {
 describe('an etcd with a known vulnerability', () => {
   it('is reported at its image tag, with the recommended tag', async () => {
     expect(await diagnostics({ etcd: { local: { imageTag: '3.6.8-0' } } }, 3)).toEqual([
-      'warning spec.etcd.local.imageTag: etcd 3.6.8-0 has a known vulnerability: any client that can connect to its port can make it hang, without a certificate (GHSA-6vch-q96h-7gc3); use 3.6.16-0',
+      `warning spec.etcd.local.imageTag: etcd 3.6.8-0 has a known vulnerability: any client that can connect to its port can make it hang, without a certificate (GHSA-6vch-q96h-7gc3); use ${newestEtcdTag('3.6')}`,
     ]);
   });
 });

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
+import { minorFacts } from '../../src/kubernetes/facts.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectName } from '../../src/render/cluster/object.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
@@ -146,12 +147,14 @@ describe('the objects of a cluster', () => {
         0,
         'image',
       );
-    expect(await image({ imageRepository: 'r.example.com/k8s' })).toBe('r.example.com/k8s/coredns:v1.14.2');
+    expect(await image({ imageRepository: 'r.example.com/k8s' })).toBe(
+      `r.example.com/k8s/coredns:${minorFacts(36).coreDnsTag}`,
+    );
     expect(await image({ dns: { imageRepository: 'r.example.com/dns', imageTag: 'v1.0.0' } })).toBe(
       'r.example.com/dns/coredns:v1.0.0',
     );
     expect(await image({ imageRepository: 'r.example.com', dns: { imageRepository: 'registry.k8s.io' } })).toBe(
-      'registry.k8s.io/coredns/coredns:v1.14.2',
+      `registry.k8s.io/coredns/coredns:${minorFacts(36).coreDnsTag}`,
     );
   });
 

@@ -5,7 +5,7 @@ Each image has the user, entrypoint, file capabilities and programs of its upstr
 must work with the real image. Of a base like Debian or Alpine, only the shell and the listed programs are included. Programs that are
 linked dynamically also get their libraries. Tags are those that `bootstrap` and kubeadm use for the Kubernetes version in DIR, so only the
 tags of Kubernetes itself are the versions of the programs."""
-import os, re, sys, tempfile
+import json, os, re, sys, tempfile
 
 sys.dont_write_bytecode = True
 from oci import NET_BIND_SERVICE, RIG, ROOT, busybox, copy, directory, file, from_hosts, libraries, link, output, write_image
@@ -72,6 +72,11 @@ K8S = "registry.k8s.io"
 SERVER = "kubernetes/kubernetes: build/server-image/Dockerfile"
 RUNNER = "/go-runner=kube-log-runner"
 BIN = "/usr/local/bin"
+with open(os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../src/kubernetes/versions.json")) as defaults:
+    VERSIONS = json.load(defaults)
+TAGS = {name: (each["tag"],) for name, each in VERSIONS["images"].items()}
+# also the default of containerd 1, and the one in mkrootfs.sh
+PAUSE = tuple(dict.fromkeys(["3.8", *(each["pause"] for each in VERSIONS["kubernetes"].values()), "3.10.2"]))
 
 # repository, upstream Dockerfile, base, programs, entrypoint
 IMAGES = [
@@ -84,7 +89,7 @@ IMAGES = [
     image(f"{K8S}/kube-proxy", f"{SERVER}, on kubernetes/release: images/build/distroless-iptables",
           distroless_iptables, f"{BIN}/kube-proxy {RUNNER}", "/go-runner"),
     image(f"{K8S}/pause", "kubernetes/kubernetes: build/pause/Dockerfile",
-          dict, "/pause", "/pause", user="65535:65535", tags=("3.8", "3.10", "3.10.1", "3.10.2")),
+          dict, "/pause", "/pause", user="65535:65535", tags=PAUSE),
     image(f"{K8S}/etcd", "etcd-io/etcd: Dockerfile",
           distroless, f"{BIN}/etcd {BIN}/etcdctl {BIN}/etcdutl", cmd=f"{BIN}/etcd", when=has_etcdutl),
     image(f"{K8S}/etcd", "kubernetes/kubernetes: cluster/images/etcd, until 1.34",
@@ -92,17 +97,17 @@ IMAGES = [
     image(f"{K8S}/coredns/coredns", "coredns/coredns: Dockerfile",
           distroless, "/coredns", "/coredns", user="nonroot:nonroot", setcap="coredns"),
     image("ghcr.io/kube-vip/kube-vip", "kube-vip/kube-vip: Dockerfile",
-          certificates, "/kube-vip", "/kube-vip", tags=("v1.2.3",)),
+          certificates, "/kube-vip", "/kube-vip", tags=TAGS["kube-vip"]),
     image("ghcr.io/flannel-io/flannel", "flannel-io/flannel: images/Dockerfile",
-          lambda: alpine() | netfilter(), "/opt/bin/flanneld /opt/bin/install-conf", "/opt/bin/flanneld", tags=("v0.28.9",)),
+          lambda: alpine() | netfilter(), "/opt/bin/flanneld /opt/bin/install-conf", "/opt/bin/flanneld", tags=TAGS["flannel"]),
     image("ghcr.io/flannel-io/flannel-cni-plugin", "flannel-io/flannel: Documentation/kube-flannel.yml, which copies /flannel with `cp`",
-          alpine, "/flannel", tags=("v1.9.1-flannel3",)),
+          alpine, "/flannel", tags=TAGS["flannel-cni-plugin"]),
     image("docker.io/library/haproxy", "docker-library/haproxy: Dockerfile.template",
-          haproxy, "", "docker-entrypoint.sh", user="haproxy", tags=("3.4.4",)),
+          haproxy, "", "docker-entrypoint.sh", user="haproxy", tags=TAGS["haproxy"]),
     image("docker.io/osixia/keepalived", "osixia/container-keepalived: Dockerfile, without the service manager of its base",
-          keepalived, "", tags=("2.3.4",)),
+          keepalived, "", tags=TAGS["keepalived"]),
     image("quay.io/brancz/kube-rbac-proxy", "brancz/kube-rbac-proxy: Dockerfile",
-          distroless, f"{BIN}/kube-rbac-proxy", f"{BIN}/kube-rbac-proxy", user="65532:65532", tags=("v0.22.1",)),
+          distroless, f"{BIN}/kube-rbac-proxy", f"{BIN}/kube-rbac-proxy", user="65532:65532", tags=TAGS["kube-rbac-proxy"]),
     # workloads of the scenarios: no manifest of `bootstrap` uses them
     image("docker.io/prom/prometheus", "prometheus/prometheus: Dockerfile",
           alpine, "/bin/prometheus", "/bin/prometheus", user="nobody", tags=("v3.5.0",)),

@@ -22,6 +22,15 @@ export interface Ran {
   readonly stderr: string;
 }
 
+/**
+ * Leaves out the note of `init` and `upgrade` on a version's end of life, so that no test depends on today's date. To see it, use
+ * `bootstrapHere` with a fake date.
+ */
+const onAnyDate = (ran: Ran): Ran => ({
+  ...ran,
+  stderr: ran.stderr.replace(/^Kubernetes \S+ \w+ its end of life .*\n/gm, ''),
+});
+
 /** Runs `bootstrap` in a separate process without a terminal, for tests of the process or the package. */
 export function bootstrapProcess(cwd: string, ...args: readonly string[]): Ran {
   const { status, stdout, stderr } = spawnSync(process.execPath, [BOOTSTRAP, ...args], {
@@ -29,7 +38,7 @@ export function bootstrapProcess(cwd: string, ...args: readonly string[]): Ran {
     encoding: 'utf8',
     timeout: TIMEOUT_MS,
   });
-  return { status, stdout, stderr };
+  return onAnyDate({ status, stdout, stderr });
 }
 
 /** Runs `bootstrap` in a thread that has already loaded the program, which takes a fifth of the time. */
@@ -43,7 +52,7 @@ export function bootstrapWith(env: NodeJS.ProcessEnv, cwd: string, ...args: read
   process.chdir(cwd);
   try {
     Object.assign(process.env, env);
-    return runInThread(args);
+    return onAnyDate(runInThread(args));
   } finally {
     process.chdir(FOUND);
     for (const [name, value] of found) {
@@ -94,7 +103,8 @@ export async function bootstrapHere(cwd: string, ...args: readonly string[]): Pr
   try {
     await main(args);
     const [stdout = '', stderr = ''] = said;
-    return { status: Number(process.exitCode), stdout, stderr };
+    const ran = { status: Number(process.exitCode), stdout, stderr };
+    return vi.isFakeTimers() ? ran : onAnyDate(ran);
   } finally {
     process.chdir(FOUND);
     process.exitCode = exitCode;

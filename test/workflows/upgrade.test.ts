@@ -5,7 +5,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { withSpec } from '../../src/config/edit-lists.ts';
-import { parseVersion } from '../../src/kubernetes/version.ts';
+import { newestVersion, parseVersion } from '../../src/kubernetes/version.ts';
 import { checkChange } from '../../src/workflows/change-cluster-file.ts';
 import { upgradeTo, versionsAhead, wayTo } from '../../src/workflows/upgrade.ts';
 
@@ -18,8 +18,8 @@ const at = (text: string, from?: string) =>
   ({ version: release(text), upgradedFrom: from === undefined ? undefined : release(from) }) as Cluster;
 
 test('an upgrade path includes the newest patch release of every intermediate minor version', () => {
-  expect(wayTo(at('v1.33.4'), 'v1.36.2')).toEqual(['v1.34.10', 'v1.35.10', 'v1.36.2']);
-  expect(wayTo(at('v1.36.2'), '1.37')).toEqual(['v1.37.4']);
+  expect(wayTo(at('v1.33.4'), 'v1.36.2')).toEqual([newestVersion(34), newestVersion(35), 'v1.36.2']);
+  expect(wayTo(at('v1.36.2'), '1.37')).toEqual([newestVersion(37)]);
   expect(wayTo(at('v1.36.2'), 'v1.36.6')).toEqual(['v1.36.6']);
   expect(() => wayTo(at('v1.36.2'), '1.99')).toThrow('is not supported by this version of bootstrap');
   expect(() => wayTo(at('v1.36.2'), 'v1.35.1')).toThrow('older than v1.36.2 in the cluster file');
@@ -28,8 +28,8 @@ test('an upgrade path includes the newest patch release of every intermediate mi
 });
 
 test('the available upgrades are the newest patch releases of the current and the next minor version', () => {
-  expect(versionsAhead(at('v1.36.2'))).toEqual({ patch: 'v1.36.6', nextMinor: 'v1.37.4' });
-  expect(versionsAhead(at('v1.37.4'))).toEqual({ patch: undefined, nextMinor: undefined });
+  expect(versionsAhead(at('v1.36.2'))).toEqual({ patch: newestVersion(36), nextMinor: newestVersion(37) });
+  expect(versionsAhead(at(newestVersion(37)))).toEqual({ patch: undefined, nextMinor: undefined });
 });
 
 test('editing spec.upgrade keeps its other fields and their comments', () => {

@@ -1,4 +1,6 @@
-import { releaseOf } from '../../kubernetes/version.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { endOfLife, endOfLifeNote } from '../../kubernetes/end-of-life.ts';
+import { isNewerThanKnown, releaseOf } from '../../kubernetes/version.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
@@ -20,6 +22,7 @@ import {
   wasInterrupted,
   wayTo,
 } from '../../workflows/upgrade.ts';
+import { type Io, processIo } from '../io.ts';
 import { table } from '../output/format.ts';
 import { type ChangeOptions, changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
@@ -39,20 +42,24 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
   const { to, check, finish, undo, apply: willApply = true } = options;
   const change = { ...options, dryRun: Boolean(check || options.dryRun) };
   if (finish) {
-    const decide = (await isResumed(change, FINISH)) ? resumeUpgrade : finishUpgrade;
+    const { cluster } = await loadChecked(workspace(change), change);
+    noteEndOfLife(processIo(options), cluster.version.text);
+    const decide = (await isResumed(cluster, change, FINISH)) ? resumeUpgrade : finishUpgrade;
     const status = await changeFile(change, 'upgrade', (input) => decide(input, !willApply), applyFinish);
     if (willApply && !change.dryRun && status === 0) await adviseKubelets(await openCluster(options));
     return status;
   }
   if (undo) {
-    const decide = (await isResumed(change, UNDO)) ? resumeUpgrade : undoUpgrade;
+    const { cluster } = await loadChecked(workspace(change), change);
+    noteEndOfLife(processIo(options), (cluster.upgradedFrom ?? cluster.version).text);
+    const decide = (await isResumed(cluster, change, UNDO)) ? resumeUpgrade : undoUpgrade;
     // newer kubelets work with the older API server, and updating them could delay the rollback
     return changeFile({ ...change, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
   }
   if (options.rehearse) return rehearse(options);
   if (to === undefined) return whatThereIs(options);
   const { io, space, cluster } = await openCluster(options);
-  const way = wayTo(cluster, to);
+  const way = announcedWay(io, cluster, to);
   const [first = to, second] = way;
   const renewal = first === cluster.version.text ? undefined : renewalOnUpgrade(space, cluster);
   if (second !== undefined)
@@ -93,10 +100,28 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
   return worst;
 }
 
+/** The versions on the way to `--to`, with notes on the last one. A minor version without a patch never lowers the patch. */
+function announcedWay(io: Io, cluster: Cluster, to: string): readonly string[] {
+  const { version } = cluster;
+  const isKept = to.replace(/^v/, '') === `1.${version.minor}` && isNewerThanKnown(version);
+  if (isKept)
+    io.note(
+      `keeping ${version.text}, which is newer than the patches that this version of bootstrap knows; pass a full version, or update bootstrap`,
+    );
+  const way = wayTo(cluster, isKept ? version.text : to);
+  noteEndOfLife(io, way.at(-1) ?? to);
+  return way;
+}
+
+function noteEndOfLife(io: Io, version: string): void {
+  const note = endOfLifeNote(version, Date.now());
+  if (note) io.note(note);
+}
+
 async function rehearse(options: UpgradeOptions): Promise<number> {
   if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
   const { io, space, cluster } = await openCluster(options);
-  const [to = '', later] = wayTo(cluster, options.to);
+  const [to = '', later] = announcedWay(io, cluster, options.to);
   // without the emulation of the current version, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
   const { rehearseUpgrade } = await import('../../workflows/rehearse.ts');
@@ -115,8 +140,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   return passed ? 0 : 2;
 }
 
-async function isResumed(options: UpgradeOptions, command: string): Promise<boolean> {
-  const { cluster } = await loadChecked(workspace(options), options);
+async function isResumed(cluster: Cluster, options: UpgradeOptions, command: string): Promise<boolean> {
   if (cluster.upgradedFrom || options.apply === false) return false;
   const opened = await openCluster(options);
 
@@ -146,15 +170,19 @@ async function whatThereIs(options: UpgradeOptions): Promise<number> {
       : []),
     ...releases.map((release) => row(`upgrade to ${release}`, `--to ${release}`)),
   ];
-  io.result({ kubernetesVersion: version.text, from: upgradedFrom?.text, ahead }, () => [
-    `Kubernetes ${version.text}${upgradedFrom ? ` (upgraded from ${upgradedFrom.text})` : ''}`,
-    ...(rows.length
-      ? [table(['ACTION', 'COMMAND'], rows)]
-      : ['this version of bootstrap supports no newer Kubernetes version']),
-    ...ahead.flatMap(({ release, obstacles }) =>
-      obstacles.length ? [`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`)] : [],
-    ),
-  ]);
+  io.result(
+    { kubernetesVersion: version.text, from: upgradedFrom?.text, endOfLife: endOfLife(version.text), ahead },
+    () => [
+      `Kubernetes ${version.text}${upgradedFrom ? ` (upgraded from ${upgradedFrom.text})` : ''}`,
+      ...(rows.length
+        ? [table(['ACTION', 'COMMAND'], rows)]
+        : ['this version of bootstrap supports no newer Kubernetes version']),
+      ...ahead.flatMap(({ release, obstacles }) =>
+        obstacles.length ? [`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`)] : [],
+      ),
+    ],
+  );
+  noteEndOfLife(io, version.text);
   return 0;
 }
 

@@ -8,7 +8,7 @@ import {
 } from '../../kubernetes/addresses.ts';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
-import { parseVersion } from '../../kubernetes/version.ts';
+import { parseVersion, releaseOf } from '../../kubernetes/version.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { checkAccess } from '../access.ts';
@@ -258,13 +258,16 @@ function* checkFiles(spec: MapTree): Generator<Diagnostic> {
   }
 }
 
-/** `spec.proxy.config`: names and types. An unknown name is only a warning: a newer kube-proxy may have the field. */
+/** `spec.proxy.config`: names, types and values. An unknown name is only a warning: a newer kube-proxy may have the field. */
 function* checkProxy(spec: MapTree): Generator<Diagnostic> {
   const config = ['proxy', 'config'];
   const own = ['apiVersion', 'kind'].flatMap((key) => at(spec, [...config, key]) ?? []);
   for (const tree of own) yield errorAt(tree, 'is set by bootstrap', 'remove it');
-  for (const { path, isUnknown, message, hint } of checkKubeProxyConfig(asObject(at(spec, config))))
-    yield (isUnknown ? warningAt : errorAt)(locate(spec, [...config, ...path]), message, hint);
+  const minor = releaseOf(asText(at(spec, ['kubernetesVersion'])) ?? '')?.minor ?? 0;
+  for (const { path, severity, isUnknown, message, hint } of checkKubeProxyConfig(asObject(at(spec, config)), minor)) {
+    const report = isUnknown || severity === 'warning' ? warningAt : errorAt;
+    yield report(locate(spec, [...config, ...path]), message, hint);
+  }
 }
 
 /** Settings that have no effect on workers, or in a cluster without control-plane nodes. */

@@ -162,7 +162,7 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
   if ('error' in version) {
     // all other fields are checked against the default version, which users need anyway: most configurations are older than their cluster
     const advice = `for a new cluster pass --set ${path}=${DEFAULT_VERSION}; upgrade a running one first`;
-    const hint = [version.hint, advice].filter(Boolean).join('; ');
+    const hint = version.isTooNew ? version.hint : `${version.hint}; ${advice}`;
     outcome.diagnostics.push(errorAt(withoutValue(field.tree), version.error, hint));
     return { path, tree: textTree(field.tree, DEFAULT_VERSION) };
   }

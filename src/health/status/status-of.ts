@@ -1,3 +1,4 @@
+import { endOfLifeNote } from '../../kubernetes/end-of-life.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -61,6 +62,7 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     text: `until it works again, use \`${advice(undefined).kubectl} get nodes\``,
   };
   const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
+  const ending = endOfLifeNote(kubernetesVersion, now);
   const { kind } = observed.etcd;
   const etcdKind = kind === 'external' || kind === 'none' ? kind : 'local';
   return {
@@ -75,7 +77,11 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     schedulable: podNetwork?.schedulable,
     unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
     uploadedDirectory: directory.status,
-    notes: [...(directServer(observed) ? [meanwhile] : []), ...(observed.notes ?? [])],
+    notes: [
+      ...(directServer(observed) ? [meanwhile] : []),
+      ...(observed.notes ?? []),
+      ...(ending ? [{ topic: 'version', text: ending } as const] : []),
+    ],
     problems: diagnose(findings, advice, workers),
   };
 }

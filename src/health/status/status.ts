@@ -52,7 +52,7 @@ export interface Status {
 }
 
 export interface Note {
-  readonly topic: 'endpoint' | 'admission' | 'policies';
+  readonly topic: 'endpoint' | 'admission' | 'policies' | 'version';
   readonly text: string;
 }
 

@@ -3,11 +3,10 @@ import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { below, textAt } from '../../util/json.ts';
 import { portArg } from '../flag-use.ts';
 import { PORTS } from '../layout.ts';
-import { etcdProbe, loopback, repositoryOf, securePort } from '../view/common.ts';
+import { defaultImage, etcdProbe, loopback, securePort } from '../view/common.ts';
 import type { ClusterObject } from './object.ts';
 
 const PREFIX = 'bootstrap-metrics';
-const KUBE_RBAC_PROXY = 'v0.22.1';
 
 /** The view for all objects, also unused ones. A Service has one port for all nodes: that of the first control-plane node. */
 export function monitoringView(cluster: Cluster) {
@@ -17,7 +16,7 @@ export function monitoringView(cluster: Cluster) {
     name: `${PREFIX}-${name}`,
     // Go also accepts an IPv4 address in brackets
     address: `[$(NODE_IP)]:${port}`,
-    image: `${repositoryOf(cluster, 'quay.io/brancz')}/kube-rbac-proxy:${KUBE_RBAC_PROXY}`,
+    image: defaultImage(cluster, 'kube-rbac-proxy'),
     isControlPlane: name === 'etcd',
     port,
     upstream: `http://${formatHostPort({ host: loopback(node), port: upstream })}/`,

@@ -5,7 +5,7 @@ import { etcdImageTag, minorFacts } from '../../kubernetes/facts.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { below, type Json, type JsonMap, withEntries } from '../../util/json.ts';
 import { authorityOf } from '../kubeconfig.ts';
-import { apiServerUrl, machinesPlace, repositoryOf } from '../view/common.ts';
+import { apiServerUrl, defaultImage, machinesPlace } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
 
 export function corefileView({ networking: { dnsDomain } }: Cluster) {
@@ -36,10 +36,6 @@ export function kubeProxyView(cluster: Cluster) {
   };
 }
 
-/** Released in August 2026, with a matching CNI plugin. */
-const FLANNEL = 'v0.28.9';
-const FLANNEL_PLUGIN = 'v1.9.1-flannel3';
-
 const CNI_CONFIG = {
   name: 'cbr0',
   cniVersion: '0.3.1',
@@ -53,7 +49,6 @@ export function flannelView(cluster: Cluster) {
   const { networking, proxy } = cluster;
   const { podSubnets } = networking;
   const { host, port } = machinesPlace(cluster);
-  const repository = repositoryOf(cluster, 'ghcr.io/flannel-io');
   const [ipv4, ipv6] = [
     podSubnets.find((range) => !range.includes(':')),
     podSubnets.find((range) => range.includes(':')),
@@ -70,11 +65,11 @@ export function flannelView(cluster: Cluster) {
     apiHost: host,
     apiPort: String(port),
     cniConfig: `${JSON.stringify(CNI_CONFIG, null, 2)}\n`,
-    image: `${repository}/flannel:${FLANNEL}`,
+    image: defaultImage(cluster, 'flannel'),
     // flanneld detects the network interface by its IPv4 address; with IPv6 first, it needs a flag (pkg/ipmatch/match.go)
     isIPv6First: cluster.controlPlaneNodes[0]?.addresses[0].includes(':') === true,
     networkConfig: `${JSON.stringify(network, null, 2)}\n`,
-    pluginImage: `${repository}/flannel-cni-plugin:${FLANNEL_PLUGIN}`,
+    pluginImage: defaultImage(cluster, 'flannel-cni-plugin'),
   };
 }
 

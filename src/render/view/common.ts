@@ -9,6 +9,7 @@ import {
   localAddress,
   parseEtcdUrl,
 } from '../../kubernetes/addresses.ts';
+import { type ImageName, VERSIONS } from '../../kubernetes/default-versions.ts';
 import { minorFacts } from '../../kubernetes/facts.ts';
 import { isDnsLabel } from '../../kubernetes/names.ts';
 import type { Located } from '../../util/errors.ts';
@@ -64,9 +65,10 @@ export function hasApi({ controlPlaneNodes: nodes }: Pick<Cluster, 'controlPlane
   return nodes.length > 0;
 }
 
-/** The repository of images that are not in Kubernetes' registry: mirrors must contain these images too. */
-export function repositoryOf({ imageRepository }: Pick<Cluster, 'imageRepository'>, upstream: string): string {
-  return imageRepository === 'registry.k8s.io' ? upstream : imageRepository;
+/** The default version of an image that is not in Kubernetes' registry: mirrors must contain these images too. */
+export function defaultImage({ imageRepository }: Pick<Cluster, 'imageRepository'>, name: ImageName): string {
+  const { repository, tag } = VERSIONS.images[name];
+  return `${imageRepository === 'registry.k8s.io' ? repository : imageRepository}/${name}:${tag}`;
 }
 
 /** The API endpoint for clients: the load balancer, or the only control-plane node. */

@@ -2,7 +2,7 @@ import {
   KNOWN_MINORS,
   minorsBetween,
   minorText,
-  newestPatch,
+  newestVersion,
   type Release,
   releaseOf,
   skewOf,
@@ -98,12 +98,9 @@ function wayUp(from: Release, to: Release): string {
   if (from.minor + 1 < oldest)
     return `first upgrade to 1.${oldest - 1} with the tool that created the cluster: bootstrap supports ${KNOWN_MINORS.map((minor) => `1.${minor}`).join(', ')}`;
   const between = KNOWN_MINORS.filter((minor) => minor > from.minor && minor < to.minor);
-  const [first, ...rest] = [...between.map(patchOf), `v${releaseText(to)}`];
+  const [first, ...rest] = [...between.map(newestVersion), `v${releaseText(to)}`];
   return `first \`bootstrap apply --set ${FIELD}=${first}\`, then the same with ${listed(rest, rest.length)}`;
 }
-
-/** The newest known patch release of a minor version: `v1.36.6`. */
-const patchOf = (minor: number): string => `v1.${minor}.${newestPatch(minor) ?? 0}`;
 
 /**
  * An older kube-apiserver may not understand everything that a newer one has stored. A downgrade is allowed while the cluster
@@ -157,7 +154,7 @@ function apart(change: ProcessChange, before: Ends, [oldest, newest]: Ends): rea
   const left = [...then].filter(([, release]) => minorsBetween(release, newest) > 1).map(([node]) => node);
   const what = `${listed(left)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
   const flags = left.map((node) => `--node ${node}`).join(' ');
-  const way = `first \`bootstrap apply ${flags} --set ${FIELD}=${patchOf(oldest.minor + 1)}\``;
+  const way = `first \`bootstrap apply ${flags} --set ${FIELD}=${newestVersion(oldest.minor + 1)}\``;
   return [{ field: FIELD, what, way }];
 }
 
@@ -232,5 +229,5 @@ export function findEmulationEnd({ controlPlane, running }: ProcessChange): Emul
     return release?.minor === minor ? [{ node, release }] : [];
   });
   const [newest] = old.map(({ release }) => release).sort((a, b) => b.patch - a.patch);
-  return { from: newest ? `v${releaseText(newest)}` : patchOf(minor), untried: old.map(({ node }) => node) };
+  return { from: newest ? `v${releaseText(newest)}` : newestVersion(minor), untried: old.map(({ node }) => node) };
 }

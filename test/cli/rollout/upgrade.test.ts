@@ -2,8 +2,13 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
+import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
+import { newestVersion } from '../../../src/kubernetes/version.ts';
 import { needTool } from '../../support/tools.ts';
 import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
+
+const NEW = newestVersion(37);
+const EMULATING = new RegExp(`--emulated-version=1\\.36.*:${NEW}`, 's');
 
 // @module-tag slow: 90 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
@@ -25,10 +30,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const { stderr } = upgrade(0, '--to', '1.37');
       expect(stderr).toContain('`bootstrap upgrade --undo` returns to v1.36.2');
       for (const name of ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'])
-        expect(manifest(name)).toMatch(/--emulated-version=1\.36.*:v1\.37\.4/s);
-      expect(manifest('etcd')).toContain('etcd:3.6.16-0');
+        expect(manifest(name)).toMatch(EMULATING);
+      expect(manifest('etcd')).toContain(`etcd:${newestEtcdTag('3.6')}`);
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('(upgrade from v1.36.2 not finished)');
-      expect(run(given().dir, ['upgrade'], { status: 0 }).stdout).toContain('v1.37.4 (upgraded from v1.36.2)');
+      expect(run(given().dir, ['upgrade'], { status: 0 }).stdout).toContain(`${NEW} (upgraded from v1.36.2)`);
     });
 
     test('can be undone, also in the cluster file', () => {
@@ -62,7 +67,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         told.add(line);
       }
       expect(kills).toBeGreaterThan(3);
-      expect(manifest('kube-apiserver')).toMatch(/--emulated-version=1\.36.*:v1\.37\.4/s);
+      expect(manifest('kube-apiserver')).toMatch(EMULATING);
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('(upgrade from v1.36.2 not finished)');
       upgrade(0, '--undo');
       expect(file()).not.toContain('upgrade');
@@ -71,16 +76,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('can also be rolled back if it was set in the cluster file, and a --gate program can block it', () => {
       const write = (from: string, to: string) =>
         writeFileSync(join(given().dir, 'cluster.yaml'), file().replace(from, to));
-      write('v1.36.2', 'v1.37.4');
+      write('v1.36.2', NEW);
       const { stdout, stderr } = run(given().dir, ['plan'], { status: 2 });
       expect(stderr).toContain('a downgrade to v1.36.2 stays possible');
       expect(stdout).toContain('--emulated-version=1.36');
       expect(file()).not.toContain('upgrade');
       const held = run(given().dir, ['apply', '--yes', '--gate', '/bin/false'], { status: 76 });
       expect(held.stderr).toContain('cp1 was not changed: /bin/false exited with status');
-      expect(upgrade(76, '--finish').stderr).toContain('cp1 does not run v1.37.4 yet');
+      expect(upgrade(76, '--finish').stderr).toContain(`cp1 does not run ${NEW} yet`);
       run(given().dir, ['apply', '--yes'], { status: 0 });
-      expect(manifest('kube-apiserver')).toMatch(/--emulated-version=1\.36.*:v1\.37\.4/s);
+      expect(manifest('kube-apiserver')).toMatch(EMULATING);
       // only `--finish` gives it up, and not a cluster file of before
       const [block = ''] = /^ {2}upgrade: .*\n/m.exec(file()) ?? [];
       write(block, '');
@@ -94,8 +99,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await given().api().request('/api/v1/namespaces/default/configmaps', { method: 'POST', body });
       upgrade(0, '--finish');
       expect(manifest('kube-apiserver')).not.toContain('emulated');
-      expect(manifest('etcd')).toContain('etcd:3.7.3-0');
-      const back = ['plan', '--set=spec.upgrade.from=v1.36.2', '--set=spec.etcd.local.imageTag=3.7.3-0'];
+      expect(manifest('etcd')).toContain(`etcd:${newestEtcdTag('3.7')}`);
+      const back = [
+        'plan',
+        '--set=spec.upgrade.from=v1.36.2',
+        `--set=spec.etcd.local.imageTag=${newestEtcdTag('3.7')}`,
+      ];
       expect(run(given().dir, back, { status: 76 }).stderr).toContain('no longer emulates its previous minor version');
       expect(run(given().dir, ['plan'], { status: 0 }).stdout).toContain('nothing to do');
     });
@@ -104,10 +113,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const folder = join(given().dir, 'snapshots/automatic');
       const last = readdirSync(folder).findLast((name) => name.endsWith('.db')) ?? '';
       run(given().dir, ['reset', '--node', 'cp1', '--force', '--yes'], { status: 0 });
-      writeFileSync(join(given().dir, 'cluster.yaml'), file().replace('v1.37.4', 'v1.36.2'));
+      writeFileSync(join(given().dir, 'cluster.yaml'), file().replace(NEW, 'v1.36.2'));
       run(given().dir, ['recover', '--from', join(folder, last), '--yes'], { status: 0 });
       expect(manifest('kube-apiserver')).toContain(':v1.36.2');
-      expect(manifest('etcd')).toContain('etcd:3.6.16-0');
+      expect(manifest('etcd')).toContain(`etcd:${newestEtcdTag('3.6')}`);
       const { status } = await given().api().request('/api/v1/namespaces/default/configmaps/before');
       expect(status).toBe(200);
     });

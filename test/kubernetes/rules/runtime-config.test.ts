@@ -3,7 +3,7 @@ import { loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
 import { check } from './check.ts';
 
 const catalogues = new Map(
-  await Promise.all([33, 35, 36].map(async (minor) => [minor, await loadCatalogue(minor)] as const)),
+  await Promise.all([33, 35, 36, 37].map(async (minor) => [minor, await loadCatalogue(minor)] as const)),
 );
 
 /** `error: …` for each finding about the API versions of a minor version. */
@@ -35,6 +35,13 @@ describe('--runtime-config', () => {
     ['api/legacy=true', 'warning: .*has no effect'],
   ])('reports %s', (value, message) => {
     expect(found(value)).toEqual([expect.stringMatching(message)]);
+  });
+
+  it('only warns about an unknown API version if the data of the minor version is incomplete', () => {
+    expect(found('scheduling.k8s.io/v1alpha3=true,scheduling.k8s.io/v1beta1=true', 37)).toEqual([]);
+    expect(found('scheduling.k8s.io/v1alpha4=true', 37)).toEqual([expect.stringMatching('^warning: .*unknown API')]);
+    for (const wrong of ['scheduling.k8s.io/v1alpha2', 'scheduling.k8s.io/v1alpa3', 'schedulng.k8s.io/v1'])
+      expect(found(`${wrong}=true`, 37)).toEqual([expect.stringMatching('^error: ')]);
   });
 
   it('depends on the minor version', () => {

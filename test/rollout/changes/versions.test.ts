@@ -1,11 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { Process } from '../../../src/health/process.ts';
-import { type Release, releaseOf } from '../../../src/kubernetes/version.ts';
+import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
+import { newestVersion, type Release, releaseOf } from '../../../src/kubernetes/version.ts';
 import type { PodComponent } from '../../../src/render/layout.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Running } from '../../../src/rollout/changes/running.ts';
 import { unknownVersions, versions } from '../../../src/rollout/changes/versions.ts';
 
+const [ETCD_35, ETCD_36] = [newestEtcdTag('3.5'), newestEtcdTag('3.6')];
 const NODES = ['cp1', 'cp2', 'cp3'];
 
 /** `v1.36.2`, optionally with an etcd version: `v1.36.2 3.6.16`; an image without a version: `@sha256:1`. */
@@ -98,7 +100,9 @@ describe('Kubernetes', () => {
     [
       'v1.33.13 3.5.21',
       'v1.37.4 3.7.3',
-      /^cp1, cp2 and cp3: kube-apiserver would be upgraded from 1\.33\.13 to 1\.37\.4, .* → first `bootstrap apply --set spec\.kubernetesVersion=v1\.34\.10`, then the same with v1\.35\.10, v1\.36\.6 and v1\.37\.4$/,
+      new RegExp(
+        `^cp1, cp2 and cp3: kube-apiserver would be upgraded from 1.33.13 to 1.37.4, .* → first \`bootstrap apply --set spec.kubernetesVersion=${newestVersion(34)}\`, then the same with ${newestVersion(35)}, ${newestVersion(36)} and v1.37.4$`,
+      ),
     ],
     ['v1.31.4', 'v1.36.2', /→ first upgrade to 1\.32 with the tool that created the cluster/],
     // interrupted: continue, or return to the version that some nodes still have
@@ -151,7 +155,7 @@ describe('Kubernetes', () => {
 
   test('leaves no control-plane node that is not updated more than one minor version behind', () => {
     expect(verdict(change(['v1.36.2', 'v1.35.7', 'v1.35.7'], 'v1.37.4', { chosen: ['cp1'] }))).toBe(
-      'cp2 and cp3 would keep kube-apiserver 1.35 next to 1.37, but all must be within one minor version → first `bootstrap apply --node cp2 --node cp3 --set spec.kubernetesVersion=v1.36.6`',
+      `cp2 and cp3 would keep kube-apiserver 1.35 next to 1.37, but all must be within one minor version → first \`bootstrap apply --node cp2 --node cp3 --set spec.kubernetesVersion=${newestVersion(36)}\``,
     );
     expect(verdict(change('v1.36.2', 'v1.37.4', { chosen: ['cp1'] }))).toBe('allowed');
   });
@@ -222,15 +226,21 @@ describe('etcd', () => {
     [
       '3.6.8-0',
       '3.7.3-0',
-      /^cp1, cp2 and cp3: etcd would be upgraded from 3\.6\.8 to 3\.7\.3, but all members must run 3\.6\.11 or newer before the first one runs 3\.7 → first run this command with `--set spec\.etcd\.local\.imageTag=3\.6\.16-0` for all control-plane nodes, then again without$/,
+      new RegExp(
+        `^cp1, cp2 and cp3: etcd would be upgraded from 3.6.8 to 3.7.3, but all members must run 3.6.11 or newer before the first one runs 3.7 → first run this command with \`--set spec.etcd.local.imageTag=${ETCD_36}\` for all control-plane nodes, then again without$`,
+      ),
     ],
-    ['3.5.21-0', '3.6.16-0', /3\.5\.32 or newer.* `--set spec\.etcd\.local\.imageTag=3\.5\.33-0`/],
-    ['3.5.33-0', '3.7.3-0', /one minor version at a time → first run this command with `--set \S+=3\.6\.16-0` for all/],
-    ['3.5.21-0', '3.7.3-0', /with `--set \S+=3\.5\.33-0`, then with `--set \S+=3\.6\.16-0` for all/],
+    ['3.5.21-0', '3.6.16-0', new RegExp(`3.5.32 or newer.* \`--set spec.etcd.local.imageTag=${ETCD_35}\``)],
+    [
+      '3.5.33-0',
+      '3.7.3-0',
+      new RegExp(`one minor version at a time → first run this command with \`--set \\S+=${ETCD_36}\` for all`),
+    ],
+    ['3.5.21-0', '3.7.3-0', new RegExp(`with \`--set \\S+=${ETCD_35}\`, then with \`--set \\S+=${ETCD_36}\` for all`)],
     [
       '3.4.13-0',
       '3.6.16-0',
-      /one minor version at a time → first run this command with `--set \S+=3\.5\.33-0` for all/,
+      new RegExp(`one minor version at a time → first run this command with \`--set \\S+=${ETCD_35}\` for all`),
     ],
     ['3.6.16-0', '9999.9999.9999', /one minor version at a time/],
     ['3.7.3-0', '3.6.16-0', /would be downgraded from 3\.7\.3 to 3\.6\.16, .* `etcdctl downgrade enable 3\.6`/],
@@ -238,7 +248,11 @@ describe('etcd', () => {
     [['3.7.3-0', '3.6.16-0', '3.6.16-0'], '3.7.3-0', /^allowed$/],
     [['3.7.3-0', '3.7.3-0', '3.6.16-0'], '3.6.16-0', /^allowed$/],
     // started by a version of bootstrap without this rule: the older members must be upgraded first
-    [['3.7.0-0', '3.6.8-0', '3.6.8-0'], '3.7.3-0', /^cp2 and cp3: .*=3\.6\.16-0` for all control-plane nodes/],
+    [
+      ['3.7.0-0', '3.6.8-0', '3.6.8-0'],
+      '3.7.3-0',
+      new RegExp(`^cp2 and cp3: .*=${ETCD_36}\` for all control-plane nodes`),
+    ],
     [['3.7.0-0', '3.6.8-0', '3.6.8-0'], '3.6.16-0', /^allowed$/],
   ])('the verdict on a version change from %s to %s matches %s', (from, to, expected) => {
     expect(verdict(etcd(from, to))).toMatch(expected);

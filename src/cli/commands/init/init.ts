@@ -5,6 +5,7 @@ import { PUBLIC_PACKAGES } from '../../../config/defaults.ts';
 import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../../config/editor-schema.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
 import { isSchedulable, NO_SCHEDULABLE_NODE_YET } from '../../../health/schedulable.ts';
+import { endOfLifeNote } from '../../../kubernetes/end-of-life.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { writeGitignore } from '../../../operation/gitignore.ts';
 import { type CheckedCluster, loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
@@ -74,13 +75,14 @@ export async function init(given: InitOptions): Promise<number> {
   const described = await readOptions(given);
   const text = await clusterText(space, described, io);
   const options = { ...described, set: setsOf(text.settings, described) };
-  const notes = [...(options.notCarried ?? []).map(notCarriedText), ...text.notes];
   const overlay: CommonOptions = text.sources ? { ...options, set: [], profile: [] } : options;
   const { dryRun = false } = options;
   const clusterFile = space.show(space.clusterFile);
   const loaded = await withDiagnosticsAsWritten(text.settings, () =>
     checkedAtSource(text, clusterFile, () => loadChecked(space, overlay, { text: text.content })),
   );
+  const ending = endOfLifeNote(loaded.cluster.version.text, Date.now());
+  const notes = [...(options.notCarried ?? []).map(notCarriedText), ...text.notes, ...(ending ? [ending] : [])];
   await unlock(io, space, loaded.cluster);
   if (options.pki !== undefined) await unlockCopies(io, space, [options.pki]);
   const importFrom = text.pki ?? (options.pki === undefined ? undefined : pkiDirectory(resolve(options.pki)));

@@ -1,0 +1,46 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { DefaultVersions } from '../../kubernetes/default-versions.ts';
+
+export const VERSIONS_FILE = 'src/kubernetes/versions.json';
+
+/** A default version in files that cannot import it: the text that the pattern matches, and what it must be. */
+type Copy = readonly [files: readonly string[], pattern: RegExp, value: string | undefined];
+
+export function copiesOf({ default: minor, kubernetes, etcd, cilium, helm }: DefaultVersions): readonly Copy[] {
+  const minors = Object.keys(kubernetes);
+  const [current, previous] = [kubernetes[minor], kubernetes[minors[minors.indexOf(minor) - 1] ?? '']];
+  const etcdTag = new Map(Object.entries(etcd)).get(current?.etcd ?? '');
+  const etcdVersion = etcdTag?.replace(/-.*/, '');
+  const docs = (...pages: readonly string[]) => pages.map((page) => `docs/${page}.md`);
+  return [
+    [docs('cluster-file', 'first-cluster', 'upgrade'), /(?<=kubernetesVersion: |finished: )v[\d.]+/g, current?.newest],
+    [docs('cluster-file', 'upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],
+    [docs('network', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],
+    [docs('cluster-file'), /(?<=kubernetesVersion: \S+ +# )[\d.]+ to [\d.]+/g, `${minors[0]} to ${minors.at(-1)}`],
+    [docs('cluster-file'), /(?<=local: \{.*imageTag: )[\d.-]+/g, etcdTag],
+    [docs('etcd'), /(?<=iB +)3\.\d+\.\d+$/gm, etcdVersion],
+    [
+      docs('unlike-kubeadm'),
+      /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g,
+      `${etcdVersion} with Kubernetes ${minor}`,
+    ],
+    [docs('cluster-file', 'cluster-objects'), /(?<=dns: \{.*imageTag: )v[\d.]+/g, current?.coreDns],
+    [docs('cluster-file', 'what-next'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
+    [docs('releases'), /(?<=`bootstrap`, Helm )[\d.]+/g, helm],
+    [['templates/node/parts/etcd-programs.sh'], /(?<=^TAG_WITH_ETCDUTL=).*/gm, etcd['3.6']],
+  ];
+}
+
+/** The files below `root` that do not have these versions, with the text that they should have. */
+export function outdatedFiles(root: string, versions: DefaultVersions): ReadonlyMap<string, string> {
+  const read = (file: string) => readFileSync(join(root, file), 'utf8');
+  const texts = new Map([[VERSIONS_FILE, `${JSON.stringify(versions, null, 2)}\n`]]);
+  for (const [files, pattern, value] of copiesOf(versions))
+    for (const file of files)
+      texts.set(
+        file,
+        (texts.get(file) ?? read(file)).replace(pattern, (old) => value ?? old),
+      );
+  return new Map([...texts].filter(([file, text]) => text !== read(file)));
+}

@@ -1,0 +1,94 @@
+import { execFile } from 'node:child_process';
+import { promisify } from 'node:util';
+import { parse } from 'yaml';
+import { type Json, listAt, textAt } from '../../util/json.ts';
+
+/** Reads what other projects publish. Errors name the address. */
+export interface Upstream {
+  /** @param address without `https://` */
+  text(address: string): Promise<string>;
+  /** @param repository such as `registry.k8s.io/etcd` */
+  tags(repository: string): Promise<readonly string[]>;
+}
+
+const TIMEOUT_MS = 120_000;
+
+/** @param server a URL that has all files and repositories below the names of their hosts, instead of the internet */
+export function openUpstream(server?: URL): Upstream {
+  return {
+    async text(address) {
+      const url = `${server ? `${server.origin}/` : 'https://'}${address}`;
+      const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch((error: Error) => {
+        throw new Error(`cannot read ${url}: ${error.cause instanceof Error ? error.cause.message : error.message}`);
+      });
+      if (!response.ok) throw new Error(`cannot read ${url}: HTTP status ${response.status}`);
+      return response.text();
+    },
+    async tags(repository) {
+      const name = server ? `${server.host}/${repository}` : repository;
+      const args = ['list-tags', '--no-creds', `--tls-verify=${server?.protocol !== 'http:'}`, `docker://${name}`];
+      const { stdout } = await promisify(execFile)('skopeo', args, { timeout: TIMEOUT_MS, maxBuffer: 2 ** 26 }).catch(
+        ({ code, stderr }: { readonly code?: unknown; readonly stderr?: string }) => {
+          const why = code === 'ENOENT' ? 'install skopeo' : stderr?.trim() || 'skopeo timed out';
+          throw new Error(`cannot list the tags of ${name}: ${why}`);
+        },
+      );
+      return listAt(JSON.parse(stdout), 'Tags').map(String);
+    },
+  };
+}
+
+const GITHUB = 'raw.githubusercontent.com';
+
+const changed = (address: string, what: string) =>
+  new Error(`${what} not found in ${address}; if its format has changed, adapt src/build/versions/upstream.ts`);
+
+/** The last day with fixes by minor version, from the data of kubernetes.io/releases. */
+export async function endsOfLife(upstream: Upstream): Promise<ReadonlyMap<string, string>> {
+  const read = async (file: string, list: string) => {
+    const address = `${GITHUB}/kubernetes/website/main/data/releases/${file}`;
+    // only strings, so that 1.40 does not become 1.4
+    const document: Json = parse(await upstream.text(address), { schema: 'failsafe' });
+    const ends = listAt(document, list).map(
+      (each) => [textAt(each, 'release'), textAt(each, 'endOfLifeDate')] as const,
+    );
+    const dated = ends.filter(([, day]) => /^\d{4}-\d\d-\d\d$/.test(day));
+    if (!dated.length) throw changed(address, 'endOfLifeDate');
+    return dated;
+  };
+  return new Map([...(await read('schedule.yaml', 'schedules')), ...(await read('eol.yaml', 'branches'))]);
+}
+
+/** The tags that kubeadm of this version uses. */
+export async function kubeadmTags(upstream: Upstream, version: string) {
+  const address = `${GITHUB}/kubernetes/kubernetes/${version}/cmd/kubeadm/app/constants/constants.go`;
+  const source = await upstream.text(address);
+  const constant = (name: string) => {
+    const [, value] = new RegExp(`^\\s*${name} += "(.+)"`, 'm').exec(source) ?? [];
+    if (value === undefined) throw changed(address, name);
+    return value;
+  };
+  return { etcd: constant('DefaultEtcdVersion'), coreDns: constant('CoreDNSVersion'), pause: constant('PauseVersion') };
+}
+
+/** The table "Kubernetes Support" of containerd, in the form of `versions.json`. */
+export async function containerdSupport(upstream: Upstream): Promise<ReadonlyMap<string, string>> {
+  const address = `${GITHUB}/containerd/containerd/main/RELEASES.md`;
+  const [, section = ''] = /^#+ Kubernetes Support$(.*?)^#/ms.exec(`${await upstream.text(address)}\n#`) ?? [];
+  const rows = [...section.matchAll(/^\| *(1\.\d+) *\|([^|]+)\|/gm)].map(
+    ([, minor = '', cell = '']) => [minor, (cell.match(/\d+\.\d+\.\d+/g) ?? []).sort(byVersion).join(' ')] as const,
+  );
+  if (!rows.length) throw changed(address, 'the table "Kubernetes Support"');
+  return new Map(rows);
+}
+
+/** The newest Helm of the same major version, from the file that Helm's installation script reads. */
+export async function newestHelm(upstream: Upstream, current: string): Promise<string> {
+  const address = `get.helm.sh/helm${Number.parseInt(current, 10)}-latest-version`;
+  const [, version] = /^v(\d+\.\d+\.\d+)$/.exec((await upstream.text(address)).trim()) ?? [];
+  if (version === undefined) throw changed(address, 'a version');
+  return version;
+}
+
+/** Orders versions of the same form, oldest first. */
+export const byVersion = new Intl.Collator('en', { numeric: true }).compare;
