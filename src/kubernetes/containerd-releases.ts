@@ -11,9 +11,7 @@ const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
  */
 export function unsupportedContainerd(version: string, kubernetes: KubernetesVersion, hasBundle: boolean) {
   const release = releaseOf(version) ?? releaseOf(`${version}.9999`);
-  const rows = Object.entries(VERSIONS.containerd);
-  const [, listed = ''] = rows.findLast(([minor]) => Number(minor.slice('1.'.length)) <= kubernetes.minor) ?? [];
-  const firsts = listed.split(' ').flatMap((text) => releaseOf(text) ?? []);
+  const firsts = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
   const next = release && firsts.find((first) => minorsBetween(release, first) >= 0);
   if (!next || !isOlder(release, next)) return undefined;
   const needed = `${next.major}.${next.minor}.${next.patch}`;
@@ -27,5 +25,10 @@ export function unsupportedContainerd(version: string, kubernetes: KubernetesVer
 
 /** The version from which on all versions of containerd support a Kubernetes version. */
 export function minimumContainerd({ minor }: Pick<KubernetesVersion, 'minor'>): string {
-  return SUPPORTED.findLast(([first]) => first <= minor)?.[1].at(-1) ?? '';
+  return supportedWith(minor).at(-1) ?? '';
+}
+
+function supportedWith(minor: number): readonly string[] {
+  const row = Object.entries(VERSIONS.containerd).findLast(([first]) => Number(first.slice('1.'.length)) <= minor);
+  return row?.[1].split(' ') ?? [];
 }

@@ -8,7 +8,7 @@ export interface DefaultVersions {
   readonly kubernetes: Readonly<Record<string, MinorVersions>>;
   /**
    * By Kubernetes minor version: the first patch of each containerd minor version that is tested with it, oldest first (containerd's
-   * RELEASES.md, "Kubernetes Support"). The last row also applies to later minor versions.
+   * RELEASES.md, "Kubernetes Support"). All later ones are supported too. The last row also applies to later Kubernetes versions.
    */
   readonly containerd: Readonly<Record<string, string>>;
   /** The image tag of the newest patch, by minor version. */

@@ -1,19 +1,25 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { DefaultVersions } from '../../kubernetes/default-versions.ts';
+import { oneOf } from '../../util/text.ts';
 
 export const VERSIONS_FILE = 'src/kubernetes/versions.json';
 
 /** A default version in files that cannot import it: the text that the pattern matches, and what it must be. */
 type Copy = readonly [files: readonly string[], pattern: RegExp, value: string | undefined];
 
-export function copiesOf({ default: minor, kubernetes, etcd, cilium, helm }: DefaultVersions): readonly Copy[] {
+export function copiesOf(versions: DefaultVersions): readonly Copy[] {
+  const { default: minor, kubernetes, containerd, etcd, cilium, helm } = versions;
   const minors = Object.keys(kubernetes);
   const [current, previous] = [kubernetes[minor], kubernetes[minors[minors.indexOf(minor) - 1] ?? '']];
   const etcdTag = new Map(Object.entries(etcd)).get(current?.etcd ?? '');
   const etcdVersion = etcdTag?.replace(/-.*/, '');
   const docs = (...pages: readonly string[]) => pages.map((page) => `docs/${page}.md`);
+  const runtimes = Object.entries(containerd).map(
+    ([since, firsts], i, all) => `  | ${since}${all[i + 1] ? '' : ' and later'} | ${oneOf(firsts.split(' '))} |\n`,
+  );
   return [
+    [docs('first-cluster'), /(?:^ {2}\| 1\.\d+(?: and later)? \| \d.*\n)+/gm, runtimes.join('')],
     [docs('cluster-file', 'first-cluster', 'upgrade'), /(?<=kubernetesVersion: |finished: )v[\d.]+/g, current?.newest],
     [docs('cluster-file', 'upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],
     [docs('network', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],

@@ -76,10 +76,16 @@ export async function containerdSupport(upstream: Upstream): Promise<ReadonlyMap
   const address = `${GITHUB}/containerd/containerd/main/RELEASES.md`;
   const [, section = ''] = /^#+ Kubernetes Support$(.*?)^#/ms.exec(`${await upstream.text(address)}\n#`) ?? [];
   const rows = [...section.matchAll(/^\| *(1\.\d+) *\|([^|]+)\|/gm)].map(
-    ([, minor = '', cell = '']) => [minor, (cell.match(/\d+\.\d+\.\d+/g) ?? []).sort(byVersion).join(' ')] as const,
+    ([, minor = '', cell = '']) => [minor, firstPatches(cell)] as const,
   );
   if (!rows.length) throw changed(address, 'the table "Kubernetes Support"');
   return new Map(rows);
+}
+
+/** `2.3.0+, 2.2.0+, 2.1.5+` → `2.1.5 2.2.0`: the first version that ends with .0 stands for all later ones that do. */
+function firstPatches(cell: string): string {
+  const versions = (cell.match(/\d+\.\d+\.\d+/g) ?? []).sort(byVersion);
+  return versions.slice(0, versions.findLastIndex((version) => !version.endsWith('.0')) + 2).join(' ');
 }
 
 /** The newest Helm of the same major version, from the file that Helm's installation script reads. */
