@@ -2,11 +2,11 @@
 /**
  * Compares `bootstrap config validate` with the real programs: starts each program with the rendered flags and the setting of a case, and observes whether it exits.
  *
- *   node test/oracle/check.mjs --program dist/bootstrap.cjs --bin DIR [--helpers DIR] [--cases cases.json] [--component NAME]
- *                                   [--only REGEXP] [--list all|differ|none] [--out results.json [--resume]] [--keep-logs DIR]
+ *   node test/oracle/check.mjs --bin DIR [--program dist/bootstrap.cjs] [--cases cases.json] [--component NAME]
+ *                              [--only REGEXP] [--list all|differ|none] [--out results.json [--resume]] [--keep-logs DIR]
  *
- * --bin       directory with kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, etcd; missing programs are skipped
- * --helpers   directory with `fakecri`, a program that responds to the kubelet like a container runtime; without it the kubelet exits earlier
+ * --bin       directory with kube-apiserver, kube-controller-manager, kube-scheduler, kubelet; missing programs are skipped.
+ *             If it has no etcd, the one in PATH is used. The kubelet's container runtime is fakecri.mjs.
  * --resume    skips cases that are already in --out
  *
  * Everything runs in its own user, network, mount and PID namespaces with only a loopback interface, in a root made of the rendered files. Root is not needed.
@@ -15,16 +15,16 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync, readdirSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { basename, dirname, join, resolve } from 'node:path';
+import { dirname, join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
 import { ADDRESS, clusterFile, DIRECTORY as OURS, merge } from './cluster-file.mjs';
+import { serveCri } from './fakecri.mjs';
 
 const { values: options } = parseArgs({
   options: {
-    program: { type: 'string' },
+    program: { type: 'string', default: fileURLToPath(new URL('../../dist/bootstrap.cjs', import.meta.url)) },
     bin: { type: 'string' },
-    helpers: { type: 'string' },
     cases: { type: 'string', default: join(dirname(fileURLToPath(import.meta.url)), 'cases.json') },
     component: { type: 'string' },
     only: { type: 'string' },
@@ -34,8 +34,8 @@ const { values: options } = parseArgs({
     'keep-logs': { type: 'string' },
   },
 });
-if (!options.program || !options.bin) {
-  console.error('usage: check.mjs --program dist/bootstrap.cjs --bin DIR [--helpers DIR] [--only REGEXP] …');
+if (!options.bin) {
+  console.error('usage: check.mjs --bin DIR [--component NAME] [--only REGEXP] …');
   process.exit(64);
 }
 
@@ -135,9 +135,15 @@ function readYaml(text) {
   return lines.length ? block(lines[0].indent) : {};
 }
 
-const versionOf = (name) => /v?(\d+\.\d+\.\d+)/.exec(sh(join(BIN, name), '--version'))?.[1];
-const has = (name) => existsSync(join(BIN, name));
+const pathOf = (name) =>
+  [BIN, ...(name === 'etcd' ? process.env.PATH.split(':') : [])].map((directory) => join(directory, name)).find(existsSync);
+const versionOf = (name) => /v?(\d+\.\d+\.\d+)/.exec(sh(pathOf(name), '--version'))?.[1];
+const has = (name) => pathOf(name) !== undefined;
 const [minorSource] = ['kube-apiserver', 'kubelet', 'kube-scheduler', 'kube-controller-manager'].filter(has);
+if (!minorSource) {
+  console.error(`${options.bin} has no programs of Kubernetes: pass the directory with kube-apiserver as --bin`);
+  process.exit(64);
+}
 const version = versionOf(minorSource);
 const minor = Number(version.split('.')[1]);
 
@@ -198,10 +204,8 @@ function withFlags(args, flags = {}) {
   return [...kept, ...added];
 }
 
-const inRoot = (program) => (program === 'fakecri' ? '/helpers/fakecri' : `/bin/${program}`);
-
 function launch(program, args) {
-  const child = spawn('chroot', [root, inRoot(program), ...args], {
+  const child = spawn('chroot', [root, `/bin/${program}`, ...args], {
     cwd: '/',
     env: { PATH: '/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin', HOME: '/root' },
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -313,7 +317,7 @@ async function start(test) {
     }
     let config = readYaml(readFileSync(join(tree, 'var/lib/kubelet/config.yaml'), 'utf8'));
     if (!test.spec) config = merge(config, test.config ?? {});
-    if (hasCri) config.containerRuntimeEndpoint = test.config?.containerRuntimeEndpoint ?? 'unix:///run/fakecri.sock';
+    config.containerRuntimeEndpoint = test.config?.containerRuntimeEndpoint ?? 'unix:///run/fakecri.sock';
     // From version 1.35 on, the kubelet rejects machines with cgroup v1 by default, which no case is about.
     if (!existsSync('/sys/fs/cgroup/cgroup.controllers')) config.failCgroupV1 ??= false;
     writeFileSync(join(root, 'var/lib/kubelet/config.yaml'), JSON.stringify(config, null, 1));
@@ -361,7 +365,7 @@ function prepare() {
   sh('mount', '-t', 'tmpfs', 'none', root);
   cpSync(join(cluster, 'nodes/cp1'), base, { recursive: true });
   cpSync(base, root, { recursive: true });
-  for (const path of ['bin', 'helpers', 'dev', 'proc', 'sys', 'tmp', 'run', 'root', 'var/lib/etcd', 'var/log', 'usr/lib', 'usr/local/bin', 'lib', 'lib64'])
+  for (const path of ['bin', 'dev', 'proc', 'sys', 'tmp', 'run', 'root', 'var/lib/etcd', 'var/log', 'usr/lib', 'usr/local/bin', 'lib', 'lib64'])
     mkdirSync(join(root, path), { recursive: true });
   sh('mount', '--rbind', '/dev', join(root, 'dev'));
   // The kubelet opens the kernel log, which needs root on the machine itself.
@@ -379,11 +383,13 @@ function prepare() {
   for (const [path, flags] of readOnly) {
     if (path !== join(root, 'proc')) sh('mount', '-o', ['remount', 'bind', 'ro', ...flags].join(','), path);
   }
-  sh('mount', '--bind', BIN, join(root, 'bin'));
+  for (const program of COMPONENTS.filter(has)) {
+    writeFileSync(join(root, 'bin', program), '');
+    sh('mount', '--bind', pathOf(program), join(root, 'bin', program));
+  }
   for (const library of ['lib', 'lib64', 'usr/lib']) {
     if (existsSync(`/${library}`)) sh('mount', '--rbind', `/${library}`, join(root, library));
   }
-  if (options.helpers) sh('mount', '--bind', resolve(options.helpers), join(root, 'helpers'));
   writeFileSync(join(root, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n');
   writeFileSync(join(root, 'etc/hosts'), '127.0.0.1 localhost\n');
   writeFileSync(join(root, 'etc/passwd'), 'root:x:0:0:root:/root:/bin/sh\n');
@@ -408,7 +414,6 @@ const wanted = all.filter(
 const twice = all.map(({ id }) => id).filter((id, i, ids) => ids.indexOf(id) !== i);
 if (twice.length) console.error(`duplicate ids: ${twice.join(', ')}`);
 
-const hasCri = options.helpers !== undefined && existsSync(join(options.helpers, 'fakecri'));
 const results = [];
 const before = options.out && existsSync(options.out) ? JSON.parse(readFileSync(options.out, 'utf8')) : [];
 
@@ -443,7 +448,7 @@ try {
         throw new Error(`kube-apiserver: ${reason(api.output)}`);
       await pause(1500);
     }
-    if (component === 'kubelet' && hasCri) helpers.push(launch('fakecri', ['unix:///run/fakecri.sock']));
+    if (component === 'kubelet') await serveCri(join(root, 'run/fakecri.sock'));
     if (!cases.length) continue;
     if (!has(component)) {
       console.error(`${component} not found in ${options.bin}: ${cases.length} cases skipped`);
