@@ -1,7 +1,7 @@
+import { existsSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { ETCD_MINORS } from '../kubernetes/etcd-releases.ts';
-import { isCompletelyKnown } from '../kubernetes/history.ts';
 import { KNOWN_MINORS } from '../kubernetes/version.ts';
 
 /** Kind → name → type or state, null = removed; some kinds have only names. */
@@ -22,19 +22,22 @@ type History = Readonly<Record<string, string | null>>;
  * the same in all versions. `<out>/kubelet-fields.json` is a separate file for code that needs only this part.
  */
 export async function writeHistories(root: string, out: string): Promise<void> {
-  const read = async (name: string) =>
-    JSON.parse(await readFile(join(root, `src/kubernetes/data/${name}.json`), 'utf8')) as unknown;
-  const whole = async (name: string, minor: number): Promise<Step> => ({
-    minor,
-    tables: (await read(name)) as Tables,
-    isWhole: true,
-  });
-  const known = KNOWN_MINORS.filter((minor) => isCompletelyKnown({ major: 1, minor }));
+  const pathOf = (name: string) => join(root, `src/kubernetes/data/${name}.json`);
+  const read = async (name: string) => JSON.parse(await readFile(pathOf(name), 'utf8')) as unknown;
+  const whole = async (name: string, minor: number): Promise<Step> => {
+    const { version: _, ...tables } = (await read(name)) as Tables;
+    return { minor, tables, isWhole: true };
+  };
+  const known: readonly number[] = KNOWN_MINORS.filter((minor) => existsSync(pathOf(`1.${minor}`)));
   const notes = (await read('release-notes')) as Readonly<Record<string, Tables>>;
   const kubernetes = [
     ...(await Promise.all(known.map((minor) => whole(`1.${minor}`, minor)))),
-    ...Object.entries(notes).map(([minor, tables]) => ({ minor: Number(minor), tables, isWhole: false })),
+    ...Object.entries(notes)
+      .map(([minor, tables]) => ({ minor: Number(minor), tables, isWhole: false }))
+      // a table replaces the release notes, except the oldest one, which cannot show what was removed
+      .filter(({ minor }) => !known.slice(1).includes(minor)),
   ];
+  await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...known)};\n`);
   const etcd = await Promise.all(ETCD_MINORS.map((minor) => whole(`etcd-${minor}`, Number(minor.slice(2)))));
   const { kubeletConfiguration, ...others } = historiesOf(kubernetes);
   await writeFile(join(out, 'kubelet-fields.json'), JSON.stringify(kubeletConfiguration));

@@ -1,3 +1,4 @@
+import { NEWEST_MEASURED_MINOR } from '../generated/measured.ts';
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import type { Component } from './component.ts';
@@ -52,11 +53,11 @@ export function availableIn(program: Program, histories: Histories): ReadonlyMap
 }
 
 /**
- * Whether the data of this version is complete. For Kubernetes 1.37 it comes from the release notes, which omit changes: unknown
- * names may exist.
+ * Whether the data of this version is complete. Without a file `data/1.NN.json`, it comes from the release notes, which omit
+ * changes: unknown names may exist.
  */
 export function isCompletelyKnown({ major, minor }: Pick<Program, 'major' | 'minor'>): boolean {
-  return major !== 1 || minor <= 36;
+  return major !== 1 || minor <= NEWEST_MEASURED_MINOR;
 }
 
 /**

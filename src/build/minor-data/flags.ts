@@ -1,0 +1,62 @@
+import { isKnownType } from '../../kubernetes/flag-types.ts';
+import { expectAll, type Programs } from './programs.ts';
+import type { ProgramName, Table } from './tables.ts';
+
+/** Types that the help prints under a different name (pflag, UnquoteUsage). */
+const IN_HELP: Table = { '': 'bool', strings: 'stringSlice', float: 'float64' };
+
+/** For flags without a type in the help: the first value that is rejected with this error decides. */
+const PROBES = [
+  ['"', /ParseBool/, 'bool'],
+  ['"', /invalid duration/, 'duration'],
+  ['"', /parse error on line/, 'stringSlice'],
+  ['4294967296', /ParseInt/, 'int32'],
+  ['4294967296', /ParseUint/, 'uint32'],
+  ['1e39', /ParseFloat/, 'float32'],
+  ['"', /ParseInt/, 'int'],
+  ['"', /ParseUint/, 'uint'],
+  ['"', /ParseFloat/, 'float64'],
+  ['"', /invalid argument/, 'unknown'],
+] as const;
+
+/** Flag → type, and whether it is deprecated. Includes the flags that the help hides. */
+export function flagsOf(programs: Programs, program: ProgramName, help: string): Table {
+  const rows = expectAll(
+    help,
+    /^ {2}(?:-\w, | {4})--([\w.-]+)(?: ([^\s[]*(?:\[\]\S+)?))?(?:\[=\S*\])? {2,}(.*(?:\n(?! {2}(?:-\w, | {4})--| *$).*)*)/gm,
+    `the flags in the help of ${program}`,
+  );
+  const shown = new Map(rows.map(([name = '', word = '', usage = '']) => [name, { word, usage }]));
+  const all = expectAll(programs.validate(program, '--v=1'), /FLAG: --([\w.-]+)=(".*")$/gm, `the flags of ${program}`);
+  const tried = (name: string, value: string) => programs.run(program, `--${name}=${value}`, '--version');
+
+  function probedType(name: string) {
+    const outputs = new Map([...new Set(PROBES.map(([value]) => value))].map((value) => [value, tried(name, value)]));
+    return PROBES.find(([value, error]) => error.test(outputs.get(value) ?? ''))?.[2] ?? 'string';
+  }
+
+  function describe(name: string, defaultValue: string) {
+    const { word, usage } = shown.get(name) ?? {};
+    const printed = word === undefined ? undefined : (IN_HELP[word] ?? word);
+    // a word of the description in backquotes replaces the type in the help
+    const isType = printed !== undefined && (isKnownType(printed) || !usage?.includes(printed));
+    const type = isType ? printed : probedType(name);
+    const [, reason] =
+      usage === undefined
+        ? (new RegExp(`^Flag --${name} has been deprecated, (.*)`, 'm').exec(tried(name, defaultValue)) ?? [])
+        : (/\(DEPRECATED: (.*)\)\s*$/s.exec(usage) ?? /^DEPRECATED: (.*?)(?: \(default .*\))?\s*$/s.exec(usage) ?? []);
+    return reason === undefined ? type : `${type} deprecated${shortReason(reason)}`;
+  }
+
+  return Object.fromEntries(
+    all
+      .filter(([name]) => name !== 'help')
+      .map(([name = '', value = '']) => [name, describe(name, value.slice(1, -1))]),
+  );
+}
+
+function shortReason(reason: string) {
+  // `instead.json` has the field that replaces the flag
+  if (reason.startsWith('This parameter should be set via the config file')) return '';
+  return `: ${reason.startsWith('This is a cadvisor flag') ? 'cadvisor flag, scheduled for removal' : reason}`;
+}

@@ -1,0 +1,57 @@
+import { groupByKey } from '../../util/text.ts';
+import { expectAll, type Programs } from './programs.ts';
+import type { Table } from './tables.ts';
+
+const setting = (gates: readonly (readonly [string, boolean])[]) =>
+  `--feature-gates=${gates.map(([name, on]) => `${name}=${on}`).join()}`;
+
+/** The alpha and beta gates of a program → `beta on`. The help omits all others. */
+export function gatesInHelp(help: string): Table {
+  const rows = expectAll(help, /(\w+)=true\|false \((\w+) - default=(\w+)\)/g, 'the feature gates in the help');
+  return Object.fromEntries(
+    rows.map(([name, stage = '', on]) => [name, `${stage.toLowerCase()} ${on === 'true' ? 'on' : 'off'}`]),
+  );
+}
+
+/**
+ * Gate → stage, default, and whether it is locked.
+ * @param metrics of an API server with only AllAlpha and AllBeta set, so that all other stages have their defaults
+ */
+export function featureGates(programs: Programs, help: string, metrics: string): Table {
+  const rows = expectAll(
+    metrics,
+    /^kubernetes_feature_enabled\{name="(\w+)",stage="(\w*)"\} (\d)/gm,
+    'the feature gates in the metrics',
+  );
+  const running = rows
+    // gates of later versions
+    .filter(([, stage]) => stage !== 'PRE_ALPHA')
+    .map(([name, stage = '', on]) => [name, `${stage.toLowerCase() || 'GA'} ${on === '1' ? 'on' : 'off'}`]);
+  const gates = Object.entries<string>({ ...Object.fromEntries(running), ...gatesInHelp(help) });
+  const opposite = setting(gates.map(([name, state]) => [name, state.endsWith(' off')]));
+  const errors = programs.validate('kube-apiserver', opposite);
+  const locked = expectAll(errors, /cannot set feature gate (\w+) to \w+, feature is locked/g, 'locked gates').flat();
+  return Object.fromEntries(gates.map(([name, state]) => [name, locked.includes(name) ? `${state} locked` : state]));
+}
+
+/**
+ * Gate → the gates that it depends on. The API server reports every enabled gate with a disabled dependency. The gates are set to the
+ * bits of their numbers, and to the opposite, so that for every pair there is a run with the first on and the second off.
+ * @param previous the source for pairs that cannot be tried, because a gate is locked
+ */
+export function gateNeeds(programs: Programs, gates: Table, previous: Table) {
+  const free = Object.keys(gates).filter((name) => !gates[name]?.endsWith('locked') && !/^All(Alpha|Beta)$/.test(name));
+  const outputs = Array.from({ length: 2 * Math.ceil(Math.log2(free.length)) }, (_, run) =>
+    programs.validate('kube-apiserver', setting(free.map((name, i) => [name, ((i >> (run >> 1)) & 1) === run % 2]))),
+  );
+  const pairsOf = (rows: readonly (readonly string[])[]) =>
+    rows.flatMap(([gate = '', needs = '']) => needs.split(' ').map((need) => [gate, need] as const));
+  const error = /(\w+) is enabled, but depends on features that are disabled: \[([\w ]+)\]/g;
+  const found = pairsOf(expectAll(outputs.join('\n'), error, 'dependencies between gates'));
+  const copied = pairsOf(Object.entries(previous)).filter(
+    ([gate, need]) =>
+      gates[gate] && gates[need] && (gates[gate].endsWith('off locked') || gates[need].endsWith('on locked')),
+  );
+  const needs = [...groupByKey([...found, ...copied])].map(([gate, all]) => [gate, [...new Set(all)].sort().join(' ')]);
+  return { needs: Object.fromEntries(needs) as Table, copied };
+}
