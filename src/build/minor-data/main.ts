@@ -72,9 +72,8 @@ async function writeData(programs: Programs, directory: string) {
   const nearest = minors.findLast((one) => one < minor) ?? minors.find((one) => one > minor);
   if (nearest === undefined) throw new Error(`${directory} has no file of another minor version: copy one there`);
   const other = read(nearest);
-  // the existing file is read only afterwards, so that the comparison with it means something
-  const { data: measured, toCheck } = await measure(programs, version, other);
   const existing = minors.includes(minor) ? read(minor) : undefined;
+  const { data: measured, toCheck } = await measure(programs, version, other, existing);
   const data = existing ? joinPatches(existing, measured) : measured;
   const decisions = toDecide(programs, data, nearest < minor ? other : undefined, directory);
   const isSame = existing !== undefined && readFileSync(fileOf(minor), 'utf8') === formatData(data);

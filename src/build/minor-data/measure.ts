@@ -1,3 +1,4 @@
+import { groupByKey } from '../../util/text.ts';
 import { askApiServer } from './api-server.ts';
 import { flagsOf } from './flags.ts';
 import { featureGates, gateNeeds, gatesInHelp } from './gates.ts';
@@ -11,8 +12,9 @@ const FIRST_WITH_NEEDS = 35;
  * Makes the tables of a minor version from its programs.
  * @param other the data of the nearest other minor version, for what the programs do not list. It provides names to try, and the
  * entries in `toCheck`.
+ * @param existing the data of this minor version, only for dependencies between gates that cannot be tried
  */
-export async function measure(programs: Programs, version: string, other: MinorData) {
+export async function measure(programs: Programs, version: string, other: MinorData, existing: MinorData | undefined) {
   const toCheck: string[] = [];
   const helps = new Map(PROGRAMS.map((program) => [program, programs.run(program, '--help')]));
   const help = (program: ProgramName) => helps.get(program) ?? '';
@@ -41,9 +43,12 @@ export async function measure(programs: Programs, version: string, other: MinorD
       );
   }
   const hasNeeds = Number(version.split('.')[1]) >= FIRST_WITH_NEEDS;
-  const { needs, copied } = hasNeeds ? gateNeeds(programs, gates, other.gateNeeds) : { needs: {}, copied: [] };
-  for (const [gate, need] of copied)
-    toCheck.push(`gateNeeds ${gate}: ${need} is copied from ${other.version}; a locked gate cannot be tried`);
+  const source = existing ?? other;
+  const { needs, copied } = hasNeeds ? gateNeeds(programs, gates, source.gateNeeds) : { needs: {}, copied: [] };
+  for (const [need, dependents] of groupByKey(copied.map(([gate, need]) => [need, gate] as const)))
+    toCheck.push(
+      `gateNeeds: ${need} is copied from ${source.version} for ${dependents.join(', ')}; locked gates cannot be tried`,
+    );
 
   const [fields] = programs.structs('kubelet', 'v1beta1.KubeletConfiguration');
   if (!fields) throw new Error('the kubelet has no type v1beta1.KubeletConfiguration: update measure.ts');
