@@ -3,10 +3,12 @@ import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts
 import { COMPONENTS, type Component } from '../../src/kubernetes/component.ts';
 import { ETCD_MINORS } from '../../src/kubernetes/etcd-releases.ts';
 import { checkType, isKnownType } from '../../src/kubernetes/flag-types.ts';
+import { isCompletelyKnown } from '../../src/kubernetes/history.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
 import { etcdCheckFlags, KUBEADM_DEFAULTS } from '../support/kubeadm-defaults.ts';
 import { errorsOf } from './rules/check.ts';
 
+const INCOMPLETE = KNOWN_MINORS.filter((minor) => !isCompletelyKnown({ major: 1, minor }));
 const catalogues = new Map<number, Catalogue>();
 const of = (minor: number): Catalogue => {
   const catalogue = catalogues.get(minor);
@@ -89,8 +91,8 @@ describe('an unknown flag', () => {
     ['kubelet', 'containerd', [33, 34, 35, 36]],
     ['kubelet', 'storage-driver-user', [33, 34, 35, 36]],
     ['kubelet', 'housekeeping-interval', [33, 34, 35, 36, 37]],
-  ])('%s --%s exists exactly in %j', (component, name, minors) => {
-    expect(KNOWN_MINORS.filter((minor) => of(minor).find(component, name))).toEqual(minors);
+  ])('%s --%s exists, up to 1.37, exactly in %j', (component, name, minors) => {
+    expect(KNOWN_MINORS.filter((minor) => minor <= 37 && of(minor).find(component, name))).toEqual(minors);
   });
 
   it('has a message with the version that removed it and what to do instead', () => {
@@ -130,16 +132,16 @@ describe('an unknown flag', () => {
     },
   );
 
-  it('is only a warning in a version with incomplete data', () => {
+  it.each(INCOMPLETE)('is only a warning in 1.%i, whose data is incomplete', (minor) => {
     expect(check('kube-scheduler', 'quite-unheard-of', 'x', 36)).toMatchObject([{ severity: 'error' }]);
-    expect(check('kube-scheduler', 'quite-unheard-of', 'x', 37)).toEqual([
+    expect(check('kube-scheduler', 'quite-unheard-of', 'x', minor)).toEqual([
       {
         severity: 'warning',
-        message: 'unknown flag --quite-unheard-of of kube-scheduler 1.37',
+        message: `unknown flag --quite-unheard-of of kube-scheduler 1.${minor}`,
         hint: 'if it does not exist, the program will not start',
       },
     ]);
-    expect(check('kube-scheduler', 'profilng', 'x', 37)).toMatchObject([{ severity: 'error' }]);
+    expect(check('kube-scheduler', 'profilng', 'x', minor)).toMatchObject([{ severity: 'error' }]);
     expect(check('kube-scheduler', '', 'x', 37)).toMatchObject([{ severity: 'error' }]);
   });
 
@@ -376,8 +378,8 @@ describe('admission plugins and controllers', () => {
     ]);
   });
 
-  it('unknown names are only warnings in a version with incomplete data', () => {
-    expect(check('kube-apiserver', 'enable-admission-plugins', 'Mine', 37)).toMatchObject([{ severity: 'warning' }]);
+  it.each(INCOMPLETE)('unknown names are only warnings in 1.%i, whose data is incomplete', (minor) => {
+    expect(check('kube-apiserver', 'enable-admission-plugins', 'Mine', minor)).toMatchObject([{ severity: 'warning' }]);
   });
 });
 

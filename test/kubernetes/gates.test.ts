@@ -1,8 +1,10 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts';
 import { readGates } from '../../src/kubernetes/gates.ts';
+import { isCompletelyKnown } from '../../src/kubernetes/history.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
 
+const INCOMPLETE = KNOWN_MINORS.filter((minor) => !isCompletelyKnown({ major: 1, minor }));
 const catalogues = new Map<number, Catalogue>();
 beforeAll(async () => {
   for (const minor of KNOWN_MINORS) catalogues.set(minor, await loadCatalogue(minor));
@@ -98,16 +100,16 @@ describe('a feature gate', () => {
 
   it('can have a dependency disabled through AllAlpha or AllBeta', () => {
     const ends = (gates: string) => KNOWN_MINORS.filter((minor) => severities(minor, gates).includes('error'));
-    expect(ends('AllAlpha=true,AllBeta=false')).toEqual([35, 36, 37]);
+    expect(ends('AllAlpha=true,AllBeta=false')).toEqual(KNOWN_MINORS.filter((minor) => minor >= 35));
     expect(severities(36, 'AllAlpha=true')).toEqual([]);
     expect(ends('AllAlpha=true,AllBeta=true')).toEqual([]);
     expect(check(36, 'AllAlpha=true,AllBeta=false')[0]?.hint).toBe('set StorageVersionAPI=false too');
   });
 
-  it('an unknown gate is only a warning in the newest version, whose list is incomplete', () => {
+  it.each(INCOMPLETE)('an unknown gate is only a warning in 1.%i, whose list is incomplete', (minor) => {
     expect(severities(36, 'QuiteUnheardOf=true')).toEqual(['error']);
-    expect(severities(37, 'QuiteUnheardOf=true')).toEqual(['warning']);
-    expect(severities(37, 'WatchLst=true')).toEqual(['error']);
+    expect(severities(minor, 'QuiteUnheardOf=true')).toEqual(['warning']);
+    expect(severities(minor, 'WatchLst=true')).toEqual(['error']);
   });
 
   it.each(['constructor', '__proto__', 'toString'])('a gate named %s is an error, like any unknown gate', (gate) => {
