@@ -1,14 +1,22 @@
+import { randomInt } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../support/tools.ts';
 import { processesWith, ran, runDirFor, sshdFor, told, transportTo, until } from '../support/transport-fixtures.ts';
 
+/** A duration that identifies a process, also while other runs of these tests share the machine. */
+const uniqueSeconds = () => `60.${randomInt(1e9, 2e9)}`;
+
+/** The process of the shared connection. The one that has logged in is now only its client, and runs the first shell. */
+const masterIn = (dir: string) => processesWith(dir).find((line) => line.includes('[mux]'));
+
 describe.runIf(needTool('sshd'))('a broken connection', () => {
   test('is reported if it happens during a command', async () => {
     const sshd = await sshdFor();
     const transport = transportTo(sshd);
-    const running = told(ran(transport, ['sleep', '4712.1']));
-    await until(() => processesWith('sleep 4712.1').length > 1);
+    const seconds = uniqueSeconds();
+    const running = told(ran(transport, ['sleep', seconds]));
+    await until(() => processesWith(`sleep ${seconds}`).length > 1);
     sshd.cut();
     const { code, message, hint } = await running;
     expect(code).toBe('unreachable');
@@ -19,46 +27,50 @@ describe.runIf(needTool('sshd'))('a broken connection', () => {
 
   test('is reopened for the next command, once for all', async () => {
     const sshd = await sshdFor();
-    const transport = transportTo(sshd);
+    const dir = runDirFor();
+    const transport = transportTo(sshd, {}, dir);
     await ran(transport, ['true']);
     sshd.cut();
-    await new Promise((done) => setTimeout(done, 300));
+    await until(() => !masterIn(dir));
     const all = await Promise.all(Array.from({ length: 12 }, () => ran(transport, ['echo', 'on'])));
     expect(all).toEqual(Array(12).fill([0, 'on\n', '']));
     expect(sshd.log().match(/Accepted publickey/g)).toHaveLength(2);
   });
 
   test('is reopened if its process was killed', async () => {
-    const dir = runDirFor();
-    const transport = transportTo(await sshdFor(), {}, dir);
+    const [sshd, dir] = [await sshdFor(), runDirFor()];
+    const transport = transportTo(sshd, {}, dir);
     await ran(transport, ['true']);
-    const [controlPlaneNode = ''] = processesWith(dir);
-    process.kill(Number.parseInt(controlPlaneNode, 10), 'SIGKILL');
+    await until(() => masterIn(dir) !== undefined);
+    const master = masterIn(dir) ?? '';
+    process.kill(Number.parseInt(master, 10), 'SIGKILL');
     expect(await ran(transport, ['echo', 'on'])).toEqual([0, 'on\n', '']);
-    expect(processesWith(dir)[0]).not.toBe(controlPlaneNode);
+    expect(sshd.log().match(/Accepted publickey/g)).toHaveLength(2);
   });
 
   test('is detected soon after the timeout of the command', async () => {
     const sshd = await sshdFor();
     const transport = transportTo(sshd);
     await ran(transport, ['true']);
-    const began = performance.now();
-    const running = told(ran(transport, ['sleep', '4712.2'], { seconds: 1 }));
-    await until(() => processesWith('sleep 4712.2').length > 1);
+    const seconds = uniqueSeconds();
+    // it ignores its timeout, so that a busy machine has five more seconds to freeze the connection
+    const running = told(ran(transport, ['sh', '-c', 'trap "" TERM; exec sleep "$0"', seconds], { seconds: 1 }));
+    await until(() => processesWith(`sleep ${seconds}`).length > 0);
     sshd.freeze();
-    expect((await running).message).toContain('nothing was received for more than 1 s while sleep ran on');
-    expect(performance.now() - began).toBeLessThan(14_000);
+    // after the later timeout of ssh, the message would be that the connection broke
+    expect((await running).message).toContain('nothing was received for more than 1 s while sh ran on');
     sshd.cut();
     expect(await ran(transport, ['echo', 'on'])).toEqual([0, 'on\n', '']);
   });
 
   test('causes an error with the reason if it cannot be reopened', async () => {
     const sshd = await sshdFor();
-    const transport = transportTo(sshd);
+    const dir = runDirFor();
+    const transport = transportTo(sshd, {}, dir);
     await ran(transport, ['true']);
     writeFileSync(sshd.knownHosts, '');
     sshd.cut();
-    await new Promise((done) => setTimeout(done, 300));
+    await until(() => !masterIn(dir));
     expect((await told(ran(transport, ['true']))).message).toContain('is not in known_hosts yet');
   });
 });
