@@ -1,4 +1,5 @@
 import { imagesIn, readManifest, registryOf } from '../kubernetes/manifest.ts';
+import type { NodeAgent } from '../machines/agent.ts';
 import { runtimeWords } from '../machines/runtime-pods.ts';
 import { blame, type FailedCheck } from '../util/failed-check.ts';
 import type { CheckResult } from '../util/wait.ts';
@@ -27,30 +28,56 @@ export function startingImages({ node: { fileSet }, plan }: NodeWithPlan): reado
 export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Promise<CheckResult<FailedCheck>> {
   const { name, agent, node } = changing.node;
   const lines = await agent.checkRuntime(node.kubelet.criSocket);
-  const what = ['containerd: its settings could not be checked (crictl is not installed on the node)'];
-  if (lines('unchecked').length) onEvent({ kind: 'unchecked', node: name, what });
+  const { problems, unchecked } = runtimeFindings(lines);
   // the later problems usually follow from the first
-  let [problem] = [
-    ...lines('runtime').map(([line = '']) => `does not respond: ${runtimeWords(line)}`),
-    ...lines('failed').flatMap((fields) => pullProblem(...fields) ?? []),
-    ...lines('pod').map(([line = '']) => `cannot start a pod: ${runtimeWords(line)}`),
-  ];
+  let [problem] = problems;
+  if (unchecked.length && !problem) onEvent({ kind: 'unchecked', node: name, what: unchecked });
   const { missing = [] } = problem ? {} : await agent.pull(startingImages(changing), node.kubelet.criSocket);
   for (const [image, why] of missing) if (!IS_DENIED.test(why)) problem ??= `cannot pull ${image}: ${why}`;
   return problem ? { kind: 'failed', pending: blame('containerd', problem) } : { kind: 'good' };
+}
+
+/** @param lines the output of `do_check_runtime` (templates/node/parts/runtime.sh) */
+export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntime']>>) {
+  const logins = (verdict: string) => lines('login').flatMap(([host = '', found]) => (found === verdict ? [host] : []));
+  const pulls = lines('failed').flatMap(([check, image = '', line]) => {
+    // then a denied pull only shows that the account has no access to the repository of the check
+    const isAccepted = check === 'login' && logins('accepted').includes(registryOf(image));
+    return pullProblem(isAccepted ? 'connect' : check, image, line) ?? [];
+  });
+  return {
+    problems: [
+      ...lines('runtime').map(([line = '']) => `does not respond: ${runtimeWords(line)}`),
+      ...logins('rejected').map((host) => `the registry ${host} rejects the login`),
+      ...pulls,
+      ...lines('pod').map(([line = '']) => `cannot start a pod: ${runtimeWords(line)}`),
+    ],
+    unchecked: [
+      ...lines('unchecked').map(
+        () => 'containerd: its settings could not be checked (crictl is not installed on the node)',
+      ),
+      ...logins('unknown').map(
+        (host) =>
+          `containerd: the login for ${host} could not be checked (curl is not installed on the node, or cannot log in there)`,
+      ),
+    ],
+  };
 }
 
 /** Responses to a pull of a tag that does not exist. Registries that issue tokens deny access to unknown repositories. */
 const HAS_RESPONDED = /not found|insufficient_scope|unexpected status.*: 40[034]/i;
 /** Also if a proxy denies it, or if only the token server is unreachable. */
 const NO_CONNECTION = /failed to do request|dial tcp|x509: /;
-/** A token server that rejects a login, or a registry without tokens. */
-const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b|401 Unauthorized/;
+/** A token server that rejects a login. */
+const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b/;
+/** The repository of a check if neither the cluster file nor an image on the node names one. An account may have no access to it. */
+const GUESSED = /^[^/]+\/library\/bootstrap:/;
 
 /** @param check `pull`, or `connect` and `login`, which always fail. @param line the last one of crictl */
 export function pullProblem(check = '', image = '', line = ''): string | undefined {
   const registry = `the registry ${registryOf(image)}`;
-  if (check === 'login' && REJECTS_LOGIN.test(line)) return `${registry} rejects the login (checked with ${image})`;
+  const isRejected = REJECTS_LOGIN.test(line) || (line.includes('401 Unauthorized') && !GUESSED.test(image));
+  if (check === 'login' && isRejected) return `${registry} rejects the login (checked with ${image})`;
   const isExpected = IS_DENIED.test(line) || (check !== 'pull' && HAS_RESPONDED.test(line));
   if (isExpected && !NO_CONNECTION.test(line)) return undefined;
   return `cannot ${check === 'pull' ? `pull ${image}` : `connect to ${registry}`}: ${runtimeWords(line)}`;

@@ -3,6 +3,7 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { connect } from 'node:http2';
+import { createRequire } from 'node:module';
 import { createConnection } from 'node:net';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -81,14 +82,23 @@ export async function startNetwork() {
   };
   const bootstrap = (...args: readonly string[]) => [process.execPath, BOOTSTRAP, ...args, '--dir', 'cluster'];
   const socket = join(dir, 'containerd.sock');
+  const listens = (port: number) =>
+    expect.poll(() => run(['bash', '-c', `: </dev/tcp/127.0.0.1/${port}`]).status, PATIENT).toBe(0);
 
   return {
     ...{ dir, write, run, must, bootstrap },
     read: (path: string) => readFileSync(join(dir, path), 'utf8'),
     async startRegistry(port: number, options = {}) {
       const registry = start(registryCommand(dir, { name: `at-${port}`, address: `127.0.0.1:${port}`, ...options }));
-      await expect.poll(() => run(['bash', '-c', `: </dev/tcp/127.0.0.1/${port}`]).status, PATIENT).toBe(0);
+      await listens(port);
       return registry;
+    },
+    /** Starts test/support/harbor.ts. */
+    async startHarbor(port: number) {
+      const resolve = createRequire(import.meta.url).resolve;
+      const program = [process.execPath, '--import', resolve('tsx'), resolve('../support/harbor.ts')];
+      start([...program, dir, String(port), `${LOGIN.user}:${LOGIN.password}`]);
+      await listens(port);
     },
     /** Pushes an image for amd64 with one empty file. */
     async push(...images: readonly string[]) {

@@ -1,7 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { pullProblem } from '../../src/rollout/runtime.ts';
+import { recordsIn } from '../../src/machines/node-script.ts';
+import { pullProblem, runtimeFindings } from '../../src/rollout/runtime.ts';
+import { NODE_SCRIPT } from '../support/node-box.ts';
 import { LOGIN } from '../support/registry.ts';
 import { file } from '../support/spec.ts';
+import { needTool } from '../support/tools.ts';
 import { canHaveNetwork, startNetwork } from './company-network.ts';
 
 // @module-tag slow: 30 s
@@ -96,4 +99,53 @@ registries:
     await network.bootNode(false);
     expect(await problems('login', probe)).toEqual([expect.stringContaining('harbor.test:8443 rejects the login')]);
   });
+
+  test.runIf(needTool('curl'))(
+    'the check of a login does not depend on which projects of Harbor are public',
+    async () => {
+      const network = await withCluster('');
+      const { must, bootstrap, pull, write, read, dir } = network;
+      await network.startHarbor(8443);
+      await network.startRegistry(5443, { hasLogin: true });
+      write('cluster/company.crt', read('ca.crt'));
+      network.setSpec(`registries:
+  harbor.test:8443: {caFile: company.crt, credentials: harbor}
+  apps.test:5443: {caFile: company.crt, credentials: harbor}`);
+      write('node.sh', NODE_SCRIPT.complete);
+      /** What `apply` reports for a node with an image of this project. Instead of crictl, the test calls containerd. */
+      async function check(project: string, hasCurl = true) {
+        const repository = `harbor.test:8443/${project}/bootstrap`;
+        write('harbor.test', await pull(`${repository}:bootstrap-check`));
+        write('apps.test', await pull('apps.test:5443/library/bootstrap:bootstrap-check'));
+        const crictl = `case $* in *images) echo ${repository} ;; *' pull '*) cat "${dir}/\${3%%:*}"; exit 1 ;; esac`;
+        write('root/usr/bin/crictl', `#!/bin/sh\n${crictl}\n`, 0o755);
+        write('root/usr/bin/curl', `#!/bin/sh\nexec ${hasCurl ? 'curl "$@"' : 'false'}\n`, 0o755);
+        const { stdout } = must([
+          'env',
+          `BOOTSTRAP_NODE_ROOT=${dir}/root`,
+          'sh',
+          'node.sh',
+          'check-runtime',
+          'unix:///x',
+        ]);
+        return runtimeFindings(recordsIn(stdout));
+      }
+      const boot = (password: string) => {
+        must(bootstrap('images', 'login', 'harbor', '--username', LOGIN.user), password);
+        return network.bootNode(false);
+      };
+
+      const containerd = await boot(LOGIN.password);
+      for (const project of ['library', 'hub', 'public'])
+        expect(await check(project), project).toEqual({ problems: [], unchecked: [] });
+      const withoutCurl = await check('library', false);
+      expect([withoutCurl.problems, withoutCurl.unchecked.length]).toEqual([[], 2]);
+
+      await containerd.stop();
+      await boot('wrong');
+      const rejected = ['harbor.test:8443', 'apps.test:5443'].map((host) => `the registry ${host} rejects the login`);
+      for (const project of ['library', 'public']) expect((await check(project)).problems, project).toEqual(rejected);
+      expect((await check('hub', false)).problems).toEqual([expect.stringContaining(rejected[0] ?? '')]);
+    },
+  );
 });

@@ -3,6 +3,7 @@
 
 SYSCTLS=/etc/sysctl.d/99-zz-bootstrap.conf
 MODULES=/etc/modules-load.d/bootstrap.conf
+LOGINS=/etc/containerd/bootstrap/20-logins.toml
 
 # Installs only containerd's files, and restarts it. Pods keep running. They change after its checks, so that they can pull their images.
 install_runtime() {
@@ -76,8 +77,15 @@ do_check_runtime() {
     image=${line#* }
     case $line in
       pull*) ;;
-      # a tag that does not exist shows whether the registry accepts the connection and the login, and changes nothing
+      # a tag that does not exist shows whether the registry accepts the connection, and changes nothing
       connect* | login*)
+        case $line in
+          login*)
+            verdict=$(try_login "${image%%/*}")
+            printf 'login\t%s\t%s\n' "${image%%/*}" "$verdict"
+            # more attempts could lock the account
+            [ "$verdict" != rejected ] || continue ;;
+        esac
         found=$(printf '%s\n' "$known" "$checks" | sed 's/^pull //; s/:[^/]*$//' | grep -m 1 "^$image/")
         image=${found:-$image/library/bootstrap}:bootstrap-check ;;
       *) continue ;;
@@ -87,6 +95,41 @@ do_check_runtime() {
   words
   start_test_pod || printf 'pod\t%s\n' "$(one_line "${said##*"$nl"}")"
 }
+
+# HOST: logs in like `docker login`, and prints accepted, rejected or unknown. A pull cannot show that: for a repository, Harbor treats a
+# wrong password as anonymous access, and responds to a missing permission like to a wrong password (goharbor/harbor#11632).
+try_login() (
+  server=$1 scheme=https own=$root/etc/containerd/certs.d/$1
+  [ "$1" != docker.io ] || server='registry-1.docker.io'
+  ! grep -qs '^server = "http:' "$own/hosts.toml" || scheme=http
+  auth=$(print_files "$root$LOGINS" | tr -d '"' | grep -FA 1 ".configs.$server.auth]" | sed -n 's/^auth = //p')
+  systemd show -p Environment containerd.service
+  for setting in ${said#Environment=}; do
+    # curl ignores HTTP_PROXY
+    case ${setting%%=*} in
+      HTTP_PROXY | http_proxy) export "http_proxy=${setting#*=}" ;;
+      HTTPS_PROXY | https_proxy | NO_PROXY | no_proxy) export "${setting?}" ;;
+    esac
+  done
+  [ -n "$auth" ] && find_program curl || { echo unknown; exit; }
+  set -- "$tool" -q -s -o /dev/null --max-time 20 --proto "=https,$scheme"
+  [ ! -f "$own/ca.crt" ] || set -- "$@" --cacert "$own/ca.crt"
+  url=$scheme://$server/v2/
+  challenge=$("$@" -D - --url "$url" | tr -d '\r' | sed -n 's/^www-authenticate: *//Ip' | head -n 1)
+  case $challenge in
+    [Bb]asic*) ;;
+    [Bb]earer*)
+      url=$(printf '%s' "$challenge" | sed -n 's/.*realm="\([^"]*\)".*/\1/p')
+      set -- "$@" -G --data-urlencode "service=$(printf '%s' "$challenge" | sed -n 's/.*service="\([^"]*\)".*/\1/p')" ;;
+    *) echo unknown; exit ;;
+  esac
+  # not as an argument, which other users could read
+  case $(printf 'Authorization: Basic %s\n' "$auth" | "$@" -H @- -w '%{http_code}' --url "$url") in
+    200) echo accepted ;;
+    401 | 403) echo rejected ;;
+    *) echo unknown ;;
+  esac
+)
 
 # Starts and removes a pod without containers in the host's network. A running kubelet may remove it first.
 start_test_pod() {
