@@ -72,7 +72,10 @@ export const FIELD_CHANGES = {
     restarts: ['kubelet'],
     only: 'if its version changes; containerd too, without stopping containers',
   },
-  'spec.packages.openFirewalld': NEW_MACHINES,
+  'spec.packages.openFirewalld': {
+    restarts: [],
+    note: 'missing rules are added to the firewalld of all nodes; rules are never removed',
+  },
   'spec.packages.permissiveSelinux': NEW_MACHINES,
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],

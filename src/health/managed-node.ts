@@ -1,6 +1,7 @@
 import type { ClusterNode } from '../config/cluster.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
+import type { Firewalld } from '../machines/firewalld.ts';
 import type { Records } from '../machines/node-script.ts';
 import type { MachinePackages, MachineUpdates } from '../machines/packages.ts';
 import type { MachineReport, PreflightQuestions } from '../machines/preflight.ts';
@@ -21,6 +22,8 @@ export interface ManagedNode {
   readonly agent: NodeAgent;
   /** Undefined without spec.packages and spec.bundle: then bootstrap installs no kubelet or container runtime. */
   readonly packages?: MachinePackages | undefined;
+  /** Undefined without spec.packages.openFirewalld. */
+  readonly firewalld?: Firewalld | undefined;
   readonly updates: MachineUpdates;
   /** Inspects the machine before it becomes a node. */
   readonly look: (questions: PreflightQuestions) => Promise<MachineReport>;

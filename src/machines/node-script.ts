@@ -95,7 +95,7 @@ export interface ScriptOptions {
 }
 
 interface ScriptCall {
-  readonly name: 'packages.sh' | 'preflight.sh' | 'probe.sh' | 'updates.sh';
+  readonly name: 'firewalld.sh' | 'packages.sh' | 'preflight.sh' | 'probe.sh' | 'updates.sh';
   readonly verb: string;
   readonly args: readonly string[];
   readonly payload?: Buffer | undefined;

@@ -5,6 +5,7 @@ import { apiAt, reachApi } from '../health/endpoints/reach.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
 import { type NodeClient, openNodeClient } from '../health/node-client.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
+import { openFirewalld } from '../machines/firewalld.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openTransport } from '../machines/open-transport.ts';
 import { openPackages, openUpdates } from '../machines/packages.ts';
@@ -96,6 +97,7 @@ export async function withConnections<T>(
             transport,
             agent: openAgent(transport, scripts),
             packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, downloading),
+            firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scripts) : undefined,
             updates: openUpdates(transport, downloading),
             look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
             recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>

@@ -5,29 +5,44 @@ import { argValue } from './flag-use.ts';
 import { inboundTraffic } from './node-ports.ts';
 import { advertiseAddress } from './view/common.ts';
 
+const FALSE = /^(false|f|0)$/i;
+
 /** Whether the node's kubelet does not start if swap is enabled. */
 export function rejectsSwap({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
   const flag = argValue(extraArgs, 'fail-swap-on');
-  return typeof flag === 'string' ? !/^(false|f|0)$/i.test(flag) : below(config, 'failSwapOn') !== false;
+  return typeof flag === 'string' ? !FALSE.test(flag) : below(config, 'failSwapOn') !== false;
 }
+
+/** Whether the node's kubelet accepts cgroup v1 in all versions. */
+export function acceptsCgroupV1({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
+  const flag = argValue(extraArgs, 'fail-cgroupv1');
+  return typeof flag === 'string' ? FALSE.test(flag) : below(config, 'failCgroupV1') === false;
+}
+
+/** Whether Services need the kernel module br_netfilter. */
+export const needsBridgeFilter = ({ networking, proxy }: Cluster): boolean =>
+  networking.plugin === 'flannel' || !proxy.disabled;
+
+/** Arguments of `open_firewalld` (templates/node/red-hat.sh). */
+export const firewalldArguments = (cluster: Cluster, node: ClusterNode): readonly string[] => [
+  `address=${advertiseAddress(node)}`,
+  ...inboundTraffic(cluster, node),
+  ...cluster.networking.podSubnets.map((subnet) => `source=${subnet}`),
+];
 
 /** Arguments of `prepare_machine` (templates/node/machine.sh). */
 export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSwap: boolean): readonly string[] {
-  const { packages, networking } = cluster;
+  const { packages } = cluster;
   const isManaged = managesContainerd(cluster, node);
-  const firewalld = () => [
-    `address=${advertiseAddress(node)}`,
-    ...inboundTraffic(cluster, node),
-    ...networking.podSubnets.map((subnet) => `source=${subnet}`),
-  ];
   return [
+    ...(needsBridgeFilter(cluster) ? [] : ['no-bridge']),
     ...(disablesSwap ? ['swap'] : []),
     ...(cgroupDriver(node) === 'cgroupfs' ? ['cgroupfs'] : []),
     ...(usesContainerd(node) ? [] : ['other-runtime']),
     ...(!isManaged && cluster.registries.mirrors.size ? ['mirrors'] : []),
     ...(!isManaged && hasOwnPause(cluster) ? [`pause=${pauseImage(cluster)}`] : []),
     ...(packages?.permissiveSelinux ? ['permissive'] : []),
-    ...(packages?.openFirewalld ? firewalld() : []),
+    ...(packages?.openFirewalld ? firewalldArguments(cluster, node) : []),
   ];
 }
 

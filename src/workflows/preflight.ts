@@ -29,6 +29,7 @@ import { isWithin } from '../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { withSlowHint } from '../util/timeouts.ts';
+import { closedFirewalls } from './apply/firewalld.ts';
 import type { PlannedTask, Task, TaskInput } from './apply/task.ts';
 
 export interface PreflightRequest {
@@ -46,10 +47,20 @@ export async function runPreflight(
   signal: AbortSignal,
   among?: readonly ClusterNode[],
 ): Promise<readonly PreflightFinding[]> {
+  const { failed, reports } = await inspectAll(machines, (node) => questionsFor(cluster, node, among), signal);
+  return [...failed, ...preflightFindings(cluster, reports)];
+}
+
+/** @returns the reports of the machines, and an error for each machine that cannot be checked */
+export async function inspectAll(
+  machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
+  questions: (node: ClusterNode) => PreflightQuestions,
+  signal: AbortSignal,
+) {
   const failed: PreflightFinding[] = [];
   const inspect = async ({ node, look }: (typeof machines)[number]) => {
     try {
-      return [await look(questionsFor(cluster, node, among))];
+      return [await look(questions(node))];
     } catch (error) {
       if (signal.aborted || !(error instanceof BootstrapError)) throw error;
       const what = `it cannot be checked: ${errorTextOn(node.name, error)}`;
@@ -59,7 +70,7 @@ export async function runPreflight(
     }
   };
   const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
-  return [...failed, ...preflightFindings(cluster, seen.flat())];
+  return { failed, reports: seen.flat() };
 }
 
 /** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
@@ -70,7 +81,10 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
     return facts !== undefined && isUnprovisioned(facts);
   });
   // a machine that is unreachable from here does not prevent others from joining
-  const reachable = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
+  const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
+  // their ports are opened after these checks
+  const closed = new Set((await closedFirewalls(input)).map(({ name }) => name));
+  const reachable = connected.filter(({ name }) => !closed.has(name));
   const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
   const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
   return {

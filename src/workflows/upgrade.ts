@@ -16,6 +16,7 @@ import { controlPlaneNodes, controlPlaneTask } from './apply/node-tasks.ts';
 import { newPackages, upgradedPackages } from './apply/packages.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { replaceTasks, type Task, type TasksFor } from './apply/task.ts';
+import { upgradeChecks, upgradeChecksFor } from './apply/upgrade-checks.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -169,6 +170,13 @@ export function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError
 
 /** The first steps of an upgrade over several minors, and its undoing. */
 export const WITHOUT_PACKAGES = replaceTasks(APPLY, [newPackages], [upgradedPackages]);
+
+/** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
+export function stepTasks(way: readonly string[], keepsPackages: boolean): TasksFor {
+  const last = parseVersion(way.at(-1) ?? '');
+  const checks = 'error' in last ? upgradeChecks : upgradeChecksFor(last);
+  return replaceTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, [upgradeChecks, checks]);
+}
 
 /** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
 export class EmulationEnds extends Error {

@@ -31,15 +31,24 @@ load_modules() {
   done
   grep -qsE '^ *net\.ipv4\.ip_forward *= *1' "$root"/etc/sysctl.d/*.conf ||
     add_line "$root/etc/sysctl.d/99-kubernetes.conf" 'net.ipv4.ip_forward = 1' || return 1
-  [ -z "$root" ] || return 0
-  echo 1 >/proc/sys/net/ipv4/ip_forward
-  [ ! -e /proc/sys/net/bridge ] || return 0
-  # images of RHEL 10 and its relatives lack it
+  [ -n "$root" ] || grep -q 1 /proc/sys/net/ipv4/ip_forward || echo 1 >/proc/sys/net/ipv4/ip_forward
+}
+
+# Arguments of prepare_machine. Images of RHEL 10 and its relatives lack the module, and the repositories drop the kernels of earlier
+# point releases.
+load_bridge_filter() {
+  [ ! -e "$root/proc/sys/net/bridge" ] && find_program modprobe || return 0
+  loader=$tool remedy='install or enable it'
+  cause=$("$loader" br_netfilter 2>&1) && return
   if uses_dnf; then
-    dnf -q -y install "kernel-modules-extra-$(uname -r)" >/dev/null && modprobe br_netfilter && return
+    if cause=$("$tool" -qy install "kernel-modules-extra-$(uname -r)" 2>&1); then
+      cause=$("$loader" br_netfilter 2>&1) && return
+    else
+      remedy='if dnf has no modules for this kernel, run "dnf upgrade" and reboot'
+    fi
   fi
-  # some pod networks work without it
-  echo 'the kernel module br_netfilter cannot be loaded' >&2
+  printf 'the kernel module br_netfilter cannot be loaded: %s\n%s\n' "$cause" "$remedy" >&2
+  case " $* " in *' no-bridge '*) ;; *) return 1 ;; esac
 }
 
 disable_swap() {
@@ -59,14 +68,16 @@ disable_swap() {
 
 # Makes a machine ready for pods, now and after each boot; without effect on one that is. `swap` disables swap, `cgroupfs` is
 # the kubelet's cgroup driver if it is not systemd, and with `other-runtime` containerd is not the kubelet's. 1 if something
-# failed; the reasons are on stderr. With `mirrors`, containerd must read /etc/containerd/certs.d.
-# [swap] [cgroupfs] [other-runtime] [mirrors] [pause=IMAGE] [permissive] [arguments of open_firewalld]
+# failed; the reasons are on stderr. With `mirrors`, containerd must read /etc/containerd/certs.d. With `no-bridge`, the pod network
+# may work without br_netfilter.
+# [no-bridge] [swap] [cgroupfs] [other-runtime] [mirrors] [pause=IMAGE] [permissive] [arguments of open_firewalld]
 prepare_machine() {
   case " $* " in *' cgroupfs '*) wanted=false ;; *) wanted=true ;; esac
   for word; do case $word in mirrors) mirrors=yes ;; pause=*) wanted_pause=${word#*=} ;; esac; done
   prepared=0
   umask 022
   load_modules || prepared=1
+  load_bridge_filter "$@" || prepared=1
   case " $* " in *' other-runtime '*) ;; *) configure_containerd "$wanted" || prepared=1 ;; esac
   case " $* " in *' swap '*) disable_swap || prepared=1 ;; esac
   case " $* " in *' permissive '*) permissive_selinux || prepared=1 ;; esac

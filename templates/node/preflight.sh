@@ -81,13 +81,17 @@ flex_volumes() {
 }
 
 # Whether br_netfilter can be loaded; if not, for which kernel it is missing, and whether dnf is there to install it.
+# Hardened machines have the module, but do not load it.
 bridge_filter() {
   release=
   dnf=
-  if find_program modprobe && ! "$tool" -qn br_netfilter; then
+  steps=
+  if find_program modprobe && ! steps=$("$tool" -nv br_netfilter); then
     release=$(uname -r)
     ! uses_dnf || dnf=dnf
   fi
+  case $steps in *'install '*/false* | *'install '*/true*) say blocked-bridge-filter 'an "install" line in /etc/modprobe.d' ;; esac
+  [ "$(line "$root/proc/sys/kernel/modules_disabled")" != 1 ] || say blocked-bridge-filter kernel.modules_disabled=1
   say no-bridge-filter "$release" "$dnf"
 }
 

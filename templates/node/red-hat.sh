@@ -1,23 +1,32 @@
 # shellcheck shell=sh
-# firewalld and SELinux, for machine.sh. User-data contains this only if the cluster file asks for one of them.
+# firewalld and SELinux, for machine.sh and firewalld.sh. User-data contains this only if the cluster file asks for one of them.
 # shellcheck disable=SC2154 # $root and $tool are set by machine.sh
 
 # Changes the running firewall and its configuration. A reload would drop the user's runtime rules.
-allow() { "$tool" -q "$@" && "$tool" -q --permanent "$@"; }
+allow() {
+  cause=$("$tool" "$@" 2>&1 && "$tool" --permanent "$@" 2>&1) || { echo "firewall-cmd $* has failed: $cause" >&2; return 1; }
+}
 
-# Opens each port= and protocol= in the zone of the interface with address=, or in the default zone. Trusts each source=.
+runs_firewalld() { find_program firewall-cmd && "$tool" -q --state; }
+
+# ADDRESS: sets $zone to the zone of its interface; '' is the default zone.
+find_zone() { zone=$("$tool" --get-zone-of-interface="$(ip -o addr show to "$1" | cut -d ' ' -f 2)" 2>/dev/null) || zone=; }
+
+# Opens each port= and protocol= in the zone of address=. Trusts each source=.
 open_firewalld() {
-  find_program firewall-cmd && "$tool" -q --state || return 0
+  runs_firewalld || return 0
   zone='' ports=''
   for each; do
     case $each in
-      address=*) zone=$("$tool" --get-zone-of-interface="$(ip -o addr show to "${each#*=}" | cut -d ' ' -f 2)" 2>/dev/null) || zone= ;;
-      port=* | protocol=*) ports="$ports --add-$each" ;;
+      address=*) find_zone "${each#*=}" ;;
+      port=*) ports="$ports --add-$each" ;;
+      # not allowed in one call with ports
+      protocol=*) allow --zone="$zone" "--add-$each" || return 1 ;;
       source=*) allow --zone=trusted "--add-$each" || { echo "firewalld cannot trust ${each#*=}: is it in a different zone?" >&2; return 1; } ;;
     esac
   done
   # shellcheck disable=SC2086 # words
-  allow --zone="$zone" $ports || { echo 'firewalld cannot open the ports' >&2; return 1; }
+  allow --zone="$zone" $ports
 }
 
 permissive_selinux() {

@@ -4,7 +4,7 @@ import { createServer } from 'node:net';
 import { release } from 'node:os';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
-import { preflightFindings } from '../../src/health/preflight/checks.ts';
+import { preflightFindings, upgradeProblems } from '../../src/health/preflight/checks.ts';
 import { questionsFor } from '../../src/health/preflight/probes.ts';
 import { inspectMachine, type MachineReport } from '../../src/machines/preflight.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
@@ -362,6 +362,22 @@ test('preflight ignores ports and data of an existing node', () => {
   expect(found).not.toMatch(/already in use|contains data/);
 });
 
+test('an upgrade finds what the new version does not work with, unless the cluster file takes care of it', () => {
+  const { 'sys/fs/cgroup/cgroup.controllers': _, ...cgroupV1 } = READY;
+  const lines = lookAt({ ...cgroupV1, 'usr/bin/kubelet': says('Kubernetes v1.32.0') });
+  const problems = (spec: Spec) => {
+    const next = clusterOf(specOf(3, { kubernetesVersion: 'v1.36.2', ...spec }));
+    const found = upgradeProblems(next, [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }]);
+    return [found.failing, found.unsupported].map((list) => list.map(({ what }) => what));
+  };
+  expect(problems({})).toEqual([
+    [expect.stringContaining('cgroup v1'), expect.stringContaining('its kubelet 1.32.0 is too old')],
+    [expect.stringMatching(/^containerd 2.1.9.* is not supported with Kubernetes 1.36/)],
+  ]);
+  const replaced = { kubelet: { config: { failCgroupV1: false } }, packages: { containerd: { version: '2.3' } } };
+  expect(problems(replaced)).toEqual([[], []]);
+});
+
 test('preflight detects a kernel that cannot run pods', () => {
   const { 'proc/sys/net/bridge/bridge-nf-call-iptables': _, ...kernel } = READY;
   const lacksModule = { ...kernel, 'usr/bin/modprobe': says('', 1), 'usr/bin/dnf': says('') };
@@ -369,6 +385,10 @@ test('preflight detects a kernel that cannot run pods', () => {
   expect(found).toMatchObject({ severity: 'error', what: expect.stringContaining('br_netfilter'), fix: 'settings' });
   expect(found?.hint).toContain(`dnf install kernel-modules-extra-${release()}`);
   expect(findings({ cp1: lookAt({ ...kernel, 'usr/bin/modprobe': says('') }) }).join('\n')).not.toContain('error');
+  const hardened = { ...kernel, 'usr/bin/modprobe': says('insmod /lib/modules/bridge.ko\ninstall /bin/false') };
+  expect(findings({ cp1: lookAt(hardened) })).toContainEqual(
+    expect.stringMatching(/^error .*not allow .*br_netfilter/),
+  );
   const raspberry = { ...READY, 'sys/fs/cgroup/cgroup.controllers': 'cpuset cpu io pids\n' };
   expect(findings({ cp1: lookAt(raspberry) })).toContainEqual(expect.stringContaining('error cp1: its memory cgroup'));
 });

@@ -1,7 +1,9 @@
 import { existsSync, rmSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { openPackages } from '../../src/machines/packages.ts';
+import { replay } from '../recorded/recorded.ts';
 import { fakeContainerd } from '../support/containerd.ts';
+import { FIREWALL_CMD } from '../support/firewalld.ts';
 import { makeBox, PACKAGE } from '../support/node-box.ts';
 
 let box: ReturnType<typeof makeBox>;
@@ -100,6 +102,42 @@ test('SELinux becomes permissive only on request, also for the next boot, and a 
   expect(box.read('/etc/selinux/config')).toBe('SELINUX=disabled\n');
 });
 
+describe('a kernel without br_netfilter', () => {
+  /** modprobe finds the module once dnf has installed it. */
+  function redHat(dnf: string): void {
+    box.write(
+      '/usr/bin/modprobe',
+      `#!/bin/sh\n[ -e ${box.at('/module')} ] || { echo not found >&2; exit 1; }\n`,
+      0o755,
+    );
+    box.write('/usr/bin/dnf', `#!/bin/sh\n${dnf}\n`, 0o755);
+  }
+  const UNKNOWN = replay('dnf-4.23.0', 'unknown package');
+
+  test('gets the module from dnf', async () => {
+    redHat(`echo "$*" >${box.at('/module')}`);
+    await prepare();
+    expect(box.read('/module')).toContain('install kernel-modules-extra-');
+  });
+
+  test("is an error with dnf's reason and a remedy, each time", async () => {
+    redHat(UNKNOWN);
+    const error = /br_netfilter cannot be loaded: .*Unable to find a match.*"dnf upgrade" and reboot/s;
+    await expect(prepare()).rejects.toThrow(error);
+    await expect(prepare()).rejects.toThrow(error);
+  });
+
+  test("is an error with modprobe's reason if the package does not help", async () => {
+    redHat(':');
+    await expect(prepare()).rejects.toThrow('br_netfilter cannot be loaded: not found');
+  });
+
+  test('is accepted if the pod network may work without it', async () => {
+    redHat(UNKNOWN);
+    await prepare('no-bridge');
+  });
+});
+
 describe('firewalld', () => {
   const ARGUMENTS = ['address=127.0.0.1', 'port=6443/tcp', 'protocol=vrrp', 'source=10.244.0.0/16'];
   /** Records the changes, and responds to other calls according to these lines of a shell `case`. */
@@ -111,13 +149,10 @@ describe('firewalld', () => {
     );
 
   test("opens the ports in the zone of the node's address and trusts the pods, now and permanently", async () => {
-    firewalld('--get-zone*) echo internal ;;');
+    box.write('/usr/bin/firewall-cmd', FIREWALL_CMD, 0o755);
     await prepare(...ARGUMENTS);
-    expect(box.read('/rules')).toBe(`-q --zone=trusted --add-source=10.244.0.0/16
--q --permanent --zone=trusted --add-source=10.244.0.0/16
--q --zone=internal --add-port=6443/tcp --add-protocol=vrrp
--q --permanent --zone=internal --add-port=6443/tcp --add-protocol=vrrp
-`);
+    const rules = ['internal protocol=vrrp', 'trusted source=10.244.0.0/16', 'internal port=6443/tcp'];
+    expect(box.read('/rules')).toBe(rules.map((rule) => `running ${rule}\npermanent ${rule}\n`).join(''));
   });
 
   test('is not changed if it is stopped', async () => {

@@ -14,6 +14,7 @@ import {
   finishUpgrade,
   renewalOnUpgrade,
   resumeUpgrade,
+  stepTasks,
   UNDO,
   undoUpgrade,
   upgradeTo,
@@ -65,10 +66,8 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
   if (second !== undefined)
     io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...way].join(', ')}`);
   if (change.dryRun || !willApply)
-    return changeFile(
-      { ...change, renewal, tasks: second === undefined ? undefined : WITHOUT_PACKAGES },
-      'upgrade',
-      (input) => upgradeTo(input, first, second === undefined),
+    return changeFile({ ...change, renewal, tasks: stepTasks(way, second !== undefined) }, 'upgrade', (input) =>
+      upgradeTo(input, first, second === undefined),
     );
   // before the first upgrade, check that the cluster file is valid for each version on the way
   for (const stop of way) await checkChange(space, options, (input) => upgradeTo(input, stop, false));
@@ -79,7 +78,7 @@ export async function upgrade(options: UpgradeOptions): Promise<number> {
     // kubelets may be three minors older: update them once at the end, unless they would be further behind
     const keepsPackages =
       !isLast && stop !== cluster.version.text && minorOf(way.at(-1)) - minorOf(cluster.version.text) <= 3;
-    const tasks = keepsPackages ? WITHOUT_PACKAGES : undefined;
+    const tasks = stepTasks(way, keepsPackages);
     const status = await changeFile(
       { ...change, ...(stop === first && { renewal }), isStep: !isLast, tasks },
       'upgrade',

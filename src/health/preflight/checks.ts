@@ -10,13 +10,16 @@ import type { NodeImages } from '../../machines/runtime-pods.ts';
 import type { OfflineBundle } from '../../offline/bundle.ts';
 import { KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import {
+  acceptsCgroupV1,
   cgroupDriver,
   FLEX_VOLUME_HINT,
   hasOwnPause,
   managesContainerd,
+  needsBridgeFilter,
   needsWritableUsr,
   pauseImage,
   rejectsSwap,
+  usesContainerd,
 } from '../../render/machine-options.ts';
 import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
 import { below } from '../../util/json.ts';
@@ -62,13 +65,17 @@ const CHECKS = [
   checkHardware,
 ];
 
-/** The problems of single machines, and of machines in combination; errors first. */
-export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
+function machinesOf(cluster: Cluster, looks: readonly MachineReport[]): readonly Machine[] {
   const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
-  const machines = looks.flatMap((look): Machine[] => {
+  return looks.flatMap((look) => {
     const node = nodes.get(look.node);
     return node ? [{ ...look, ...reportReader(look), cluster, node }] : [];
   });
+}
+
+/** The problems of single machines, and of machines in combination; errors first. */
+export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
+  const machines = machinesOf(cluster, looks);
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
   const found: PreflightFinding[] = [];
   for (const machine of machines) {
@@ -80,6 +87,26 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
   }
   found.push(...findDuplicates(looks, 'machine-id'), ...findDuplicates(looks, 'mac'));
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
+}
+
+/**
+ * The checks that depend on the Kubernetes version, for nodes that are upgraded to the version of `cluster`.
+ * @returns `failing`: what its kubelets do not work with; `unsupported`: what may work, but is not tested upstream
+ */
+export function upgradeProblems(cluster: Cluster, looks: readonly MachineReport[]) {
+  const failing: PreflightFinding[] = [];
+  const unsupported: PreflightFinding[] = [];
+  for (const machine of machinesOf(cluster, looks)) {
+    const about = { node: machine.node.name, severity: 'error', fix: undefined } as const;
+    const say: ReportWithSeverity = (severity, what, hint) => {
+      if (severity === 'error') failing.push({ ...about, what, hint });
+    };
+    checkCgroupVersion({ ...machine, say });
+    if (!cluster.packages) checkKubeletVersion({ ...machine, say });
+    const runtime = unsupportedRuntime(machine);
+    if (runtime) unsupported.push({ ...about, ...runtime });
+  }
+  return { failing, unsupported };
 }
 
 /** The errors of `preflight` that a node of a running cluster has now. @param lines of `recheckMachine` */
@@ -167,6 +194,8 @@ interface CheckContext extends Machine {
   readonly warn: Report;
 }
 
+type VersionContext = Machine & Pick<CheckContext, 'say'>;
+
 /** The values in a machine's report, by keyword; '' if missing. */
 function reportReader({ lines }: MachineReport) {
   const all = (word: string) => lines.get(word) ?? [];
@@ -183,26 +212,25 @@ function willInstallPackages({ cluster: { packages }, node, value, isRunning }: 
   return value('kubelet', 2) === '' || (node.kubelet.criSocket.includes('containerd') && value('runtime') === '');
 }
 
-/** Whether installing the packages will open the firewall of this machine. */
-const opensFirewalld = (machine: Machine): boolean =>
-  willInstallPackages(machine) &&
-  machine.cluster.packages?.openFirewalld === true &&
-  machine.all('firewall').some(([name]) => name === 'firewalld');
+/** Whether firewalld was never opened for this cluster, and `apply` will do that. */
+function opensFirewalld(machine: Machine): boolean {
+  const { packages, networking } = machine.cluster;
+  const [name, trusted = ''] = machine.all('firewall').find(([each]) => each === 'firewalld') ?? [];
+  if (!name || !packages?.openFirewalld) return false;
+  return willInstallPackages(machine) || networking.podSubnets.some((subnet) => !trusted.split(' ').includes(subnet));
+}
 
 const installHint = (program: string) => `install ${program}, or set spec.packages to let bootstrap install it`;
 
 function checkPrograms(context: CheckContext): void {
-  const { cluster, node, value, say, error } = context;
+  const { cluster, node, value, error } = context;
   const { criSocket, installUnit } = node.kubelet;
   const [containerd, why] = [value('runtime'), value('runtime', 1)];
   const [unit, version] = [value('kubelet'), value('kubelet', 2)];
   const isContainerd = criSocket.includes('containerd');
   checkContainerd(context);
   checkContainerdFile(context);
-  // spec.packages replaces it by the version that it sets
-  const wanted = (isContainerd && cluster.packages?.containerdVersion) || '';
-  const effective = isVersion(containerd, wanted) ? containerd : wanted;
-  const unsupported = unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
+  const unsupported = unsupportedRuntime(context);
   if (unsupported) context.warn(unsupported.what, unsupported.hint);
   if (why && (containerd || !isContainerd || why.includes('unknown service')))
     error(`no container runtime responds at ${criSocket}: ${why}`, 'install or start it there, and enable the CRI');
@@ -212,6 +240,19 @@ function checkPrograms(context: CheckContext): void {
   if (unit === 'not-found' && !version) error('kubelet not found', installHint('it'));
   else if (unit === 'not-found' && !installUnit)
     error('kubelet.service not found', 'set spec.kubelet.installUnit to let bootstrap create it');
+  checkKubeletVersion(context);
+}
+
+function unsupportedRuntime({ cluster, node, value }: Machine) {
+  const containerd = value('runtime');
+  // spec.packages replaces it by the version that it sets
+  const wanted = (usesContainerd(node) && cluster.packages?.containerdVersion) || '';
+  const effective = isVersion(containerd, wanted) ? containerd : wanted;
+  return unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);
+}
+
+function checkKubeletVersion({ cluster, value, say }: VersionContext): void {
+  const version = value('kubelet', 2);
   const release = releaseOf(version);
   const skew = release && skewOf('kubelet', release, { major: 1, ...cluster.version });
   if (skew)
@@ -309,8 +350,17 @@ function checkContainerd(context: CheckContext): void {
     );
 }
 
+function checkCgroupVersion({ cluster, node, has, say }: VersionContext): void {
+  if (has('cgroup-v1') && !acceptsCgroupV1(node))
+    say(
+      cluster.version.minor >= 35 ? 'error' : 'warning',
+      'it uses cgroup v1, which kubelets from 1.35 on do not support',
+      'boot it with systemd.unified_cgroup_hierarchy=1, or set spec.kubelet.config.failCgroupV1 to false',
+    );
+}
+
 function checkKernel(context: CheckContext): void {
-  const { cluster, node, value, has, say, error, warn } = context;
+  const { cluster, node, value, has, error, warn } = context;
   const { plugin, podSubnets, serviceSubnets } = cluster.networking;
   if (has('swap') && rejectsSwap(node) && willInstallPackages(context))
     warn(
@@ -328,11 +378,16 @@ function checkKernel(context: CheckContext): void {
   if (value('forward') === '0' && !seesTo)
     warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
   const [release, dnf] = [value('no-bridge-filter'), value('no-bridge-filter', 1)];
-  if (release && (plugin === 'flannel' || !cluster.proxy.disabled) && !(dnf && willInstallPackages(context)))
+  if (has('blocked-bridge-filter') && needsBridgeFilter(cluster))
+    error(
+      'it does not allow loading the kernel module br_netfilter, which Services need',
+      `remove ${value('blocked-bridge-filter')}`,
+    );
+  else if (release && needsBridgeFilter(cluster) && !(dnf && willInstallPackages(context)))
     error(
       `its kernel has no module br_netfilter, which Services need`,
       dnf
-        ? `\`dnf install kernel-modules-extra-${release}\`, exactly this version`
+        ? `\`dnf install kernel-modules-extra-${release}\`, exactly this version; if dnf no longer has it, run \`dnf upgrade\` and reboot`
         : `install the package with the extra modules of kernel ${release} (Ubuntu: linux-modules-extra-${release})`,
       dnf ? 'settings' : undefined,
     );
@@ -341,12 +396,7 @@ function checkKernel(context: CheckContext): void {
   // not fixed automatically: a machine that forwards may lose the route announced by its router
   if (value('forward', 1) === '0' && [...podSubnets, ...serviceSubnets].some((subnet) => subnet.includes(':')))
     warn('IPv6 forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv6.conf.all.forwarding=1`');
-  if (has('cgroup-v1') && below(node.kubelet.config, 'failCgroupV1') !== false)
-    say(
-      cluster.version.minor >= 35 ? 'error' : 'warning',
-      'it uses cgroup v1, which kubelets from 1.35 on do not support',
-      'boot it with systemd.unified_cgroup_hierarchy=1, or set spec.kubelet.config.failCgroupV1 to false',
-    );
+  checkCgroupVersion(context);
   if (has('no-memory-cgroup'))
     error(
       'its memory cgroup is disabled, so pods with a memory limit do not start',
@@ -438,7 +488,8 @@ function checkFirewalls(context: CheckContext): void {
     if (opensFirewalld(context)) {
       const opened = inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, ''));
       const hint = 'to write the rules yourself, remove spec.packages.openFirewalld';
-      warn(`firewalld will trust the pods, and open ${listed(opened, 20)}`, hint);
+      const fix = willInstallPackages(context) ? undefined : 'settings';
+      warn(`firewalld will trust the pods, and open ${listed(opened, 20)}`, hint, fix);
     } else if (blocked.length)
       warn(
         'firewalld is active, and may block traffic between pods even if all ports are open',

@@ -6,7 +6,7 @@ import { rejectAll, rejectionsOf } from '../changes/reject-changes.ts';
 import type { ClusterChange } from '../changes/rejection.ts';
 import { clusterChange } from '../changes/running.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
-import { type EmulationEnd, findEmulationEnd, unknownVersions } from '../changes/versions.ts';
+import { type EmulationEnd, findEmulationEnd, targetMinor, unknownVersions } from '../changes/versions.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import { makePlan } from '../plan/make-plan.ts';
 import { hasOnlyBegun } from '../plan/order.ts';
@@ -51,6 +51,8 @@ export interface Planned {
   readonly members: MemberChanges;
   /** The change may damage the etcd data: a snapshot must be taken first. */
   readonly endangersData: boolean;
+  /** It upgrades to a new minor version, or finishes such an upgrade. */
+  readonly isMinorUpgrade: boolean;
   /** Problems that prevent changes on a machine. Each starts with the node's name. */
   readonly obstacles: readonly string[];
 }
@@ -107,6 +109,7 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
     nodes,
     members,
     endangersData: plan.mode === 'rolling' && (plan.members.length > 0 || rewritesData(change, plan.nodes)),
+    isMinorUpgrade: targetMinor(change) !== undefined,
     obstacles: nodes
       .filter((each) => nodeChanges(each.plan))
       .flatMap(({ node, facts }) => findBlockers(facts, node, now()).map((what) => `${node.name}: ${what}`)),

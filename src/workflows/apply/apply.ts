@@ -43,6 +43,7 @@ import {
   sharedAddress,
   withNewerCertificates,
 } from './endpoints.ts';
+import { firewalldRules } from './firewalld.ts';
 import { images } from './images.ts';
 import { issuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
@@ -62,6 +63,7 @@ import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { runtimePlaces } from './runtime-places.ts';
 import { storedDirectory } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
+import { upgradeChecks } from './upgrade-checks.ts';
 
 const API_OBJECTS = [
   kubeVipObjects,
@@ -82,6 +84,7 @@ export const APPLY: TasksFor = (cluster) => [
   wholeFirstBoot,
   earlierCluster,
   preflightChecks,
+  upgradeChecks,
   startRuntimes,
   mirrorChecks,
   runtimePlaces,
@@ -92,6 +95,7 @@ export const APPLY: TasksFor = (cluster) => [
   createdInstance,
   directoryBeforeChange,
   generation,
+  firewalldRules,
   restartFailing,
   snapshot,
   providerIds,

@@ -82,7 +82,8 @@ export interface PlanRequest {
   readonly space: Workspace;
   readonly loaded: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
-  /** Also evicts pods that lose data or have no controller, and adds machines that fail the preflight checks. */
+  /** Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades
+   * with an unsupported containerd. */
   readonly force?: boolean | undefined;
 }
 

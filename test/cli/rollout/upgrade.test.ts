@@ -1,4 +1,4 @@
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
@@ -37,7 +37,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     });
 
     test('can be undone, also in the cluster file', () => {
+      // an unsupported containerd prevents only the other way out
+      const containerd = join(given().node('cp1').root, 'usr/bin/containerd');
+      writeFileSync(containerd, '#!/bin/sh\necho containerd x v1.7.24\n', { mode: 0o755 });
+      expect(upgrade(76, '--finish').stderr).toContain('containerd 1.7.24 is not supported');
       upgrade(0, '--undo');
+      rmSync(containerd);
       expect(manifest('kube-apiserver')).toContain(':v1.36.2');
       expect(manifest('kube-apiserver')).not.toContain('emulated');
       expect(file()).not.toContain('upgrade');

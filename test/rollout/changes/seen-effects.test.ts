@@ -18,6 +18,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ],
   ['cli/rollout/kubelet-certificates', 'are verified by all API servers', 'spec.kubelet.serverCertificates'],
   ['cli/rollout/load-balancer', 'installs a local load balancer', 'spec.loadBalancer'],
+  ['cli/rollout/machine-changes', 'get the rules that firewalld lacks', 'spec.packages.openFirewalld'],
   ['cli/rollout/members', 'grows from one node to three', 'spec.nodes[]'],
   ['cli/rollout/members', 'with a new peer URL', 'spec.etcd.local.extraArgs.initial-advertise-peer-urls'],
   ['cli/rollout/one-node', 'from the machine itself and over ssh', 'spec.transport'],
@@ -54,7 +55,6 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
   'a change does not affect nodes that are running or registered': [
     'spec.pki.encryption',
     'spec.cloudProvider',
-    'spec.packages.openFirewalld',
     'spec.packages.permissiveSelinux',
     'spec.kubelet.extraArgs.node-labels',
     'spec.kubelet.config.registerWithTaints',
