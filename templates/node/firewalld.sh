@@ -32,7 +32,7 @@ print_missing() {
       case $(printf '%s\n' "$answers" | tr -d "'" | sed "s|^${rule#*=}: ||" | grep -m 1 -xE 'yes|no') in
         yes) ;;
         no) printf 'missing\t%s\n' "$rule" ;;
-        *) echo "firewalld does not report its rules: $answers" >&2; return 1 ;;
+        *) printf 'firewalld does not report its rules: %s\n%s\n' "$answers" 'repair it, or remove spec.packages.openFirewalld' >&2; return 1 ;;
       esac
     done
   done

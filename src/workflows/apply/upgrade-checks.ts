@@ -30,7 +30,12 @@ async function checkMachines(cluster: Cluster, { machines, signal, force }: Task
   const { failed, reports } = await inspectAll(machines, onlyItself, signal);
   const { failing, unsupported } = upgradeProblems(cluster, reports);
   const staying = await mapConcurrent(unsupported, async (each) =>
-    (await getsNewestContainerd(cluster, machines.find(({ name }) => name === each.node))) ? [] : [each],
+    (await getsNewestContainerd(
+      cluster,
+      machines.find(({ name }) => name === each.node),
+    ))
+      ? []
+      : [each],
   );
   const doubts = findingLines([...staying.flat(), ...failed]);
   const obstacles = [

@@ -51,6 +51,19 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(bootstrap(2, 'upgrade', '--to', '1.35', '--check', '--force').stdout).toContain('is not supported');
     });
 
+    test.runIf(needTool('apt-get'))('may have an unsupported containerd if the upgrade replaces it', () => {
+      containerd('1.7.24');
+      install('kubelet', '#!/bin/sh\necho Kubernetes v1.34.3\n');
+      for (const dir of ['/etc/apt', '/var/lib/dpkg/info']) mkdirSync(at(dir), { recursive: true });
+      const status = 'Package: containerd\nStatus: install ok installed\nVersion: 1.7.24\nArchitecture: all\n';
+      writeFileSync(at('/var/lib/dpkg/status'), status);
+      writeFileSync(at('/var/lib/dpkg/info/containerd.list'), '/usr/bin/containerd\n');
+      world.clusterFile({ packages: { containerd: { aptRepository: 'https://127.0.0.1:1/linux' } } });
+      const { stdout, stderr } = bootstrap(2, 'upgrade', '--to', '1.35', '--check');
+      expect(stdout).toContain('containerd 1.7.24 → the newest version');
+      expect(stderr).not.toContain('is not supported');
+    });
+
     test('get the rules that firewalld lacks, before the change that needs them', () => {
       containerd('2.2.0');
       install('firewall-cmd', FIREWALL_CMD);
