@@ -148,6 +148,3 @@ configure_containerd() {
     done
   done
 }
-
-# Debian also has a package of dnf.
-uses_dnf() { ! find_program apt-get && find_program dnf; }

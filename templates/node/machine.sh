@@ -34,6 +34,9 @@ load_modules() {
   [ -n "$root" ] || grep -q 1 /proc/sys/net/ipv4/ip_forward || echo 1 >/proc/sys/net/ipv4/ip_forward
 }
 
+# Debian also has a package of dnf.
+uses_dnf() { ! find_program apt-get && find_program dnf; }
+
 # Arguments of prepare_machine. Images of RHEL 10 and its relatives lack the module, and the repositories drop the kernels of earlier
 # point releases.
 load_bridge_filter() {
