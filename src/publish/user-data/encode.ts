@@ -1,4 +1,4 @@
-import { gzipSync } from 'node:zlib';
+import { constants, deflateRawSync, gzipSync, type ZlibOptions } from 'node:zlib';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Form, Provider } from './providers.ts';
 
@@ -75,6 +75,8 @@ export type Compress = (typeof COMPRESS)[number];
 /** Offset of the byte for the operating system (RFC 1952 section 2.3), and its value for an unknown one. */
 const SYSTEM_OFFSET = 9;
 const UNKNOWN = 255;
+/** Around the compressed blocks. The trailer depends only on the content. */
+const [HEADER_BYTES, TRAILER_BYTES] = [10, 8];
 
 /**
  * zlib starts a new block with new Huffman codes after 64 << memLevel symbols (deflate.c, deflateInit2_). Mixed text, DER and
@@ -84,8 +86,20 @@ const MEM_LEVELS = [3, 4, 5, 6, 7, 8, 9] as const;
 
 /** Compresses with gzip as much as zlib can. The result depends only on the content and the zlib version. */
 export function compressFully(content: Buffer): Buffer {
-  const all = MEM_LEVELS.map((memLevel) => gzipSync(content, { level: 9, memLevel }));
-  const packed = all.reduce((best, next) => (next.length < best.length ? next : best));
-  packed[SYSTEM_OFFSET] = UNKNOWN;
-  return packed;
+  const whole = shortest(MEM_LEVELS.map((memLevel) => gzipSync(content, { level: 9, memLevel })));
+  whole[SYSTEM_OFFSET] = UNKNOWN;
+  const at = content.toString('latin1').search(/: [A-Za-z0-9+/]{1000}/);
+  if (at < 0) return whole;
+  // the base64 of compressed data has no repetitions worth a reference; in a block of its own, it needs 200 bytes less
+  const blocks = [
+    deflate(content.subarray(0, at), { finishFlush: constants.Z_SYNC_FLUSH }),
+    deflate(content.subarray(at), { strategy: constants.Z_HUFFMAN_ONLY }),
+  ];
+  return shortest([whole, Buffer.concat([whole.subarray(0, HEADER_BYTES), ...blocks, whole.subarray(-TRAILER_BYTES)])]);
 }
+
+const deflate = (content: Buffer, options: ZlibOptions): Buffer =>
+  shortest(MEM_LEVELS.map((memLevel) => deflateRawSync(content, { level: 9, memLevel, ...options })));
+
+const shortest = (all: readonly Buffer[]): Buffer =>
+  all.reduce((best, next) => (next.length < best.length ? next : best));
