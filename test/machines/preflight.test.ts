@@ -385,6 +385,10 @@ test('preflight detects a kernel that cannot run pods', () => {
   expect(found).toMatchObject({ severity: 'error', what: expect.stringContaining('br_netfilter'), fix: 'settings' });
   expect(found?.hint).toContain(`dnf install kernel-modules-extra-${release()}`);
   expect(findings({ cp1: lookAt({ ...kernel, 'usr/bin/modprobe': says('') }) }).join('\n')).not.toContain('error');
+  const { 'usr/bin/kubelet': __, ...bare } = lacksModule;
+  expect(findings({ cp1: lookAt(bare) }, clusterOf(specOf(3, { packages: {} })))).toContainEqual(
+    expect.stringMatching(/^warning .*kernel-modules-extra-.* will be installed/),
+  );
   const hardened = { ...kernel, 'usr/bin/modprobe': says('insmod /lib/modules/bridge.ko\ninstall /bin/false') };
   expect(findings({ cp1: lookAt(hardened) })).toContainEqual(
     expect.stringMatching(/^error .*not allow .*br_netfilter/),

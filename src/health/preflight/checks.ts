@@ -391,6 +391,12 @@ function checkKernel(context: CheckContext): void {
         : `install the package with the extra modules of kernel ${release} (Ubuntu: linux-modules-extra-${release})`,
       dnf ? 'settings' : undefined,
     );
+  else if (dnf && willInstallPackages(context))
+    warn(
+      `its kernel has no module br_netfilter, so kernel-modules-extra-${release} will be installed`,
+      'if dnf no longer has it, run `dnf upgrade` and reboot',
+      'settings',
+    );
   else if (has('no-bridge-filter') && !seesTo)
     warn('br_netfilter is not loaded, but most pod networks need it', '`modprobe br_netfilter`', 'settings');
   // not fixed automatically: a machine that forwards may lose the route announced by its router
