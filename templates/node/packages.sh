@@ -424,6 +424,8 @@ do_install() {
   fi
   installed "$program"
   before=$version
+  # first: a machine that has the packages is not prepared again
+  [ -n "$before" ] || load_bridge_filter "$@" || exit 1
   # after an interrupted run, keep the backup of the last working version
   [ -f "$state/$program.begun" ] || keep "$program"
   : >"$state/$program.begun" || exit 1

@@ -206,6 +206,8 @@ if [ ! -f "$state/current" ]; then
   [ -f "$here/begun" ] || [ ! -d "$root$etcd/member" ] ||
     untouched "$etcd already contains etcd data: run \`bootstrap apply\`"
   : >"$here/begun"
+  # shellcheck disable=SC2086 # words
+  cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
   # shellcheck source=/dev/null
   [ "$secrets" != fetch ] || . "$here/fetch.sh"
   # shellcheck source=/dev/null

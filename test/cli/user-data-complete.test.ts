@@ -113,6 +113,15 @@ describe('spec.packages in user-data', () => {
     expect(boot.systemctl()).toContain('enable --now containerd.service');
   });
 
+  test("stops with dnf's reason before anything is installed if the kernel lacks br_netfilter", () => {
+    const boot = machineFor(cluster('packages: {}'));
+    const programs = { modprobe: 'exit 1', dnf: replay('dnf-4.23.0', 'unknown package') };
+    for (const [name, text] of Object.entries(programs)) boot.write(`/usr/bin/${name}`, `#!/bin/sh\n${text}\n`, 0o755);
+    const { status, stderr } = boot.run();
+    expect(stderr).toMatch(/br_netfilter cannot be loaded: .*Unable to find a match.*dnf upgrade.*next boot retries/s);
+    expect([status, boot.has('/etc/kubernetes')]).toEqual([1, false]);
+  });
+
   test('changes SELinux and firewalld only if the cluster file asks for it', () => {
     const modeAfterBoot = (isPermitted: boolean) => {
       const containerd = '{dnfRepository: "https://127.0.0.1:1/docker.repo"}';
