@@ -187,6 +187,12 @@ describe('spec.etcd.backup in user-data', () => {
 });
 
 describe('user-data for AWS', () => {
+  test('checks the UID of the etcd user only if there is one', () => {
+    const script = (spec: string) => machineFor(cluster(spec)).read('/etc/bootstrap/install.sh');
+    expect(script('')).not.toContain('check_user');
+    expect(script('profiles: [hardened]').match(/^check_user/gm)).toHaveLength(2);
+  });
+
   test('has space for the defaults and spec.packages; with backups, it says what to do', () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');

@@ -169,6 +169,11 @@ export function withoutRedHat(scripts: InstallScripts): InstallScripts {
   return { ...scripts, install: install.replace(redHat, ''), machine: machine.replace(redHat, '') };
 }
 
+/** The shorter scripts for a node whose etcd runs as root. */
+export function withoutEtcdUser(scripts: InstallScripts): InstallScripts {
+  return { ...scripts, install: scripts.install.replace(/^check_user\(\) \{\n.*?^\}\n|^check_user\n/gms, '') };
+}
+
 /** Removing indentation is safe: the scripts contain no here-documents and no multi-line strings. */
 function withoutComments(script: string): string {
   const lines = script.split('\n').map((line) => line.trim());
