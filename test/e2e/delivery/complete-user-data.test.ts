@@ -72,7 +72,7 @@ describe('machines without containerd and a kubelet that get only user-data', { 
       await until(`the Service responds to ${node}`, async () =>
         (await inHost(node, `curl -s -m5 http://${spec.clusterIP} || :`)).includes('Welcome') ? true : undefined,
       );
-      expect(await inHost(node, 'cloud-init status; apt-mark showhold')).toBe('status: done\ncontainerd\nkubelet\n');
+      expect(await inHost(node, 'cloud-init status; apt-mark showhold')).toBe('status: done\ncontainerd.io\nkubelet\n');
       expect(await inHost(node, 'journalctl -q -u ssh | grep Accepted || :')).toBe('');
     }
   });
