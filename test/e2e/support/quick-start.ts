@@ -10,8 +10,12 @@ export function commandsIn(page: string, heading: string): readonly string[] {
 
 export const QUICK_START = commandsIn('README.md', 'Quick start');
 
-/** The rig has packages and images of only one version; its network uses the default subnets; its hosts share a kernel. */
-const FOR_RIG = `--kubernetes-version ${VERSION} --service-cidr 10.32.0.0/16 --pod-network-cidr 10.245.0.0/16 --set spec.proxy.config.conntrack.maxPerCore=0`;
+/** Arguments of `init`: the rig's network uses the default subnets, and its hosts share a kernel. */
+export const RIG_SETTINGS =
+  '--service-cidr 10.32.0.0/16 --pod-network-cidr 10.245.0.0/16 --set spec.proxy.config.conntrack.maxPerCore=0';
+
+/** The rig has packages and images of only one version. */
+const FOR_RIG = `--kubernetes-version ${VERSION} ${RIG_SETTINGS}`;
 
 /** The rig's own load balancer has 10.99.0.10. */
 const ADDRESSES = [
