@@ -11,6 +11,7 @@ export interface Need {
 
 /** Programs that users do not need. */
 export const TOOLS = {
+  actionlint: { install: 'actionlint', from: 'conda-forge', tests: 'the workflows of GitHub Actions' },
   age: { install: 'age', tests: 'encrypted keys with age', also: ['age-keygen'] },
   'ansible-inventory': { install: 'ansible-core', tests: 'inventories of Ansible' },
   'apt-get': { install: 'apt', tests: 'Debian packages on nodes', also: ['dpkg-deb'] },

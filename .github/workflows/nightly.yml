@@ -1,0 +1,43 @@
+# Notices if a cloud image, a package repository or a registry breaks bootstrap, and if its default versions are behind.
+name: nightly
+on:
+  schedule:
+    - cron: '17 2 * * *'
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  versions:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+      - run: npm ci && npm run versions
+  upgrades:
+    runs-on: ubuntu-latest
+    timeout-minutes: 15
+    outputs:
+      matrix: ${{ steps.list.outputs.matrix }}
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+      - run: npm ci
+      - id: list
+        run: matrix=$(npm run -s versions -- --matrix) && echo "matrix=$matrix" >>"$GITHUB_OUTPUT"
+  acceptance:
+    needs: upgrades
+    strategy:
+      fail-fast: false
+      matrix:
+        image: [debian-13, ubuntu-24.04, almalinux-10]
+        upgrade: ${{ fromJSON(needs.upgrades.outputs.matrix) }}
+    uses: ./.github/workflows/acceptance.yml
+    with:
+      image: ${{ matrix.image }}
+      from: ${{ matrix.upgrade.from }}
+      to: ${{ matrix.upgrade.to }}
