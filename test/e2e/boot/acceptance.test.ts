@@ -11,6 +11,8 @@ import { ended, inHost, rig, startRig } from '../support/rig.ts';
 const DIR = join(HOME, 'acceptance');
 const BOOTSTRAP = `exec ${PROGRAM.join(' ')} "$@"`;
 const LOGINS = ['ubuntu@10.99.0.11', 'ubuntu@cp2', 'root@10.99.0.13'];
+/** The hosts share the disk of this machine, which can have less than the default of 15% free. */
+const EVICTION = 'spec.kubelet.config.evictionHard={nodefs.available: 1Gi, imagefs.available: 1Gi}';
 
 /** New hosts, whose copies of pkgs.k8s.io also have the older kubelet. */
 async function newMachines(): Promise<void> {
@@ -34,7 +36,7 @@ function acceptance(dir: string, args: readonly string[], installed = BOOTSTRAP)
   const child = startRig([
     ...['admin', 'env', `PATH=${DIR}/bin:${process.env['PATH']}`, 'npm', 'run', '-s', 'acceptance', '--', ...LOGINS],
     ...['--yes', '--ssh-config', join(DIR, 'ssh_config'), '--dir', join(DIR, dir), ...args],
-    ...['--', ...RIG_SETTINGS.split(' ')],
+    ...['--', ...RIG_SETTINGS.split(' '), '--set', EVICTION],
   ]);
   for (const stream of [child.stdout, child.stderr])
     stream?.on('data', (text) => appendFileSync(join(LOGS, `acceptance-${dir}.log`), text));
