@@ -78,7 +78,8 @@ export function checksOf({ asRoot, bootstrap, kubectl, eventually }: Session, ma
       await serviceResponds();
       await eventually('`bootstrap status` finds no problems', async () => {
         const problems = await problemsOf(bootstrap);
-        if (problems.length) throw new Error(problems.map(({ message }) => message).join('; '));
+        const lines = problems.map(({ node, component, what }) => [node, component, what].filter(Boolean).join(': '));
+        if (lines.length) throw new Error(lines.join('; '));
       });
     },
   };
@@ -86,6 +87,6 @@ export function checksOf({ asRoot, bootstrap, kubectl, eventually }: Session, ma
 
 export async function problemsOf(
   bootstrap: Session['bootstrap'],
-): Promise<readonly { code: string; message: string }[]> {
+): Promise<readonly { code: string; what: string; node?: string; component?: string }[]> {
   return JSON.parse(await bootstrap(['status', '-o', 'json'], { quiet: true, status: [0, 2] })).problems;
 }
