@@ -15,6 +15,7 @@ jobs:
       - uses: actions/setup-node@v6
         with:
           node-version: 24
+      - run: sudo apt-get update && sudo apt-get install -y skopeo
       - run: npm ci && npm run versions
   upgrades:
     runs-on: ubuntu-latest
