@@ -26,7 +26,7 @@ const OPTIONS = {
 
 const NEXT = `Next:
   npm run build
-  UPDATE_GOLDEN=1 npm run vitest -- golden render/load-balancer plan-text
+  UPDATE_GOLDEN=1 npm run vitest -- golden render/load-balancer plan-text config/fields
   npm test
 Review the changes, and add new defaults to CHANGELOG.md: a different image restarts its pods.`;
 

@@ -1,0 +1,23 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import { FIELD_CHANGES } from '../../src/config/field-changes.ts';
+import { fieldReference } from '../support/field-reference.ts';
+import { ROOT, read } from '../support/manual.ts';
+
+const PAGE = 'docs/fields.md';
+
+test('the reference of fields is current; `UPDATE_GOLDEN=1 npm run vitest -- config/fields` regenerates it', () => {
+  if (process.env['UPDATE_GOLDEN']) writeFileSync(join(ROOT, PAGE), fieldReference());
+  expect(read(PAGE)).toBe(fieldReference());
+});
+
+test('the reference has the type and default of fields, and the effect of every change', () => {
+  const text = fieldReference();
+  expect(text).toContain('| `networking.serviceSubnet` | string | `10.96.0.0/12` |');
+  expect(text).toContain('| `access.oidc[].issuer` | string | required |');
+  expect(text).toContain('| `nodeGroups.NAME.kernelModules` | list of strings |');
+  expect(
+    Object.keys(FIELD_CHANGES).filter((field) => !text.includes(`\n- \`${field.replace(/\[\]$/, '')}\`: `)),
+  ).toEqual([]);
+});

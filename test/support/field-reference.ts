@@ -1,0 +1,107 @@
+import { stringify } from 'yaml';
+import { withDefaults } from '../../src/config/defaults.ts';
+import { FIELD_CHANGES, type FieldChange, insteadLines } from '../../src/config/field-changes.ts';
+import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
+import { at, fromJson, type MapTree, toJson } from '../../src/config/tree.ts';
+
+interface Field extends SchemaNode {
+  readonly const?: string;
+  readonly required?: readonly string[];
+}
+
+const HEAD = `# Fields of the cluster file
+
+<!-- Generated from cluster.schema.json, defaults.ts and field-changes.ts in src/config. Do not edit: see CONTRIBUTING.md. -->
+
+[Cluster file](cluster-file.md) explains how values are merged. \`bootstrap explain spec.FIELD\` shows the value in your cluster.
+
+Names in the tables leave out \`spec.\`. A required field is required only if the block around it is there. The effect of a change also applies
+to the fields below, and to the same field of a node. Processes restart [one node at a time](apply.md#how-it-is-carried-out).
+`;
+
+const SPEC = definition('spec').properties ?? {};
+const DEFAULT_SENTENCE = /Default: (.*?)\.(?: |$)/;
+
+/** With the optional blocks whose fields have defaults. */
+const DEFAULTS = withDefaults(
+  fromJson({ networking: { plugin: 'flannel' }, encryption: {}, etcd: { backup: {} } }, 'spec', {
+    kind: 'default',
+    rule: '',
+  }) as MapTree,
+);
+
+/** The text of docs/fields.md. */
+export function fieldReference(): string {
+  const { spec: _, ...others } = (CLUSTER_SCHEMA as Field).properties ?? {};
+  const sections = [
+    ...Object.entries(others).map(([name, field]) => section(name, rows(name, field, name !== 'metadata'))),
+    ...Object.entries(SPEC).map(([name, field]) => section(`spec.${name}`, rows(name, field, false))),
+  ];
+  return [HEAD, ...sections].join('\n');
+}
+
+function section(path: string, table: readonly string[]): string {
+  const changes = Object.entries(FIELD_CHANGES).filter(([field]) =>
+    `${field.replace('[]', '')}.`.startsWith(`${path}.`),
+  );
+  return [
+    `## ${path}\n`,
+    '| Field | Type | Default | Description |\n|---|---|---|---|',
+    ...table,
+    '\nEffect of a change:\n',
+    ...changes.map(([field, change]) => `- \`${field.replace(/\[\]$/, '')}\`: ${effect(change)}`),
+    '',
+  ].join('\n');
+}
+
+/** A row for the field, and for each field below it. */
+function rows(path: string, schema: SchemaNode, isRequired: boolean): readonly string[] {
+  const field: Field = resolveReference(schema);
+  const [, name = ''] = /^(?:nodes\[\]|nodeGroups\.NAME)\.(\w+)$/.exec(path) ?? [];
+  const isOverride = field.properties !== undefined && name in SPEC;
+  const description = isOverride
+    ? `[${schema.description ?? `Overrides spec.${name}.`}](#spec${name.toLowerCase()})`
+    : (field.description ?? '').replace(DEFAULT_SENTENCE, '').trim();
+  const cells = [`\`${path}\``, typeOf(field), isRequired ? 'required' : defaultOf(path, field), description];
+  const row = `|${cells.map((cell) => ` ${cell}`.trimEnd().replace(/[|*]/g, '\\$&')).join(' |')} |`;
+  return isOverride ? [row] : [row, ...rowsBelow(path, field)];
+}
+
+function rowsBelow(
+  path: string,
+  { items, additionalProperties, properties = {}, required = [] }: Field,
+): readonly string[] {
+  if (items) return rowsBelow(`${path}[]`, resolveReference(items));
+  if (typeof additionalProperties === 'object')
+    return rowsBelow(`${path}.NAME`, resolveReference(additionalProperties));
+  return Object.entries(properties).flatMap(([name, field]) => rows(`${path}.${name}`, field, required.includes(name)));
+}
+
+function typeOf(field: Field): string {
+  const values = field.const === undefined ? field.enum : [field.const];
+  if (values) return values.map((value) => `\`${value || '""'}\``).join(', ');
+  const list = field.items ? `list of ${typeOf(resolveReference(field.items))}s` : 'list';
+  return [field.type]
+    .flat()
+    .map((type) => (type === 'array' ? list : type === 'object' ? 'map' : type))
+    .join(' or ');
+}
+
+/** The value that the program fills in, and the description's words if they say more. */
+function defaultOf(path: string, { description = '' }: Field): string {
+  const [, words = ''] = DEFAULT_SENTENCE.exec(description) ?? [];
+  const tree = at(DEFAULTS, path.split('.'));
+  if (tree?.origin.kind !== 'default' || !tree.origin.rule || tree.kind === 'map') return words;
+  const value = stringify(toJson(tree), { collectionStyle: 'flow', flowCollectionPadding: false }).trim();
+  if (words.startsWith(value)) return `\`${value}\`${words.slice(value.length)}`;
+  return words ? `\`${value}\`: ${words}` : `\`${value}\``;
+}
+
+function effect({ restarts, only, note, refused }: FieldChange): string {
+  const restarted = `restarts ${restarts.join(', ') || 'nothing'}${only ? ` (only ${only})` : ''}`;
+  const allowed = `${[restarted, note].filter(Boolean).join('; ')}.`;
+  if (!refused) return allowed;
+  const rejected = refused.when === undefined ? '**always rejected**' : `${allowed} **Rejected** if ${refused.when}`;
+  const steps = insteadLines(refused.instead);
+  return `${rejected}: ${refused.why}. Instead${steps.length > 1 ? `:\n  ${steps.join('\n  ')}` : `, ${steps[0]}.`}`;
+}
