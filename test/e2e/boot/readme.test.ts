@@ -57,7 +57,7 @@ async function expectService(): Promise<void> {
     );
 }
 
-/** @returns what the terminal shows until the Deployment is available */
+/** @returns what the terminal shows before the reset; `status` comes last, because viewers without animation show only that */
 async function quickStart(): Promise<readonly Written[]> {
   const written: Written[] = [];
   const reset = QUICK_START.at(-1) ?? '';
@@ -65,12 +65,13 @@ async function quickStart(): Promise<readonly Written[]> {
   for (const command of QUICK_START.slice(0, -1)) written.push(...(await typed(command)));
   await expectService();
   for (const node of NAMES) expect(await inHost(node, 'apt-mark showhold'), node).toContain('containerd.io');
-  expect((await typed('bootstrap status --dir prod')).map(({ text }) => text).join('')).toContain('No problems found.');
+  const status = await typed('bootstrap status --dir prod');
+  expect(status.map(({ text }) => text).join('')).toContain('No problems found.');
   await typed(reset);
   const left = `ls -d /etc/kubernetes /var/lib/etcd/member /var/lib/bootstrap /sys/class/net/cni0 2>/dev/null
     pgrep -l 'kube|etcd|nginx|flannel|coredns'; ip -o address | grep -F 10.99.0.20; :`;
   for (const node of NAMES) expect(await inHost(node, left), node).toBe('');
-  return written;
+  return [...written, ...status];
 }
 
 describe("the README's commands, on machines without containerd and a kubelet", { timeout: 20 * 60_000 }, () => {
