@@ -89,7 +89,7 @@ describe('commands', () => {
   });
 });
 
-test('links lead to existing files and headings', () => {
+describe('links', () => {
   const anchorsOf = (page: string) =>
     [...read(page).matchAll(/^#+ (.*)/gm)].map(([, title = '']) =>
       title
@@ -97,12 +97,43 @@ test('links lead to existing files and headings', () => {
         .replace(/[^\w -]/g, '')
         .replaceAll(' ', '-'),
     );
-  const broken = PAGES.flatMap((page) =>
-    [...read(page).matchAll(/\]\((?!\w+:)([^)#]*)(?:#([^)]*))?\)/g)].flatMap(([link, path = '', anchor]) => {
-      const target = path ? join(dirname(page), path) : page;
-      const exists = existsSync(join(ROOT, target)) && (anchor === undefined || anchorsOf(target).includes(anchor));
-      return exists ? [] : [`${page}: ${link}`];
-    }),
-  );
-  expect(broken).toEqual([]);
+  const linksOf = (page: string) =>
+    [...read(page).matchAll(/\]\((?!\w+:)([^)#]*)(?:#([^)]*))?\)/g)].map(([link, path = '', anchor]) => ({
+      where: `${page}: ${link}`,
+      target: path ? join(dirname(page), path) : page,
+      anchor,
+    }));
+  const exists = (target: string, anchor?: string) =>
+    existsSync(join(ROOT, target)) && (anchor === undefined || anchorsOf(target).includes(anchor));
+
+  test('lead to existing files and headings', () => {
+    const links = [...PAGES, ...below('test', '.md')].flatMap(linksOf);
+    expect(links.filter(({ target, anchor }) => !exists(target, anchor)).map(({ where }) => where)).toEqual([]);
+  });
+
+  test('of the manual stay inside the npm package', () => {
+    // npm always adds the README
+    const packed: readonly string[] = ['README.md', ...JSON.parse(read('package.json')).files];
+    const outside = PAGES.flatMap(linksOf).filter(
+      ({ target }) => !packed.some((path) => `${target}/`.startsWith(`${path}/`)),
+    );
+    expect(outside.map(({ where }) => where)).toEqual([]);
+  });
+
+  test('of the index lead to every page', () => {
+    const listed = ['docs/README.md', ...linksOf('docs/README.md').map(({ target }) => target)];
+    expect(below('docs', '.md').filter((page) => !listed.includes(page))).toEqual([]);
+  });
+
+  test('in messages and comments lead to existing pages', () => {
+    const files = ['src', 'templates', 'profiles']
+      .flatMap((dir) => below(dir, ''))
+      .filter((path) => /\.(?:ts|json|sh|hbs|yaml)$/.test(path) && !path.includes('generated'));
+    const broken = files.flatMap((path) =>
+      [...read(path).matchAll(/(?<![\w/])(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)]
+        .filter(([, page = '', anchor]) => !exists(page, anchor))
+        .map(([link]) => `${path}: ${link}`),
+    );
+    expect(broken).toEqual([]);
+  });
 });

@@ -1,19 +1,25 @@
 import { execFileSync } from 'node:child_process';
-import { readdirSync } from 'node:fs';
+import { readdirSync, renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { read } from '../support/manual.ts';
 
 // @module-tag slow: 90 s
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 
-/** Installs a package globally in an own folder, and creates a cluster with its command, outside the checkout. */
+/** Installs a package globally in its own folder, and tests it. */
 function install(source: string): void {
   const folder = emptyDir();
   const npm = ['install', '--global', '--prefix', folder, '--no-audit', '--no-fund'];
   execFileSync('npm', [...npm, source], { cwd: folder, stdio: 'pipe' });
+  expectWorking(folder);
+}
+
+/** Creates a cluster with the command that is installed in this folder, outside the checkout. */
+function expectWorking(folder: string): void {
   const PATH = `${join(folder, 'bin')}:${process.env['PATH']}`;
   const options = { cwd: emptyDir(), env: { ...process.env, PATH }, encoding: 'utf8' } as const;
   const said = execFileSync('bootstrap-kubernetes', ['init', ...HA_OPTIONS], options);
@@ -27,6 +33,15 @@ describe('npm install --global', { timeout: 900_000 }, () => {
     execFileSync('npm', ['pack', '--ignore-scripts', '--pack-destination', folder], { cwd: ROOT, stdio: 'pipe' });
     const [archive = ''] = readdirSync(folder);
     install(join(folder, archive));
+  });
+
+  test('works as in the README, also after the clone has moved', () => {
+    const [folder, clone] = [emptyDir(), join(emptyDir(), 'clone')];
+    const [, command = 'false'] = /`(npm ci && npm install [^`]*)`/.exec(read('README.md')) ?? [];
+    execFileSync('git', ['clone', '--quiet', ROOT, clone]);
+    execFileSync('sh', ['-c', `${command} --prefix '${folder}'`], { cwd: clone, stdio: 'pipe' });
+    renameSync(clone, `${clone}-moved`);
+    expectWorking(folder);
   });
 
   test('works with a git URL, for the last commit', () => {

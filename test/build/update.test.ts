@@ -3,5 +3,5 @@ import { expect, test } from 'vitest';
 
 test('the instructions for an update remove the package of the old name, which owns the command', () => {
   const page = readFileSync(new URL('../../docs/upgrade.md', import.meta.url), 'utf8');
-  expect(page).toMatch(/^npm uninstall --global bootstrap .*\nnpm install --global \./m);
+  expect(page).toMatch(/^npm uninstall --global bootstrap .*\nnpm install --global --install-links \./m);
 });

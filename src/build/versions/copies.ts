@@ -19,20 +19,13 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
     ([since, firsts], i, all) => `  | ${since}${all[i + 1] ? '' : ' and later'} | ${oneOf(firsts.split(' '))} |\n`,
   );
   return [
-    [docs('first-cluster'), /(?:^ {2}\| 1\.\d+(?: and later)? \| \d.*\n)+/gm, runtimes.join('')],
-    [docs('cluster-file', 'first-cluster', 'upgrade'), /(?<=kubernetesVersion: |finished: )v[\d.]+/g, current?.newest],
-    [docs('cluster-file', 'upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],
-    [docs('network', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],
-    [docs('cluster-file'), /(?<=kubernetesVersion: \S+ +# )[\d.]+ to [\d.]+/g, `${minors[0]} to ${minors.at(-1)}`],
-    [docs('cluster-file'), /(?<=local: \{.*imageTag: )[\d.-]+/g, etcdTag],
-    [docs('etcd'), /(?<=iB +)3\.\d+\.\d+$/gm, etcdVersion],
-    [
-      docs('unlike-kubeadm'),
-      /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g,
-      `${etcdVersion} with Kubernetes ${minor}`,
-    ],
-    [docs('cluster-file', 'cluster-objects'), /(?<=dns: \{.*imageTag: )v[\d.]+/g, current?.coreDns],
-    [docs('cluster-file', 'what-next'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
+    [docs('preparation'), /(?:^ {2}\| 1\.\d+(?: and later)? \| \d.*\n)+/gm, runtimes.join('')],
+    [docs('first-cluster', 'production', 'upgrade'), /(?<=kubernetesVersion: |finished: )v[\d.]+/g, current?.newest],
+    [docs('upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],
+    [docs('registries', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],
+    [['README.md'], /(?<=It supports Kubernetes )1\.\d+ to 1\.\d+/g, `${minors[0]} to ${minors.at(-1)}`],
+    [docs('kubeadm'), /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g, `${etcdVersion} with Kubernetes ${minor}`],
+    [docs('production', 'what-next'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
     [docs('releases'), /(?<=`bootstrap`, Helm )[\d.]+/g, helm],
     [['templates/node/parts/etcd-programs.sh'], /(?<=^TAG_WITH_ETCDUTL=).*/gm, etcd['3.6']],
   ];

@@ -22,7 +22,7 @@ const FOCUS = process.env['CONFORMANCE_FOCUS'] || '.';
 /** Time limit for all tests together. */
 const MINUTES = Number(process.env['CONFORMANCE_MINUTES'] || 120);
 
-/** Tests that fail on the rig with any cluster, by a unique part of their name. Keep docs/conformance.md in sync. */
+/** Tests that fail on the rig with any cluster, by a unique part of their name. Keep test/e2e/README.md in sync. */
 const EXCLUDED: readonly { readonly test: string; readonly reason: string }[] = [];
 
 /** The groups of a stage run at the same time. Slow tests mostly wait, so they start first instead of delaying the serial ones. */
