@@ -72,15 +72,89 @@ describe('commands', () => {
     expect(problems).toEqual([]);
   });
 
+  /** The code without comments. Inserted values are unknown here. */
+  const sources = below('src', '.ts')
+    .filter((path) => !/generated|^src\/build/.test(path))
+    .map((path) => {
+      const code = read(path).replaceAll(/^\s*(?:\/?\*|\/\/).*/gm, '');
+      return { path, code, text: code.replaceAll(/\$\{[^{}`]*\}|\$1/g, ' … ') };
+    });
+
+  /** Commands without backticks, in lists of next steps. */
+  const LISTED = /(?:`|^) {2}(?:[\w ]+: +| *… *| *)bootstrap (.*?)(?: {3}|`|$)/gm;
+
   test('in messages exist', () => {
-    const problems = below('src', '.ts')
-      .filter((path) => !path.includes('generated'))
-      .flatMap((path) => {
-        // inserted values are unknown here
-        const text = read(path).replaceAll(/\$\{[^{}`]*\}/g, ' … ');
-        return problemsIn(path, text, /(?<=\\|^[^*\n]*[ (]'[^'`\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false);
-      });
+    const problems = sources.flatMap(({ path, text }) => [
+      ...problemsIn(path, text, /(?<=\\|^[^*\n]*[ (]'[^'\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false),
+      ...problemsIn(path, text, LISTED, false),
+    ]);
     expect(problems).toEqual([]);
+  });
+
+  test('in the scripts for nodes and in profiles exist', () => {
+    const problems = [...below('templates', '.sh'), ...below('profiles', '.yaml')].flatMap((path) =>
+      problemsIn(path, read(path), /`bootstrap ([^`\n$\\]+)\\?`/g, false),
+    );
+    expect(problems).toEqual([]);
+  });
+
+  test('in lists of next steps select the cluster, which is added automatically only in backticks', () => {
+    const lines = sources.flatMap(({ code }) => [...code.matchAll(LISTED)].map(([line]) => line));
+    expect(lines.length).toBeGreaterThan(5);
+    expect(lines.filter((line) => !/flags\}/i.test(line))).toEqual([]);
+  });
+
+  const PODS = ['pods add', 'pods remove', 'pods stop', 'pods start'];
+  const FILE_CHANGES = ['upgrade', 'nodes add', 'nodes remove', 'nodes replace', ...PODS];
+  const APPLYING = ['apply', 'init', 'recover', ...FILE_CHANGES];
+  const ROTATIONS = ['certs rotate-ca', 'certs rotate-sa-key'];
+  const ROLLOUTS = [...APPLYING, ...ROTATIONS, 'rollback', 'certs renew', 'encryption rotate', 'export kubeadm'];
+  const MAINTENANCE = ['nodes drain', 'nodes reboot', 'nodes update'];
+
+  /** The commands that can print the messages of a file. The first match applies; none for flags of other programs. */
+  const PRINTED_BY: readonly (readonly [file: RegExp, commands: readonly string[]])[] = [
+    [/cli\/(?:definitions|shared-options|habits|program)|kubernetes\/|render\/|config\/field-changes/, []],
+    [/from-kubeadm|commands\/init|read-kubeadm/, ['init']],
+    [/user-data/, ['user-data']],
+    [/serve\//, ['serve']],
+    [/static-pods\/add/, ['pods add']],
+    [/change-nodes/, ['nodes replace']],
+    [/reset\.ts/, ['reset']],
+    [/recover\.ts|backup\/directory|stored-directory/, ['recover']],
+    [/rotation\/prepare/, ['certs rotate-ca']],
+    [/rotation\/findings/, ROTATIONS],
+    // the second one names `bootstrap apply` before its options
+    [/apply\/commit|changes\/network/, ['apply']],
+    [/change-cluster-file|change-file/, FILE_CHANGES],
+    [/rollout\/drain/, [...APPLYING, ...MAINTENANCE]],
+    [/rollout\/objects|workflows\/apply|backup\/tasks/, APPLYING],
+    [
+      /rollout-request|ssh-errors|new-machines/,
+      [...ROLLOUTS, 'nodes reboot', 'nodes update', 'etcd restore', 'reset', 'preflight'],
+    ],
+    [/nodes\/maintain/, ['nodes reboot', 'nodes update']],
+    [/each-cluster|operation\/reader/, ['plan', 'status', 'certs list']],
+    // every command that reads the cluster file has the same options
+    [/config\/|operation\/|output\/format|commands\/pki/, ['config validate']],
+  ];
+
+  /** An option that a message recommends without naming a command. */
+  const ADVISED = /(?:\b(?:add|use|pass|with|or|needs|and)|[;:]) `?(--[a-z][a-z-]+)/g;
+
+  test('have the options that their messages recommend', () => {
+    const problems = sources.flatMap(({ path, text }) => {
+      const own = /^src\/cli\/commands\/(.*)\.ts$/.exec(path)?.[1]?.replace('/', ' ');
+      const commands = PRINTED_BY.find(([file]) => file.test(path))?.[1] ?? (own === undefined ? undefined : [own]);
+      const bare = text.replaceAll(/`(?:bootstrap|kubectl|kubeadm|etcdctl|helm) [^`]*`/g, '');
+      return [...bare.matchAll(ADVISED)].flatMap(([, option = '']) =>
+        commands
+          ? commands.flatMap((name) =>
+              problemOf([...name.split(' '), option], false) ? `${path}: ${name} lacks ${option}` : [],
+            )
+          : `${path} recommends ${option}: add the file to PRINTED_BY`,
+      );
+    });
+    expect([...new Set(problems)]).toEqual([]);
   });
 
   test('with a mistake are noticed', () => {

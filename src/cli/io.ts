@@ -46,7 +46,7 @@ export interface Io extends Required<TextOptions> {
   readonly interactive: boolean;
 }
 
-type IoOptions = Pick<CommonOptions, 'quiet' | 'verbose' | 'color' | 'output' | 'dir' | 'file'>;
+type IoOptions = Pick<CommonOptions, 'quiet' | 'verbose' | 'color' | 'output' | 'dir' | 'file' | 'profile'>;
 
 type Place = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'>;
 
@@ -67,7 +67,8 @@ export const yamlText = (data: Data): string => emitYaml(JSON.parse(jsonText(dat
 /** Uses the streams of the process. Colours only on a terminal, and not with NO_COLOR or --no-color. */
 export function processIo(options: IoOptions, place: Place = process): Io {
   const { output, quiet = false, verbose = false } = options;
-  const advice = (text: string) => (text.includes('bootstrap ') ? advisedAs(text, startedAs(place)) : text);
+  const advice = (text: string) =>
+    text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(place)) : text;
   const { stdout, stderr, env } = place;
   const colorful =
     options.color !== false &&
@@ -79,10 +80,7 @@ export function processIo(options: IoOptions, place: Place = process): Io {
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
     colors[name](printable(text)).replaceAll('\x1b', ESCAPE);
   const out = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
-  const err = (text: string) => {
-    const complete = text.includes('`bootstrap ') ? withClusterFlags(text, clusterFlagsOf(options)) : text;
-    stderr.write(`${escapeOutput(advice(complete))}\n`);
-  };
+  const err = (text: string) => void stderr.write(`${escapeOutput(advice(text))}\n`);
   return {
     result: (data, text) => {
       if (output === 'json') out(jsonText(data));

@@ -3,20 +3,23 @@ import { CommanderError } from 'commander';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
-import type { CommonOptions } from './command-parts.ts';
+import { commandFirst } from './habits.ts';
 import { endOnClosedStreams, type Io, processIo } from './io.ts';
 import { Interrupted, reportError, reportErrorData } from './output/format.ts';
 import { program } from './program.ts';
 
 /**
  * Runs a command line. Only this function turns errors into messages and an exit status.
- * @param argv the arguments without the program name
+ * @param typed the arguments without the program name
  */
-export async function main(argv: readonly string[]): Promise<void> {
+export async function main(typed: readonly string[]): Promise<void> {
+  const argv = commandFirst(typed);
   const io = processIo({
-    output: readOption(argv, 'o', 'output') as CommonOptions['output'],
-    dir: readOption(argv, 'd', 'dir'),
-    file: readOption(argv, 'f', 'file'),
+    output: (['json', 'yaml'] as const).find((format) => format === readOption(argv, 'o', 'output')[0]),
+    dir: readOption(argv, 'd', 'dir')[0],
+    file: readOption(argv, 'f', 'file')[0],
+    // `init` writes the profiles to the cluster file
+    profile: argv[0] === 'init' ? [] : readOption(argv, 'p', 'profile'),
     color: !argv.includes('--no-color'),
   });
   let status = 0;
@@ -59,9 +62,10 @@ function reportFailure(error: unknown, argv: readonly string[], io: Io): number 
   return error instanceof BootstrapError ? EXIT_STATUS[error.code] : EXIT_STATUS.internal;
 }
 
-/** The value of an option that error messages need. Read directly from the arguments, because parsing them may have failed. */
-function readOption(argv: readonly string[], short: string, long: string): string | undefined {
-  return new RegExp(`\\0(?:-${short}\\0?|--${long}[\\0=])([^\\0]+)`).exec(`\0${argv.join('\0')}`)?.[1];
+/** The values of an option that error messages need. Read directly from the arguments, because parsing them may have failed. */
+function readOption(argv: readonly string[], short: string, long: string): readonly string[] {
+  const option = new RegExp(`\\0(?:-${short}\\0?|--${long}[\\0=])([^\\0]+)`, 'g');
+  return [...`\0${argv.join('\0')}`.matchAll(option)].map(([, value = '']) => value);
 }
 
 function requireWorkingDirectory(): void {

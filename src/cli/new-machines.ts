@@ -1,37 +1,60 @@
-import { allNodes } from '../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { awaitLogins } from '../machines/first-login.ts';
 import { chosenNodes } from '../operation/nodes.ts';
-import type { CommonOptions } from './command-parts.ts';
+import type { Run } from '../operation/run.ts';
+import { BootstrapError } from '../util/errors.ts';
+import type { NodeOptions } from './command-parts.ts';
+import type { Parsed } from './option-table.ts';
 import { parseTime } from './output/format.ts';
 import { withRun } from './run.ts';
+import type { NEW_MACHINES } from './shared-options.ts';
 import type { OpenedCluster } from './workspace.ts';
 
 /** Options for machines that were just created. */
-export interface SshOptions {
-  readonly waitForSsh?: string;
-  readonly acceptNewHostKeys?: boolean;
-}
+export type SshOptions = Parsed<typeof NEW_MACHINES>;
 
 export const hasSshOptions = ({ waitForSsh, acceptNewHostKeys = false }: SshOptions): boolean =>
   waitForSsh !== undefined || acceptNewHostKeys;
 
-/** @returns the seconds to wait. @throws BootstrapError `usage` */
-export const checkSshOptions = ({ waitForSsh = '0s' }: SshOptions): number =>
-  parseTime('--wait-for-ssh', waitForSsh) / 1000;
+const waitSeconds = ({ waitForSsh = '0s' }: SshOptions): number => parseTime('--wait-for-ssh', waitForSsh) / 1000;
+
+/** @param unless why the command connects to no machine, such as `need --apply`. @throws BootstrapError `usage` */
+export function checkSshOptions(options: SshOptions, unless?: string | false): void {
+  waitSeconds(options);
+  if (unless && hasSshOptions(options))
+    throw new BootstrapError('usage', `--wait-for-ssh and --accept-new-host-keys ${unless}`, {
+      hint: 'or pass them to `bootstrap apply` later',
+    });
+}
+
+/** The machines that a command needs in order to change these nodes. None means all, as for `--node`. */
+export const withControlPlane = ({ controlPlaneNodes }: Cluster, names: readonly string[]): readonly string[] =>
+  names.length ? [...controlPlaneNodes.map(({ name }) => name), ...names] : [];
 
 /** Waits for sshd and records host keys, if the options request it. The command itself reports machines that are still unreachable. */
-export async function awaitNewMachines({ io, cluster }: OpenedCluster, options: SshOptions & CommonOptions) {
+export async function awaitNewMachines(
+  { io, cluster }: Pick<OpenedCluster, 'io' | 'cluster'>,
+  options: SshOptions & NodeOptions,
+  names = options.node,
+): Promise<void> {
   if (!hasSshOptions(options)) return;
-  const chosen = chosenNodes(cluster, options.node);
-  const nodes = allNodes(cluster).filter(({ name, transport }) => transport === 'ssh' && chosen.has(name));
-  await withRun(io, { command: 'bootstrap apply' }, (run) =>
-    awaitLogins(nodes, {
-      seconds: checkSshOptions(options),
+  const chosen = chosenNodes(cluster, names);
+  const nodes = allNodes(cluster).filter(({ name }) => chosen.has(name));
+  await withRun(io, { command: 'bootstrap apply' }, (run) => awaitMachines(run, nodes, options));
+  io.progress('');
+}
+
+/** Like `awaitNewMachines`, during a run. */
+export async function awaitMachines(run: Run, nodes: readonly ClusterNode[], options: SshOptions): Promise<void> {
+  if (!hasSshOptions(options)) return;
+  await awaitLogins(
+    nodes.filter(({ transport }) => transport === 'ssh'),
+    {
+      seconds: waitSeconds(options),
       acceptsNew: options.acceptNewHostKeys === true,
       signal: run.signal,
       onRecorded: (node, key) => run.note(`added the host key of ${key} to known_hosts`, node),
       onPending: (pending) => run.onEvent({ kind: 'readiness', node: 'ssh', pending }),
-    }),
+    },
   );
-  io.progress('');
 }

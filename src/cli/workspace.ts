@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/contents.ts';
 import type { ClusterDirectory } from '../operation/cluster-directory.ts';
-import { checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
+import { type ClusterOptions, checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
@@ -66,7 +66,7 @@ export interface OpenedCluster extends ClusterDirectory {
  * @throws BootstrapError with all errors in the cluster file, or if encrypted keys cannot be decrypted
  */
 export async function openCluster(
-  options: Omit<ReaderOptions, 'node'>,
+  options: ReaderOptions & ClusterOptions,
   use: 'install' | 'keep' = 'install',
 ): Promise<OpenedCluster> {
   const io = processIo(options);
@@ -80,7 +80,7 @@ export async function openCluster(
  * Like `openCluster`, for commands that renew certificates: errors that do not affect certificates are warnings.
  * @throws BootstrapError with errors in the identities of the nodes, or if encrypted keys cannot be decrypted
  */
-export async function openForRenewal(options: Omit<CommonOptions, 'node'>) {
+export async function openForRenewal(options: CommonOptions) {
   const io = processIo(options);
   const space = workspace(options);
   const loaded = forRenewal(await loadForCertificates(space, options));

@@ -362,7 +362,7 @@ export function guardPki(
     throw new BootstrapError('refused', message, { hint });
   }
   if (absent.length && !founding) {
-    const hint = '`bootstrap init` creates it, or imports it with `--pki DIR`';
+    const hint = '`bootstrap init` creates it, and `bootstrap init --pki DIR` imports it';
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
   const [copy] = copies('ca.key');

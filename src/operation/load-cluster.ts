@@ -36,16 +36,16 @@ import { renderCharts } from './render-charts.ts';
 
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
-  readonly profile?: readonly string[];
-  readonly set?: readonly string[];
+  readonly profile?: readonly string[] | undefined;
+  readonly set?: readonly string[] | undefined;
   /** Instead of `spec.bundle.file`. */
-  readonly bundle?: string;
+  readonly bundle?: string | undefined;
   /** Delete objects of addons that are no longer in any file of `addons/`. */
-  readonly prune?: boolean;
+  readonly prune?: boolean | undefined;
   /** Do not download charts. */
-  readonly frozen?: boolean;
+  readonly frozen?: boolean | undefined;
   /** Repeat upgrades of charts that were rolled back. */
-  readonly retry?: boolean;
+  readonly retry?: boolean | undefined;
 }
 
 /** A cluster file that is not on disk yet. */
@@ -78,8 +78,8 @@ export interface UncheckedCluster extends Omit<CheckedCluster, 'warnings'>, Omit
 }
 
 /** Loads the cluster of this workspace. @throws BootstrapError with every error in the cluster file */
-export const load = (space: Workspace, options: ClusterOptions): LoadedCluster =>
-  withHint(space, () => loadCluster(loadOptions(space, options)));
+export const load = (space: Workspace, options: ClusterOptions, instead?: NewClusterFile): LoadedCluster =>
+  withHint(space, () => loadCluster(loadOptions(space, options, instead)));
 
 /**
  * Loads the cluster and also checks what rendering it shows: flags, patches, files, ports.

@@ -79,7 +79,7 @@ export interface CheckedChange extends Change {
  */
 export async function checkChange(
   space: Workspace,
-  options: ClusterOptions & { readonly node?: readonly string[] },
+  options: ClusterOptions & { readonly node?: readonly string[] | undefined },
   decide: (input: ChangeInput) => Change | Promise<Change>,
 ): Promise<CheckedChange> {
   const current = readCurrent(space);

@@ -2,6 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
+import { newestVersion } from '../../src/kubernetes/version.ts';
 import { bootstrap, bootstrapWith, emptyDir, HA_OPTIONS, snapshot } from '../support/cli.ts';
 import { onTerminal } from '../support/terminal.ts';
 import { needTool } from '../support/tools.ts';
@@ -116,7 +117,36 @@ describe('options of init', () => {
   );
 });
 
+test('init takes the newest known patch of a minor version', () => {
+  expect(init(...HA_OPTIONS, '--kubernetes-version', '1.34').spec.kubernetesVersion).toBe(newestVersion(34));
+});
+
 describe.runIf(needTool('script'))('the prompts of init', () => {
+  test('reject an answer at once if it does not fit the earlier ones, and keep those', async () => {
+    const dir = emptyDir();
+    const erased = (answer: string) => `${'\x7f'.repeat(20)}${answer}\r`;
+    const known = '--name lab --profile ha --load-balancer kube-vip --schedulable --install-packages --ssh-user ubuntu';
+    const machines = '--node cp1=10.0.0.11 --node cp2=10.0.0.12 --worker w1=10.0.0.21';
+    const ran = await onTerminal(
+      dir,
+      ['init', ...`${known} ${machines}`.split(' ')],
+      [
+        ['Name of control-plane node 3', '\r'],
+        ['IP address of cp3', 'fd00::13\r'],
+        ['is IPv6', erased('10.0.0.13')],
+        ['Virtual IP address', '10.0.0.11\r'],
+        ['needs an unused one', erased('api.example.com')],
+        ['needs an IP address, not a name', erased('10.0.0.10')],
+        ['Private SSH key', '\r'],
+        ['SSH jump host', '\r'],
+        ['Kubernetes version', 'v1.20.1\r'],
+        ['is not supported', erased('1.34')],
+      ],
+    );
+    expect(ran, ran.printed).toMatchObject({ status: 0, unasked: [] });
+    expect(specIn(dir)).toMatchObject({ controlPlaneEndpoint: '10.0.0.10', kubernetesVersion: newestVersion(34) });
+  });
+
   test('ask for everything that new machines need', async () => {
     const dir = emptyDir();
     const nodes = [1, 2, 3].flatMap((i) => [

@@ -155,6 +155,20 @@ describe('spec.packages in user-data', () => {
     expect(warnings(cluster('packages: {}'))).toMatch(/Debian's containerd 1\.7\.24 is not supported.*aptRepository/s);
   });
 
+  test('if it has no room, the last lines say what the image needs and how to make room', () => {
+    const dir = emptyDir();
+    expect(bootstrap(dir, 'init', ...HA_OPTIONS, '--profile', 'hardened', '--install-packages').status).toBe(0);
+    const last = (...args: readonly string[]) =>
+      bootstrap(dir, 'user-data', '--provider', 'aws', ...args)
+        .stderr.split('\n\n')
+        .at(-1)
+        ?.replaceAll(/\s+/g, ' ');
+    expect(last()).toMatch(
+      /^Before you start cp1.* the image must contain containerd and the kubelet.* --secrets fetch/,
+    );
+    expect(last(...FETCH)).toMatch(/^Next /);
+  });
+
   test('causes a warning if the format cannot install it', () => {
     expect(warnings(cluster('packages: {}'), '--format', 'ignition')).toContain('does not install spec.packages');
   });

@@ -9,7 +9,7 @@ import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
 import { applyWithEmulation, guardEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
-import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
+import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
 import { appliedData, appliedText } from '../output/apply-text.ts';
 import { reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
@@ -25,7 +25,7 @@ import { keyProgress, type OpenedCluster, openCluster } from '../workspace.ts';
 import { plan, planOpened, readPlanFile, tasksFor } from './plan.ts';
 
 /** `apply`: applies the cluster file, or a saved plan if nothing has changed since. */
-export async function apply(options: ApplyOptions & SshOptions, planFile?: string): Promise<number> {
+export async function apply(options: ApplyOptions, planFile?: string): Promise<number> {
   if (options.objects) return objectsAlone(options, tasksFor(options), planFile);
   // check the options before reading any files
   rolloutTimes(options);

@@ -9,17 +9,15 @@ import { KUBELET_DROP_IN } from '../../render/layout.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { type AuditFinding, auditNodes, auditRendered } from '../../workflows/audit.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { AUDIT_OPTIONS } from '../definitions/secure.ts';
 import { type AuditLine, auditText, junitText, sarifText } from '../output/audit-text.ts';
 import { placeData, reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';
 import { whyFlag, words } from './explain.ts';
 
-interface AuditOptions extends CommonOptions {
-  readonly live?: boolean;
-  readonly skip?: readonly string[];
-}
+type AuditOptions = OptionsOf<typeof AUDIT_OPTIONS>;
 
 /** `audit`: runs all checks of the CIS benchmark. Returns 2 if one fails. */
 export async function audit(options: AuditOptions): Promise<number> {

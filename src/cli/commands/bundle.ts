@@ -2,17 +2,15 @@ import { statSync } from 'node:fs';
 import { loadChecked } from '../../operation/load-cluster.ts';
 import { bytesInWords, count } from '../../util/text.ts';
 import { createBundle } from '../../workflows/offline/create-bundle.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { BUNDLE_CREATE_OPTIONS } from '../definitions/create.ts';
 import { processIo } from '../io.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { unlockAddons } from '../unlock.ts';
 import { workspace } from '../workspace.ts';
 
-interface BundleOptions extends CommonOptions {
-  readonly arch?: readonly string[];
-  readonly distribution?: readonly string[];
-}
+type BundleOptions = OptionsOf<typeof BUNDLE_CREATE_OPTIONS>;
 
 /** `bundle create`: writes all images and packages that the cluster needs to one file. */
 export async function create(options: BundleOptions, out = ''): Promise<number> {
@@ -28,7 +26,7 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
   const { size } = statSync(out);
   io.result({ file: out, bytes: size, images: [...images] }, () => [
     `${out}: ${count(images.length, 'image')}, ${bytesInWords(size)}`,
-    ...(options.quiet ? [] : [`next, on the other side: bootstrap apply --bundle ${out}`]),
+    ...(options.quiet ? [] : [`next, on the other side: bootstrap apply --bundle ${out}${io.clusterFlags}`]),
   ]);
   return 0;
 }

@@ -139,7 +139,7 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
   }
   if (flagText === undefined || what.length > 3) {
     throw new BootstrapError('usage', 'specify a node, a component and one flag', {
-      hint: `for example: bootstrap explain ${node.name} ${component} --v`,
+      hint: `for example: \`bootstrap explain ${node.name} ${component} --v\``,
     });
   }
   // with an external CA, the controller-manager does not get the key of the cluster CA

@@ -1,4 +1,5 @@
 import { exportToKubeadm, lostWithKubeadm } from '../../workflows/kubeadm/export-kubeadm.ts';
+import { awaitNewMachines } from '../new-machines.ts';
 import { appliedData } from '../output/apply-text.ts';
 import { reportDiagnostics, wrap } from '../output/format.ts';
 import { type RolloutOptions, rolloutRequest, withRollout } from '../rollout/rollout-request.ts';
@@ -11,7 +12,7 @@ export async function exportKubeadm(options: RolloutOptions): Promise<number> {
   reportDiagnostics(loaded.warnings, io);
   const lost = lostWithKubeadm(cluster);
   io.note(['kubeadm does not manage:', ...lost.flatMap((text) => wrap(text, io.columns, '  '))].join('\n'));
-
+  await awaitNewMachines(opened, options);
   const request = { ...rolloutRequest(opened, options), onKey: keyProgress(io) };
   const applied = await withRollout(opened, 'bootstrap export kubeadm', false, (run) => exportToKubeadm(run, request));
   io.result({ ...appliedData(applied), lost }, () => [

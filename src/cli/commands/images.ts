@@ -14,7 +14,8 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { copyImages, planMirror } from '../../workflows/offline/mirror-images.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { CommonOptions, OptionsOf } from '../command-parts.ts';
+import type { IMAGES_COLLECT_OPTIONS, IMAGES_LOGIN_OPTIONS, IMAGES_MIRROR_OPTIONS } from '../definitions/create.ts';
 import { processIo } from '../io.ts';
 import { storeLogin } from '../login.ts';
 import { reportDiagnostics } from '../output/format.ts';
@@ -54,7 +55,7 @@ export async function listImages(options: CommonOptions): Promise<number> {
 }
 
 /** `images collect`: adds the images of a running cluster that `images list` lacks to `spec.extraImages`. */
-export async function collectImages(options: CommonOptions): Promise<number> {
+export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPTIONS>): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, loaded, cluster } = opened;
   const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
@@ -77,7 +78,7 @@ export async function collectImages(options: CommonOptions): Promise<number> {
 }
 
 /** `images mirror`: copies the images to a registry, then sets `spec.imageRepository` in the cluster file. */
-export function mirrorImages(options: CommonOptions, registry = ''): Promise<number> {
+export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, registry = ''): Promise<number> {
   const io = processIo(options);
   return changeFile({ ...options, apply: false }, 'images mirror', async ({ current, space, cluster }) => {
     await unlockAddons(io, space);
@@ -99,7 +100,7 @@ export function mirrorImages(options: CommonOptions, registry = ''): Promise<num
 }
 
 /** `images login`: stores a login for registries. */
-export function login(options: CommonOptions & { readonly username: string }, name = ''): Promise<number> {
+export function login(options: OptionsOf<typeof IMAGES_LOGIN_OPTIONS>, name = ''): Promise<number> {
   const invalid = FORMATS['login-name']?.(name) ?? FORMATS['login-user']?.(options.username);
   if (invalid) throw new BootstrapError('usage', invalid);
   const entry = { file: loginFile(name), name, user: options.username, secret: 'password' };

@@ -17,18 +17,12 @@ import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { isoSeconds, isoTime, listed } from '../../util/text.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { KUBECONFIG_OPTIONS } from '../definitions/secure.ts';
 import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { openCluster } from '../workspace.ts';
 
-interface KubeconfigOptions extends CommonOptions {
-  readonly out?: string;
-  /** `30d`, `720h`. */
-  readonly validityPeriod?: string;
-  readonly admin?: boolean;
-  readonly oidc?: boolean;
-  readonly merge?: boolean;
-}
+type KubeconfigOptions = OptionsOf<typeof KUBECONFIG_OPTIONS>;
 
 /** Default lifetimes: short, because a certificate cannot be revoked. */
 const VALIDITY_MS = { reader: 30 * 864e5, admin: 12 * 36e5 };

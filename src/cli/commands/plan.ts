@@ -10,6 +10,7 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { PlanClusterRequest } from '../../workflows/apply/apply.ts';
 import { APPLY, frozenTasks, planCluster } from '../../workflows/apply/apply.ts';
@@ -18,17 +19,18 @@ import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
 import { EmulationEnds, guardEmulation, keepEmulation, noDowngrade } from '../../workflows/upgrade.ts';
-import type { ReaderOptions } from '../command-parts.ts';
+import type { PLAN_OPTIONS } from '../definitions/change.ts';
+import type { Parsed } from '../option-table.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { type ApplyOptions, exitStatusWithSkipped } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';
 
-type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & { readonly out?: string };
+type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & Parsed<typeof PLAN_OPTIONS>;
 
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
-export async function plan({ kubeconfig, ...options }: PlanOptions & ReaderOptions): Promise<number> {
+export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<number> {
   if (kubeconfig === undefined) return planKeepingEmulation(await openCluster(options), options);
   const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
   reportDiagnostics(loaded.warnings, io);
@@ -109,5 +111,10 @@ export function readPlanFile(path: string, cluster: Cluster): string {
       : [`${path}: file not found`, 'create it with `bootstrap plan --out plan.json`'];
     throw new BootstrapError('usage', what, { hint });
   }
-  return readFileSync(path, 'utf8');
+  const text = readFileSync(path, 'utf8');
+  if (/^kind: *["']?Cluster["']?\s*$/m.test(text))
+    throw new BootstrapError('usage', `${path} is a cluster file, not a plan file`, {
+      hint: `\`bootstrap apply\` applies cluster.yaml of the cluster directory; for a different file, add --file ${shellQuoted(path)}`,
+    });
+  return text;
 }

@@ -3,16 +3,17 @@ import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { preflight as lookAhead } from '../../workflows/preflight.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { PREFLIGHT_OPTIONS } from '../definitions/create.ts';
 import type { Io } from '../io.ts';
-import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
+import { awaitNewMachines, checkSshOptions } from '../new-machines.ts';
 import { reportDiagnostics, severityLines, wrap } from '../output/format.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `preflight`: checks whether machines are ready to become nodes. Returns 2 if a check fails. */
-export async function preflight(options: CommonOptions & SshOptions & { readonly fix?: boolean }): Promise<number> {
+export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): Promise<number> {
   checkSshOptions(options);
   const opened = await openCluster(options);
   const { io, space, loaded, cluster } = opened;

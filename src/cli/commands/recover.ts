@@ -14,20 +14,18 @@ import { checkChange } from '../../workflows/change-cluster-file.ts';
 import type { EtcdDataState } from '../../workflows/etcd/data-state.ts';
 import { moveNodes } from '../../workflows/nodes/change-nodes.ts';
 import { recover as recoverNow } from '../../workflows/recover.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { RECOVER_OPTIONS } from '../definitions/recover.ts';
 import { type Io, processIo } from '../io.ts';
-import { awaitNewMachines, checkSshOptions, type SshOptions } from '../new-machines.ts';
-import { type ApplyOptions, confirm, consentFor } from '../rollout/rollout-request.ts';
+import { awaitNewMachines, checkSshOptions } from '../new-machines.ts';
+import { confirm, consentFor } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { unlockCopies } from '../unlock.ts';
 import { openCluster, withLock, workspace } from '../workspace.ts';
 import { applyOpened } from './apply.ts';
 import { restoreSummary } from './etcd/restore.ts';
 
-interface RecoverOptions extends ApplyOptions, SshOptions {
-  readonly from?: string;
-  /** `NAME=ADDRESS`. */
-  readonly address?: readonly string[];
-}
+type RecoverOptions = OptionsOf<typeof RECOVER_OPTIONS>;
 
 const COMMAND = 'bootstrap recover';
 

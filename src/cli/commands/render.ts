@@ -2,13 +2,14 @@ import { storeCharts } from '../../operation/chart-archives.ts';
 import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { judgeErrors } from '../../workflows/rendered-errors.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { RENDER_OPTIONS } from '../definitions/change.ts';
 import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
 
 /** `render`: regenerates all files that depend on cluster.yaml and pki/, and certificates that no longer match them. */
-export async function render(options: CommonOptions & { readonly renewBefore?: string }): Promise<number> {
+export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
   const { io, space, loaded, cluster } = await openForRenewal(options);
   const { quiet } = io;
   const { dryRun = false } = options;

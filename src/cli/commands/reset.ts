@@ -4,22 +4,16 @@ import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { bytesInWords, count, groupByKey, listed } from '../../util/text.ts';
 import { type FoundOnNode, type ResetResult, reset as resetNodes, resetTarget } from '../../workflows/nodes/reset.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { RESET_OPTIONS } from '../definitions/recover.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
+import { awaitNewMachines } from '../new-machines.ts';
 import { Interrupted, wrap } from '../output/format.ts';
 import { confirm, consentFor, exitStatusWithSkipped, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
-interface ResetOptions extends CommonOptions {
-  readonly all?: boolean;
-  /** The name of the cluster, instead of typing it. */
-  readonly confirm?: string;
-  readonly address?: string;
-  readonly force?: boolean;
-  readonly skipUnreachable?: boolean;
-  readonly keepData?: boolean;
-}
+type ResetOptions = OptionsOf<typeof RESET_OPTIONS>;
 
 /** `reset`: removes everything that bootstrap installed on machines. */
 export async function reset(options: ResetOptions): Promise<number> {
@@ -35,6 +29,7 @@ export async function reset(options: ResetOptions): Promise<number> {
   if (isAll && !dryRun) rejectWrongName(io, cluster.name, options);
   const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
   if (!dryRun) rejectIfCannotAsk(io, consent);
+  await awaitNewMachines({ io, cluster: { ...cluster, controlPlaneNodes: [], workers: targets } }, options, []);
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
   const result = await withRun(io, run, (begun) =>
     resetNodes(begun, {

@@ -2,12 +2,14 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { ROLLBACK_OPTIONS } from '../definitions/change.ts';
+import { awaitNewMachines } from '../new-machines.ts';
 import { appliedData } from '../output/apply-text.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import {
   exitStatusWithSkipped,
-  type RolloutOptions,
   rolloutRequest,
   rolloutTimes,
   warnAboutSkipped,
@@ -16,12 +18,13 @@ import {
 import { openCluster } from '../workspace.ts';
 
 /** `rollback`: returns nodes to a revision stored on them, with the same health checks as `apply`. */
-export async function rollback(options: RolloutOptions & { readonly to?: string }): Promise<number> {
+export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Promise<number> {
   rolloutTimes(options);
   const to = revisionNumber(options.to);
   const opened = await openCluster(options, 'keep');
   const { io, space, loaded, cluster } = opened;
   reportDiagnostics(loaded.warnings, io);
+  await awaitNewMachines(opened, options);
   const { dryRun = false } = options;
   const request: RollbackRequest = {
     ...rolloutRequest(opened, options),

@@ -6,7 +6,8 @@ import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { selectNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/observe-cluster.ts';
-import type { ReaderOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { STATUS_OPTIONS } from '../definitions/operate.ts';
 import { type Data, pick } from '../io.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { metricsText } from '../output/status-metrics.ts';
@@ -15,7 +16,7 @@ import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `status`: shows the state of the nodes and their problems. Returns 2 if there are any. */
-export async function status(options: ReaderOptions): Promise<number> {
+export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise<number> {
   const { io, space, loaded, cluster } = await openCluster(options, 'keep');
   const { chosen, machines } = selectNodes(cluster, options.node);
   const { kubeconfig } = options;

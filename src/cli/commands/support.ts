@@ -22,14 +22,15 @@ import {
   secretsIn,
   specWithoutSecrets,
 } from '../../workflows/support.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { SUPPORT_OPTIONS } from '../definitions/operate.ts';
 import { processIo } from '../io.ts';
 import { withRun } from '../run.ts';
 import { openCluster, packageVersion, workspace } from '../workspace.ts';
 import { statusData } from './status.ts';
 
 /** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */
-export async function support(options: CommonOptions & { readonly out?: string }): Promise<number> {
+export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promise<number> {
   const [io, space] = [processIo(options), workspace(options)];
   const name = `support-${timeInName(Date.now())}`;
   const file = resolve(options.out ?? `${name}.tar.gz`);

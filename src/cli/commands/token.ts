@@ -3,17 +3,14 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { CommonOptions, OptionsOf } from '../command-parts.ts';
+import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
 import type { Io } from '../io.ts';
 import { parseTime, table } from '../output/format.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 
-interface TokenCreateOptions extends CommonOptions {
-  /** `24h`, `7d`; `0` = never expires. Default: 24h. */
-  readonly ttl?: string;
-  readonly description?: string;
-}
+type TokenCreateOptions = OptionsOf<typeof TOKEN_CREATE_OPTIONS>;
 
 /** `token create`: creates a bootstrap token and prints the `kubeadm join` command. */
 export function tokenCreate(options: TokenCreateOptions): Promise<number> {

@@ -23,23 +23,24 @@ import {
   wasInterrupted,
   wayTo,
 } from '../../workflows/upgrade.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { UPGRADE_OPTIONS } from '../definitions/change.ts';
 import { type Io, processIo } from '../io.ts';
+import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
 import { table } from '../output/format.ts';
-import { type ChangeOptions, changeFile } from '../rollout/change-file.ts';
+import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
 import { applyKeepingEmulation } from './apply.ts';
 
-interface UpgradeOptions extends ChangeOptions {
-  readonly to?: string;
-  readonly check?: boolean;
-  readonly finish?: boolean;
-  readonly undo?: boolean;
-  readonly rehearse?: boolean;
-}
+type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 
 /** `upgrade`: upgrades Kubernetes one minor version at a time; can be undone until `--finish`. */
-export async function upgrade(options: UpgradeOptions): Promise<number> {
+export async function upgrade(given: UpgradeOptions): Promise<number> {
+  checkSshOptions(given, given.apply === false && 'cannot be used with --no-apply');
+  if (hasSshOptions(given)) await awaitNewMachines(await openCluster(given), given);
+  // not again for each version
+  const options = { ...given, waitForSsh: undefined, acceptNewHostKeys: false };
   const { to, check, finish, undo, apply: willApply = true } = options;
   const change = { ...options, dryRun: Boolean(check || options.dryRun) };
   if (finish) {
@@ -212,8 +213,8 @@ async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Pr
   const names = listed(behind.map(({ name }) => name));
   io.note(
     `${count(behind.length, 'kubelet')} with an older minor version: ${names}. They keep working. Upgrade them yourself, one node at a time (or set spec.packages):
-  bootstrap nodes drain NODE
+  bootstrap nodes drain NODE${io.clusterFlags}
   on NODE: apt-get install --allow-change-held-packages 'kubelet=${version.text.slice(1)}-*' && systemctl restart kubelet
-  bootstrap nodes uncordon NODE`,
+  bootstrap nodes uncordon NODE${io.clusterFlags}`,
   );
 }

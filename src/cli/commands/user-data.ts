@@ -11,16 +11,9 @@ import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
-import type { Compress, Format } from '../../publish/user-data/encode.ts';
 import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
 import { type Own, readOwn } from '../../publish/user-data/merge.ts';
-import {
-  type Handed,
-  KEPT_ON_THE_MACHINE,
-  PROVIDERS,
-  type Provider,
-  type ProviderName,
-} from '../../publish/user-data/providers.ts';
+import { type Handed, KEPT_ON_THE_MACHINE, PROVIDERS, type Provider } from '../../publish/user-data/providers.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../publish/user-data/user-data.ts';
 import { groupEntry, secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
@@ -30,8 +23,9 @@ import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } fr
 import { BootstrapError, type Diagnostic, systemErrorReason, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { groupByKey, listed } from '../../util/text.ts';
-import type { CommonOptions } from '../command-parts.ts';
-import type { Data } from '../io.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
+import type { Data, TextOptions } from '../io.ts';
 import { parseTime, reportDiagnostics, table, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { withRun } from '../run.ts';
@@ -99,9 +93,11 @@ export async function userData(given: UserDataOptions): Promise<number> {
   reportDiagnostics(warnings, io);
   if (isPiped) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(written, settings, token), () => userDataText(written, settings));
-  for (const line of adviceText(written, settings, holds, io.columns)) io.note(line);
+  for (const line of adviceText(written, settings, holds, io)) io.note(line);
   if (holds.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
+  const lacking = made.filter(({ leftOut }) => leftOut.includes('packages')).map(({ node }) => node);
+  if (lacking.length) io.note(['', ...wrap(withoutPackages(lacking, settings), io, '', 2)].join('\n'));
   return 0;
 }
 
@@ -147,6 +143,16 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
   metadata: ['block pods from the metadata service', 'pods can read its keys'],
 };
 
+/** The last lines of the output, because a stock image would start without a kubelet. */
+function withoutPackages(nodes: readonly string[], { secrets, own }: UserDataSettings): string {
+  const ways = [
+    ...(secrets.kind === 'inline' ? ['use --secrets fetch with --url, which moves the keys out of the user-data'] : []),
+    ...(own ? ['shorten the file of --merge'] : []),
+    'remove static pods or files from these nodes',
+  ];
+  return `Before you start ${listed(nodes)}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways.join('; or ')}.`;
+}
+
 function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Diagnostic[] {
   const nodes = groupByKey(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
   const fix = secrets.kind === 'inline' ? 'use --secrets fetch' : 'make it smaller';
@@ -181,21 +187,7 @@ function readOwnFile(file: string): Own {
   }
 }
 
-/** Options as parsed by commander, which checks the choices. */
-interface UserDataOptions extends CommonOptions {
-  readonly format: Format;
-  readonly provider: ProviderName;
-  readonly compress: Compress;
-  readonly secrets: 'inline' | 'none' | 'fetch';
-  readonly url?: string;
-  readonly merge?: string;
-  readonly iso?: boolean;
-  readonly allowMetadata?: boolean;
-  readonly out?: string;
-  /** The name of a group of workers. */
-  readonly workers?: string;
-  readonly ttl?: string;
-}
+type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
 
 /** @throws BootstrapError `usage` if options cannot be used together */
 function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSettings {
@@ -338,7 +330,8 @@ interface Contents {
   readonly added: ReadonlySet<Addition>;
 }
 
-function adviceText(written: readonly Written[], settings: UserDataSettings, holds: Contents, columns: number) {
+function adviceText(written: readonly Written[], settings: UserDataSettings, holds: Contents, io: TextOptions) {
+  const { columns, clusterFlags = '' } = io;
   const provider = PROVIDERS[settings.provider];
   const lines: string[] = [];
   const say = (text: string) => lines.push(...wrap(text, columns, '', 2));
@@ -383,15 +376,17 @@ function adviceText(written: readonly Written[], settings: UserDataSettings, hol
   sayIndented(
     handOver({ file: first.iso ?? first.file, form: first.made.document.form, format: settings.format }, provider),
   );
-  sayIndented(lastStep(settings, holds));
+  sayIndented(lastStep(settings, holds, clusterFlags));
   return lines;
 }
 
-function lastStep({ secrets }: UserDataSettings, { controlPlane, token }: Contents): string {
-  if (secrets.kind === 'none') return 'bootstrap apply, when all machines are running';
+function lastStep({ secrets }: UserDataSettings, { controlPlane, token }: Contents, flags: string): string {
+  if (secrets.kind === 'none') return `bootstrap apply${flags}, when all machines are running`;
   if (controlPlane)
-    return 'bootstrap apply --objects, when all machines are running: creates RBAC objects, CoreDNS and kube-proxy';
-  return token ? 'kubectl get nodes, when the machines are running' : 'bootstrap status, when all machines are running';
+    return `bootstrap apply --objects${flags}, when all machines are running: creates RBAC objects, CoreDNS and kube-proxy`;
+  return token
+    ? 'kubectl get nodes, when the machines are running'
+    : `bootstrap status${flags}, when all machines are running`;
 }
 
 /** A tar file is not passed to the provider, but unpacked in an image or by an installer. */

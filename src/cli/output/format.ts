@@ -48,6 +48,9 @@ export function machinesIn(controlPlane: number, workers: number, separator = ',
 /** Commands without a cluster directory, and help. */
 const ANYWHERE = /^bootstrap (?:completion|config schema|help)\b| --help\b/;
 
+/** Commands that do not read the cluster file. */
+const ONLY_DIRECTORY = /^bootstrap (?:serve|version|pki credential)\b/;
+
 /**
  * Adds the options that select this cluster to every `bootstrap …` in backticks, so that copied commands work.
  * @param flags ` --dir prod`; '' if none are needed
@@ -56,9 +59,16 @@ export function withClusterFlags(text: string, flags = ''): string {
   if (!flags) return text;
   return text.replaceAll(/`((?:[^`]* && )?(bootstrap [^`]+))`/g, (quoted, line: string, command: string) => {
     if (ANYWHERE.test(command) || / (?:--dir|-d|--file|-f)\b/.test(command)) return quoted;
-    // the argument of the command may be the same file as the cluster file option
-    const isTaken = (file: string) => command.split(' ').includes(file);
-    return `\`${line}${flags.replace(/ --file (\S+)/, (option, file) => (isTaken(file) ? '' : option))}\``;
+    const words = command.split(/\s+/);
+    const isLeftOut = (option: string, value: string) =>
+      option === '--file'
+        ? // the argument of the command may be the same file as the cluster file option
+          words.includes(value)
+        : words.includes(option) || words[1] === 'profiles';
+    const own = flags.replaceAll(/ (--file|--profile) ((?:'[^']*'|[^\s'])+)/g, (flag, option: string, value: string) =>
+      ONLY_DIRECTORY.test(command) || isLeftOut(option, value) ? '' : flag,
+    );
+    return `\`${line}${own}\``;
   });
 }
 
@@ -86,11 +96,16 @@ export function shownPath(path: string): string {
 }
 
 /** The options that select the cluster of a command line, for commands in messages: ` --dir prod`, or nothing. */
-export function clusterFlagsOf({ dir = '.', file }: Pick<CommonOptions, 'dir' | 'file'>): string {
+export function clusterFlagsOf({
+  dir = '.',
+  file,
+  profile = [],
+}: Pick<CommonOptions, 'dir' | 'file' | 'profile'>): string {
   const flag = (name: string, path: string, usual: string) =>
     path === usual ? '' : ` ${name} ${shellQuoted(shownPath(path))}`;
   const ownFile = resolve(dir, 'cluster.yaml');
-  return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile);
+  const profiles = profile.length ? ` --profile ${shellQuoted(profile.join())}` : '';
+  return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile) + profiles;
 }
 
 /** Parses a time option: `10m`, `720h` or `30d`. @returns milliseconds. @throws BootstrapError `usage` */

@@ -11,16 +11,16 @@ import {
 import { applyOpened } from '../commands/apply.ts';
 import { planOpened } from '../commands/plan.ts';
 import { type Io, processIo } from '../io.ts';
+import { awaitNewMachines, checkSshOptions, withControlPlane } from '../new-machines.ts';
+import type { Parsed } from '../option-table.ts';
 import { paintedDiff, reportDiagnostics } from '../output/format.ts';
+import type { FILE_CHANGE } from '../shared-options.ts';
 import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
 import { type ApplyOptions, rejectIfCannotAsk, rolloutTimes } from './rollout-request.ts';
 
 /** Options of commands that change the cluster file and then apply it. */
-export interface ChangeOptions extends ApplyOptions {
-  /** False with --no-apply: only edit the cluster file. */
-  readonly apply?: boolean;
-}
+export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
 
 /**
  * Changes the cluster file and applies it. Nothing is written before all checks pass and the user confirms. With
@@ -37,6 +37,7 @@ export async function changeFile(
   const io = processIo(options);
   const { apply: willApply = true, dryRun } = options;
   if (willApply) rolloutTimes(options);
+  checkSshOptions(options, !willApply && 'cannot be used with --no-apply');
   if (willApply && !dryRun) rejectIfCannotAsk(io, { yes: options.yes });
   const space = workspace(options);
   const checked = await checkChange(space, options, decide);
@@ -45,6 +46,7 @@ export async function changeFile(
   const said = `${checked.current.shown}: ${checked.said}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
   const opened: OpenedCluster = { io, space, loaded, cluster: loaded.cluster };
+  await awaitNewMachines(opened, options, withControlPlane(loaded.cluster, nodes));
   if (dryRun) {
     const lines = [said, ...(await changedLines(io, space, checked))].join('\n');
     if (willApply) {

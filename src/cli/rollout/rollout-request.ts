@@ -10,11 +10,14 @@ import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/
 import { scaled } from '../../util/timeouts.ts';
 import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
-import type { CommonOptions } from '../command-parts.ts';
+import type { OptionsOf } from '../command-parts.ts';
+import type { APPLY_OPTIONS } from '../definitions/change.ts';
 import type { Io } from '../io.ts';
+import type { Parsed } from '../option-table.ts';
 import { Interrupted, parseTime, printable, reportError } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { withRun } from '../run.ts';
+import type { DRY_RUN, NODES, ROLLOUT } from '../shared-options.ts';
 import type { OpenedCluster } from '../workspace.ts';
 
 /**
@@ -59,33 +62,20 @@ export function withRollout<T>(
 }
 
 /** Options of commands that change running control-plane nodes. */
-export interface RolloutOptions extends CommonOptions {
-  readonly timeout?: string;
-  readonly confirmTimeout?: string;
-  readonly maxUnavailable?: string;
-  readonly gate?: string;
-  /** The user has named this machine in the command, so changing it needs no confirmation. */
+export type RolloutOptions = OptionsOf<typeof ROLLOUT & typeof NODES & typeof DRY_RUN> & {
+  /** Not an option: the user has named this machine in the command, so changing it needs no confirmation. */
   readonly namesThisMachine?: boolean;
-}
+};
 
-export interface ApplyOptions extends RolloutOptions {
-  readonly dropEndpoint?: string;
-  /** Apply only the API objects, over the network, without SSH. */
-  readonly objects?: boolean;
-  /** Also evict pods that lose data or are not restarted elsewhere. */
-  readonly force?: boolean;
-  /** Write nothing to the cluster directory. */
-  readonly frozen?: boolean;
-  /** With `frozen`: also apply an older git commit than the last applied one. */
-  readonly allowOlder?: boolean;
-  /** Repeat a change that was rolled back. */
-  readonly retry?: boolean;
-  readonly renewal?: Renewal | undefined;
-  /** Default: all tasks. */
-  readonly tasks?: TasksFor | undefined;
-  /** Another step follows, which prints the result of the command. */
-  readonly isStep?: boolean;
-}
+/** The options of `apply`, and what other commands add when they apply a change. */
+export type ApplyOptions = RolloutOptions &
+  Parsed<typeof APPLY_OPTIONS> & {
+    readonly renewal?: Renewal | undefined;
+    /** Default: all tasks. */
+    readonly tasks?: TasksFor | undefined;
+    /** Another step follows, which prints the result of the command. */
+    readonly isStep?: boolean;
+  };
 
 /** Seconds to read the logs of a failing container and roll back, before the node rolls back automatically. */
 const MARGIN_SECONDS = 60;
@@ -206,7 +196,7 @@ export function exitStatusWithSkipped(io: Io, unreached: ReadonlyMap<string, Boo
   const message = more.length
     ? [`${unreached.size} nodes were skipped because they are unreachable:`, ...reasons(unreached)].join('\n  ')
     : `${first[0]} was skipped because it is unreachable: ${errorTextOn(...first)}`;
-  const hint = 'once this is fixed, run the same command again; `--node NODE` limits it to one node';
+  const hint = 'once this is fixed, run the same command again';
   const timedOut = [...unreached.values()].some(isTimeout);
   reportError(new BootstrapError('unreachable', message, { hint, timedOut }), io, false);
   return EXIT_STATUS.unreachable;

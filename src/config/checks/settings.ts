@@ -51,7 +51,11 @@ function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const [from, to] = [asText(tree), asText(at(spec, ['kubernetesVersion']))].map((text) => parseVersion(text ?? ''));
   if (!tree || !from || !to || 'error' in from || 'error' in to || from.minor === to.minor - 1) return;
   const message = `the minor version of ${from.text} is not the one before ${to.text}, the kubernetesVersion`;
-  yield errorAt(tree, message, 'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `--undo` first');
+  yield errorAt(
+    tree,
+    message,
+    'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `bootstrap upgrade --undo` first',
+  );
 }
 
 function* checkEndpoint(spec: MapTree): Generator<Diagnostic> {

@@ -70,7 +70,9 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
     if (!files.length && settings.kubelet.kind === 'bundle') {
       if (!installed.versions.kubelet || !installed.versions.containerd)
-        obstacles.push(`${node}: the bundle has no packages for ${platform}: create it with --distribution`);
+        obstacles.push(
+          `${node}: the bundle has no packages for ${platform}: create it with \`bootstrap bundle create FILE --distribution IMAGE\``,
+        );
       return [];
     }
     const programs = programChanges(cluster, settings, machine, installed, files.length > 0);

@@ -26,10 +26,10 @@ export interface Manifest {
 
 interface AddOptions {
   /** A different name for a single pod. */
-  readonly name?: string;
+  readonly name?: string | undefined;
   readonly via?: 'file' | 'http';
   /** Default: all nodes. */
-  readonly node?: readonly string[];
+  readonly node?: readonly string[] | undefined;
 }
 
 /** Adds an entry for the pods of a manifest. A manifest outside of the cluster directory is copied into it. */

@@ -200,7 +200,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const members = () =>
         listAt({ all: parsed(run(world.dir, ['etcd', 'members', '-o', 'json'], { status: 0 })) }, 'all');
       const leader = members().find((member) => at(member, 'leader'));
-      const { stdout, stderr } = run(world.dir, ['etcd', 'defrag'], { status: 0 });
+      const planned = run(world.dir, ['etcd', 'defrag', '--dry-run'], { status: 0 });
+      expect(planned.stdout).toMatch(/^(cp\d: would release about .*\n){3}$/);
+      const { stdout, stderr } = run(world.dir, ['etcd', 'defrag', '--yes'], { status: 0 });
       expect(stdout).toMatch(new RegExp(`^cp\\d, cp\\d, ${textAt(leader, 'name')}: .* released\n$`));
       expect(stderr).toMatch(new RegExp(`^${textAt(leader, 'name')} +cp\\d leads etcd now$`, 'm'));
       expect(members().map((member) => at(member, 'healthy'))).toEqual([true, true, true]);

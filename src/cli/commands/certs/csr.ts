@@ -10,17 +10,14 @@ import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count } from '../../../util/text.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_CSR_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, TextOptions } from '../../io.ts';
 import { list, reportDiagnostics, wrap } from '../../output/format.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
 import { chosenLeaves, expiresWithin } from './overview.ts';
 
-export interface CsrOptions extends CommonOptions {
-  readonly out?: string;
-  readonly expiresWithin?: string;
-  readonly newKeys?: boolean;
-}
+export type CsrOptions = OptionsOf<typeof CERTS_CSR_OPTIONS>;
 
 /** `certs csr`: creates keys in `pki/pending/`, and certificate signing requests for external CAs. */
 export async function certsCsr(options: CsrOptions, ...names: readonly string[]): Promise<number> {

@@ -11,17 +11,15 @@ import { openPkiStore } from '../../../pki/store.ts';
 import { removeFiles } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_EXPORT_OPTIONS } from '../../definitions/certs.ts';
 import type { Io } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { confirm } from '../../rollout/rollout-request.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { openCluster, withLock } from '../../workspace.ts';
 
-interface ExportOptions extends CommonOptions {
-  readonly out: string;
-  readonly removeKey?: boolean;
-}
+type ExportOptions = OptionsOf<typeof CERTS_EXPORT_OPTIONS>;
 
 /** `certs export`: copies certificates and keys of CAs; `--remove-key` then deletes the keys here. */
 export async function certsExport(options: ExportOptions, ...names: readonly string[]): Promise<number> {

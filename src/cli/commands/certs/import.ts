@@ -7,7 +7,8 @@ import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_IMPORT_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { unlockCopies } from '../../unlock.ts';
@@ -15,7 +16,10 @@ import { openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, daySpan, leafLines } from './overview.ts';
 
 /** `certs import`: imports certificates that external CAs have signed, and exported CA keys. */
-export async function certsImport(options: CommonOptions, ...paths: readonly string[]): Promise<number> {
+export async function certsImport(
+  options: OptionsOf<typeof CERTS_IMPORT_OPTIONS>,
+  ...paths: readonly string[]
+): Promise<number> {
   const { io, space, loaded, cluster } = await openForRenewal(options);
   await unlockCopies(io, space, paths);
   const inventory = inventoryOf(space, cluster);

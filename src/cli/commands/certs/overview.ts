@@ -14,20 +14,15 @@ import { CERTIFICATE } from '../../../publish/serve/published.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, groupByKey, textsByName } from '../../../util/text.ts';
 import { loadForCertificates } from '../../../workflows/certs/load.ts';
-import type { ReaderOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_CHECK_OPTIONS, CERTS_LIST_OPTIONS } from '../../definitions/certs.ts';
 import type { Io } from '../../io.ts';
 import { parseTime, reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
-export interface OverviewOptions extends ReaderOptions {
-  readonly live?: boolean;
-  /** Certificates that expire sooner count as expiring. Default: those that `render` would renew. */
-  readonly expiresWithin?: string;
-  /** Output file for node_exporter's textfile collector; `-` = stdout. */
-  readonly prometheus?: string;
-}
+export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<typeof CERTS_CHECK_OPTIONS>;
 
 /** All certificates of a cluster; with `--live` also those on its nodes. */
 export interface Overview extends CertificateInventory, Pick<Io, 'clusterFlags'> {
@@ -96,7 +91,7 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Work
       hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
     });
   throw new BootstrapError('usage', `${pki} contains no CAs and keys of this cluster yet`, {
-    hint: '`bootstrap init` creates them, or copies existing ones with `--pki DIR`',
+    hint: '`bootstrap init` creates them, and `bootstrap init --pki DIR` copies existing ones',
   });
 }
 

@@ -8,29 +8,24 @@ import { day, days } from '../../../pki/life.ts';
 import type { Pki } from '../../../pki/pki.ts';
 import { groupByKey, listed } from '../../../util/text.ts';
 import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, TextOptions } from '../../io.ts';
+import { awaitNewMachines, checkSshOptions } from '../../new-machines.ts';
 import { appliedData, appliedText } from '../../output/apply-text.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { renderedLines } from '../../output/render-text.ts';
-import {
-  exitStatusWithSkipped,
-  type RolloutOptions,
-  rolloutRequest,
-  rolloutTimes,
-  withRollout,
-} from '../../rollout/rollout-request.ts';
+import { exitStatusWithSkipped, rolloutRequest, rolloutTimes, withRollout } from '../../rollout/rollout-request.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, chosenLeaves, daySpan, expiresWithin, leafLines } from './overview.ts';
 
-export interface RenewOptions extends RolloutOptions {
-  readonly expiresWithin?: string;
-  readonly keepKeys?: boolean;
-  readonly apply?: boolean;
-}
+export type RenewOptions = OptionsOf<typeof CERTS_RENEW_OPTIONS>;
 
 /** `certs renew`: renews certificates and renders all files that contain them; `--apply` installs these on the nodes. */
-export async function certsRenew(options: RenewOptions, ...names: readonly string[]): Promise<number> {
+export async function certsRenew(options: RenewOptions, ...given: readonly string[]): Promise<number> {
   rolloutTimes(options);
+  checkSshOptions(options, !options.apply && 'need --apply');
+  const names = given.includes('all') ? [] : given;
   const installs = options.apply === true && !options.dryRun;
   const opened = await openForRenewal(options);
   const { io, space, loaded, cluster } = opened;
@@ -56,6 +51,7 @@ export async function certsRenew(options: RenewOptions, ...names: readonly strin
     io.result(renewedData(result), () => renewedText(result, io));
     return 0;
   }
+  await awaitNewMachines(opened, options);
   const rollout = {
     // with `namesThisMachine`: a renewal only changes this machine if it is a node already
     ...rolloutRequest(opened, { ...options, namesThisMachine: true }),

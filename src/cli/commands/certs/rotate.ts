@@ -26,16 +26,13 @@ import { didYouMean } from '../../../util/text.ts';
 import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
 import { type Outcome, rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_ROTATE_CA_OPTIONS, CERTS_ROTATE_SA_KEY_OPTIONS } from '../../definitions/certs.ts';
 import { processIo, type TextOptions } from '../../io.ts';
+import { awaitNewMachines } from '../../new-machines.ts';
 import { parseTime } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
-import {
-  confirm,
-  consentFor,
-  type RolloutOptions,
-  rejectWithoutTerminal,
-  rolloutTimes,
-} from '../../rollout/rollout-request.ts';
+import { confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
@@ -71,6 +68,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   if (options.status) return show(readJournal(store));
   const loaded = await loadChecked(space, options, undefined, 'keep');
   await unlock(io, space, loaded.cluster);
+  await awaitNewMachines({ io, cluster: loaded.cluster }, options);
   const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   if (options.fromNodes) {
     const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
@@ -92,7 +90,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
         if (options.verbose) io.note(planText(plan, io));
       },
     };
-    const journal = await beginRotation(rotation, options);
+    const journal = await beginRotation(rotation, { rollback: options.rollback === true });
     if (!options.apply) return show(journal);
     if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
@@ -127,20 +125,9 @@ function outcomeData(outcome: Outcome) {
     : { outcome: 'paused', why: outcome.pause, ...rotationData(outcome.journal) };
 }
 
-interface RotationOptions extends RolloutOptions {
-  readonly apply?: boolean;
-  readonly status?: boolean;
-  readonly pauseBefore?: string;
-  readonly rollback?: boolean;
-  readonly fromNodes?: boolean;
-  readonly settle?: string;
-  readonly acceptLosses?: boolean;
-  readonly force?: boolean;
-  readonly newCa?: readonly string[];
-  readonly lostKey?: boolean;
-  readonly restartWorkloads?: boolean;
-  readonly tokensLast?: string;
-}
+type RotationOptions = Partial<
+  OptionsOf<typeof CERTS_ROTATE_CA_OPTIONS> & OptionsOf<typeof CERTS_ROTATE_SA_KEY_OPTIONS>
+>;
 
 /**
  * Servers check their files every minute, etcd at each handshake. client-go checks every five minutes, but reads the

@@ -8,7 +8,8 @@ import { renewalWindow } from '../../../pki/life.ts';
 import { systemdWord } from '../../../render/systemd-word.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { posixQuoted } from '../../../util/posix-quote.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { CERTS_SCHEDULE_OPTIONS } from '../../definitions/certs.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { processIo } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
@@ -17,14 +18,7 @@ import { workspace } from '../../workspace.ts';
 import { unitWord } from '../serve/unit.ts';
 import { expiresWithin as parseExpiresWithin } from './overview.ts';
 
-export interface CertsScheduleOptions extends CommonOptions {
-  readonly cron?: boolean;
-  /** In the format of systemd.time(7). */
-  readonly onCalendar?: string;
-  readonly expiresWithin?: string;
-  /** Output file for node_exporter's textfile collector, written by a second job. */
-  readonly prometheus?: string;
-}
+export type CertsScheduleOptions = OptionsOf<typeof CERTS_SCHEDULE_OPTIONS>;
 
 /** A scheduled command: a service with a timer, or a line of a crontab. */
 interface Job {

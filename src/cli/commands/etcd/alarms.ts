@@ -1,8 +1,9 @@
 import { type Alarm, alarms } from '../../../workflows/etcd/defragment.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { ETCD_ALARMS_OPTIONS } from '../../definitions/etcd.ts';
 import { onEtcd } from './connect.ts';
 
-export function etcdAlarms(options: CommonOptions & { readonly disarm?: boolean }): Promise<number> {
+export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Promise<number> {
   const { disarm = false } = options;
   return onEtcd(options, 'etcd alarms', disarm, async (run, etcd, { io }) => {
     const found = await alarms(run, etcd, disarm);

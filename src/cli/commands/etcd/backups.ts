@@ -4,7 +4,8 @@ import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { bytesInWords, count } from '../../../util/text.ts';
 import { type Backup, pruneBackups } from '../../../workflows/backup/bucket.ts';
 import { listSnapshots } from '../../../workflows/backup/list-snapshots.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
+import type { ETCD_LOGIN_OPTIONS, ETCD_PRUNE_OPTIONS } from '../../definitions/etcd.ts';
 import { storeLogin } from '../../login.ts';
 import { parseTime, table } from '../../output/format.ts';
 import { confirm, consentFor } from '../../rollout/rollout-request.ts';
@@ -28,7 +29,7 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
   return failures.length ? EXIT_STATUS.unreachable : 0;
 }
 
-export async function etcdPrune(options: CommonOptions & { readonly olderThan: string }): Promise<number> {
+export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): Promise<number> {
   const before = Date.now() - parseTime('--older-than', options.olderThan);
   const opened = await openCluster(options, 'keep');
   const { io, space, cluster } = opened;
@@ -48,7 +49,7 @@ export async function etcdPrune(options: CommonOptions & { readonly olderThan: s
   return 0;
 }
 
-export function etcdLogin(options: CommonOptions & { readonly accessKeyId: string }): Promise<number> {
+export function etcdLogin(options: OptionsOf<typeof ETCD_LOGIN_OPTIONS>): Promise<number> {
   // curl takes the first colon for the end of the ID
   if (options.accessKeyId.includes(':'))
     throw new BootstrapError('usage', '--access-key-id: nodes cannot upload with an ID that contains a colon', {

@@ -1,17 +1,23 @@
 import type { Run } from '../../../operation/run.ts';
 import { type OpenedEtcd, withEtcd } from '../../../workflows/etcd/defragment.ts';
 import type { CommonOptions } from '../../command-parts.ts';
+import { awaitNewMachines, type SshOptions } from '../../new-machines.ts';
 import { withRun } from '../../run.ts';
 import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
 /** Connects to the etcd of the cluster. @param isChange rejected if the cluster directory is out of date */
 export async function onEtcd<T>(
-  options: CommonOptions,
+  options: CommonOptions & SshOptions,
   command: string,
   isChange: boolean,
   work: (run: Run, etcd: OpenedEtcd, opened: OpenedCluster) => Promise<T>,
 ): Promise<T> {
   const opened = await openCluster(options, 'keep');
+  await awaitNewMachines(
+    opened,
+    options,
+    opened.cluster.controlPlaneNodes.map(({ name }) => name),
+  );
   return withRun(opened.io, { command: `bootstrap ${command}` }, (run) =>
     withEtcd(run, opened, isChange, (etcd) => work(run, etcd, opened)),
   );

@@ -1,14 +1,29 @@
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { bytesInWords } from '../../../util/text.ts';
 import { defragment } from '../../../workflows/etcd/defragment.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { NodeOptions, OptionsOf } from '../../command-parts.ts';
+import type { ETCD_DEFRAG_OPTIONS } from '../../definitions/etcd.ts';
 import { onEtcd } from './connect.ts';
 
-export function etcdDefrag(options: CommonOptions): Promise<number> {
+export function etcdDefrag(options: OptionsOf<typeof ETCD_DEFRAG_OPTIONS>): Promise<number> {
+  if (options.dryRun) return showFreeSpace(options);
   return onEtcd(options, 'etcd defrag', true, async (run, etcd, { io, cluster }) => {
     const gains = await defragment(run, etcd, chosenNodes(cluster, options.node));
     const released = gains.reduce((sum, { before, after }) => sum + Math.max(0, before - after), 0);
     io.result(gains, () => `${gains.map(({ member }) => member).join(', ')}: ${bytesInWords(released)} released`);
+    return 0;
+  });
+}
+
+function showFreeSpace(options: NodeOptions): Promise<number> {
+  return onEtcd(options, 'etcd defrag', false, async (_run, { look }, { io, cluster }) => {
+    const chosen = chosenNodes(cluster, options.node);
+    const members = (await look()).members
+      .filter(({ endpointNode = '' }) => chosen.has(endpointNode))
+      .map(({ name, dbSize = 0, dbSizeInUse = 0 }) => ({ member: name, before: dbSize, after: dbSizeInUse }));
+    io.result(members, () =>
+      members.map(({ member, before, after }) => `${member}: would release about ${bytesInWords(before - after)}`),
+    );
     return 0;
   });
 }

@@ -15,12 +15,13 @@ import {
   SNAPSHOT_READER,
   withOpenedSnapshot,
 } from '../../../workflows/etcd/open-snapshot.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { ETCD_OPEN_OPTIONS } from '../../definitions/etcd.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `etcd open`: serves a snapshot as a read-only API until the user ends the command. */
-export async function etcdOpen(options: CommonOptions, snapshot = ''): Promise<number> {
+export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, snapshot = ''): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, space, loaded, cluster } = opened;
   const { node: holder, path } = onNode(snapshot) ?? {};

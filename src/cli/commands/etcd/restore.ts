@@ -1,16 +1,15 @@
 import { BootstrapError } from '../../../util/errors.ts';
 import { fetchSnapshot } from '../../../workflows/backup/fetch-snapshot.ts';
 import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { ETCD_RESTORE_OPTIONS } from '../../definitions/etcd.ts';
+import { awaitNewMachines } from '../../new-machines.ts';
 import { keptLines } from '../../output/apply-text.ts';
 import { confirm, consentFor, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
-export async function etcdRestore(
-  options: CommonOptions & { readonly acceptUnknown?: boolean },
-  source = '',
-): Promise<number> {
+export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS>, source = ''): Promise<number> {
   const { io, space, loaded, cluster } = await openCluster(options);
   if (cluster.etcd.kind === 'external') {
     throw new BootstrapError('usage', 'the etcd of this cluster is external', {
@@ -20,6 +19,7 @@ export async function etcdRestore(
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   rejectIfCannotAsk(io, consent);
+  await awaitNewMachines({ io, cluster }, options, nodes);
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
   const command = 'bootstrap etcd restore';
   const file = await withRun(io, { command }, (run) => fetchSnapshot(run, { space, loaded }, source));

@@ -2,12 +2,13 @@ import { rmSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { BootstrapError } from '../../../util/errors.ts';
 import { noteFile, saveSnapshot, snapshotFile, snapshotText } from '../../../workflows/etcd/snapshot.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { ETCD_SNAPSHOT_OPTIONS } from '../../definitions/etcd.ts';
 import { processIo } from '../../io.ts';
 import { workspace } from '../../workspace.ts';
 import { onEtcd } from './connect.ts';
 
-export async function etcdSnapshot(options: CommonOptions & { readonly out?: string }): Promise<number> {
+export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIONS>): Promise<number> {
   const { out } = options;
   const isPiped = out === '-';
   const io = processIo(options);

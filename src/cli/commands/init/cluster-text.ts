@@ -18,7 +18,7 @@ import { applySet, parsePath, withSets } from '../../../config/set-option.ts';
 import { asList, asStrings, asText, at, type Tree, toJson } from '../../../config/tree.ts';
 import { formatHostPort, parseEndpoint } from '../../../kubernetes/addresses.ts';
 import { DEFAULT_VERSION } from '../../../kubernetes/version.ts';
-import type { CheckedCluster, Workspace } from '../../../operation/load-cluster.ts';
+import { type CheckedCluster, load, type Workspace } from '../../../operation/load-cluster.ts';
 import type { Endpoints } from '../../../pki/endpoints.ts';
 import type { PkiSource } from '../../../pki/import.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
@@ -52,7 +52,8 @@ export async function clusterText(space: Workspace, options: InitOptions, io: Io
   }
   const content = exists ? readTextFile(space.clusterFile, shown) : undefined;
   const converted = await fromOthers(space, options, io);
-  if (content === undefined) return converted ?? newText(space, await describeCluster(options, io));
+  if (content === undefined)
+    return converted ?? newText(space, await describeCluster(options, io, (answers) => errorsOf(space, answers)));
   if (!converted) return existingText(space, options, content);
   const { sources, ...made } = converted;
   if (sources.diagnostics.length)
@@ -117,6 +118,17 @@ function newText(space: Workspace, options: InitOptions): ClusterText {
     namesThisMachine: machines.some(({ isHere }) => isHere),
     ...(tree && { sources: { name: 'the new cluster', tree: sets.reduce(applySet, tree), diagnostics: [] } }),
   };
+}
+
+/** The errors in the cluster file that these options would create. */
+function errorsOf(space: Workspace, options: InitOptions): readonly Diagnostic[] {
+  try {
+    load(space, {}, { text: newText(space, options).content });
+    return [];
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return error.diagnostics.filter(({ severity }) => severity === 'error');
+  }
 }
 
 /** `--set` takes precedence over the other options. */

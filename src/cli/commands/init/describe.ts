@@ -8,7 +8,7 @@ import type { Io } from '../../io.ts';
 import type { InitOptions } from './init.ts';
 import { readInventory } from './inventory/read.ts';
 import { type NewNode, nodeFaults, optionProblem, readNodes } from './new-node.ts';
-import { askForOptions } from './prompts.ts';
+import { type AnswerCheck, askForOptions, withPatch } from './prompts.ts';
 
 /**
  * Resolves aliases, reads the machines, and checks the options that describe a new cluster. Errors then refer to the options instead of a
@@ -42,14 +42,21 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the options of \`bootstrap init\``, {
       diagnostics,
     });
-  return { ...given, fromKubeadm, endpoint, machines, notCarried: inventory?.notCarried };
+  return {
+    ...given,
+    kubernetesVersion: withPatch(given.kubernetesVersion),
+    fromKubeadm,
+    endpoint,
+    machines,
+    notCarried: inventory?.notCarried,
+  };
 }
 
 /**
  * Completes the options for a new cluster: with prompts on a terminal, or with this machine.
  * @throws BootstrapError `usage` with all missing options and a command that works
  */
-export async function describeCluster(given: InitOptions, io: Io): Promise<InitOptions> {
+export async function describeCluster(given: InitOptions, io: Io, check: AnswerCheck): Promise<InitOptions> {
   const { machines = [], profile: named = [] } = given;
   const { length } = machines.filter(({ role }) => role === undefined);
   const profile = named.length || !length ? named : [length === 1 ? 'single' : 'ha'];
@@ -68,15 +75,19 @@ export async function describeCluster(given: InitOptions, io: Io): Promise<InitO
   // a quorum that survives the loss of one node needs three
   const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - length) : 0);
   const canAsk = io.interactive && !given.yes;
-  if (canAsk && (missing.length || missingNodes(profile))) return askForOptions(known, missingNodes);
+  if (canAsk && (missing.length || missingNodes(profile))) return askForOptions(known, missingNodes, check);
   if (!missing.length) return known;
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
   const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
-  throw new BootstrapError('usage', message, { hint: `for example \`${EXAMPLE}\`${prompts}` });
+  throw new BootstrapError('usage', message, { hint: `for example \`${example(profile)}\`${prompts}` });
 }
 
-const EXAMPLE =
-  'bootstrap init --profile ha --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13';
+/** A command that works, with the profiles that the user has chosen. */
+function example(chosen: readonly string[]): string {
+  if (chosen.includes('single')) return `bootstrap init --profile ${chosen.join()} --node cp1=10.0.0.11`;
+  const profiles = isHa(chosen) ? chosen : ['ha', ...chosen];
+  return `bootstrap init --profile ${profiles.join()} --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13`;
+}
 
 /** Profiles for several control-plane nodes are `ha` and all that begin with `ha-`. */
 const isHa = (profiles: readonly string[]): boolean => profiles.some((name) => /^ha(?:-|$)/.test(name));

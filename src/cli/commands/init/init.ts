@@ -16,11 +16,13 @@ import { makeDirectory, writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, listed } from '../../../util/text.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
+import type { INIT_OPTIONS } from '../../definitions/create.ts';
 import { processIo, type TextOptions } from '../../io.ts';
-import { checkSshOptions, hasSshOptions, type SshOptions } from '../../new-machines.ts';
+import { checkSshOptions } from '../../new-machines.ts';
 import { list, machinesIn, parseTime, placeData, reportDiagnostics, wrap } from '../../output/format.ts';
 import { renderedData, renderedLines } from '../../output/render-text.ts';
+import { rolloutTimes } from '../../rollout/rollout-request.ts';
 import { unlock, unlockCopies } from '../../unlock.ts';
 import { keyProgress, withLock, workspace } from '../../workspace.ts';
 import {
@@ -33,45 +35,30 @@ import {
 } from './cluster-text.ts';
 import { readOptions } from './describe.ts';
 import type { NewNode } from './new-node.ts';
-import { diagnosticsAsWritten, type FieldOptions, withDiagnosticsAsWritten } from './settings.ts';
+import { diagnosticsAsWritten, withDiagnosticsAsWritten } from './settings.ts';
 
-export interface InitOptions extends CommonOptions, FieldOptions, SshOptions {
-  readonly name?: string;
-  readonly endpoint?: string | undefined;
-  readonly controlPlaneEndpoint?: string;
-  readonly loadBalancer?: string;
-  readonly worker?: readonly string[];
-  readonly host?: readonly string[];
-  /** A file that describes the machines; `-` for stdin. */
-  readonly nodes?: string;
-  /** Not an option: the machines of all options above, control-plane nodes first. */
+export type InitOptions = OptionsOf<typeof INIT_OPTIONS> & {
+  /** Not an option: the machines of all options, control-plane nodes first. */
   readonly machines?: readonly NewNode[];
   /** Not an option: what the file of `--nodes` contains in addition. */
   readonly notCarried?: readonly NotCarried[] | undefined;
-  readonly installPackages?: boolean;
-  readonly schedulable?: boolean;
-  readonly fromKubeadm?: string | undefined;
-  readonly config?: string;
-  /** Path of a kubeconfig; true for the default one. */
-  readonly fromCluster?: string | true;
-  readonly pki?: string;
-  readonly renewBefore?: string;
-  readonly apply?: boolean;
-}
+};
 
 /**
  * `init`: creates the cluster file, CAs and keys if they do not exist, and renders all files. Nothing is written before
  * the cluster file and all its flags are validated.
  */
 export async function init(given: InitOptions): Promise<number> {
-  const io = processIo(given);
+  // the profiles are written to the cluster file, so suggested commands do not need them
+  const io = processIo({ ...given, profile: [] });
   const space = workspace(given);
   const renewBefore = given.renewBefore === undefined ? undefined : parseTime('--renew-before', given.renewBefore);
-  checkSshOptions(given);
-  if (hasSshOptions(given) && !given.apply)
-    throw new BootstrapError('usage', '--wait-for-ssh and --accept-new-host-keys need --apply', {
-      hint: 'add it, or pass them to `bootstrap apply`',
+  checkSshOptions(given, !given.apply && 'need --apply');
+  if (given.force && !given.apply)
+    throw new BootstrapError('usage', '--force needs --apply', {
+      hint: '`init` never overwrites a cluster file or keys',
     });
+  rolloutTimes(given);
   const described = await readOptions(given);
   const text = await clusterText(space, described, io);
   const options = { ...described, set: setsOf(text.settings, described) };
@@ -107,7 +94,7 @@ export async function init(given: InitOptions): Promise<number> {
   // nodes have the key of the cluster CA unless it is external; then the other CAs may be external too
   if (!lost.length || lost.includes('kubernetes')) return apply(next);
   const { rotateCa } = await import('../certs/rotate.ts');
-  return (await apply({ ...next, isStep: true })) || rotateCa({ ...next, lostKey: true }, lost.join());
+  return (await apply({ ...next, isStep: true })) || rotateCa({ ...next, force: false, lostKey: true }, lost.join());
 
   function finish({ cluster, warnings }: CheckedCluster, rendered: RenderedDirectory): number {
     io.progress('');
@@ -147,8 +134,8 @@ const lostAuthorities = ({ lostKeys = [] }: ClusterText, { identities }: Rendere
   lostKeys.filter((name) => !identities.authorities.get(name)?.key);
 
 const POD_NETWORK = [
-  'The pod network will be flannel. To install another one yourself, such as Calico, set',
-  'spec.networking.plugin to none in the cluster file before `bootstrap apply`.',
+  'The pod network will be flannel. For Cilium, set spec.networking.plugin to cilium before',
+  '`bootstrap apply`. To install another one yourself, such as Calico, set it to none.',
 ];
 
 /** The result of `init`: the created files and the next steps. */
@@ -192,7 +179,7 @@ function initReport(
   const rows = [
     [
       isInside(space) ? basename(space.clusterFile) : space.show(space.clusterFile),
-      created ? `cluster file; after changes, run \`bootstrap render${clusterFlags}\`` : 'your cluster file',
+      created ? `cluster file; after changes, run \`bootstrap plan${clusterFlags}\`` : 'your cluster file',
     ],
     ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
     [

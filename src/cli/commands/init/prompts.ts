@@ -1,10 +1,20 @@
 import { FORMATS } from '../../../config/formats.ts';
-import { DEFAULT_VERSION } from '../../../kubernetes/version.ts';
+import { DEFAULT_VERSION, newestPatch, newestVersion } from '../../../kubernetes/version.ts';
+import type { Diagnostic } from '../../../util/errors.ts';
 import { Interrupted } from '../../output/format.ts';
 import type { InitOptions } from './init.ts';
 import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from './new-node.ts';
 
 type Check = (value: string) => string | undefined;
+
+/** Returns the errors of the cluster file for the answers so far. It may still be incomplete. */
+export type AnswerCheck = (answers: InitOptions) => readonly Diagnostic[];
+
+/** The newest known patch for a minor version, as in `upgrade --to 1.34`. Other texts are not changed. */
+export function withPatch(version: string | undefined): string | undefined {
+  const minor = Number(/^v?1\.(\d{1,4})$/.exec(version ?? '')?.[1]);
+  return newestPatch(minor) === undefined ? version : newestVersion(minor);
+}
 
 /**
  * Prompts for the options that are not given.
@@ -14,6 +24,7 @@ type Check = (value: string) => string | undefined;
 export async function askForOptions(
   given: InitOptions,
   missing: (profiles: readonly string[]) => number,
+  errorsOf: AnswerCheck,
 ): Promise<InitOptions> {
   const ask = await prompts();
   ask.intro('A new cluster');
@@ -28,20 +39,41 @@ export async function askForOptions(
       ];
   const isSingle = profile.includes('single');
   const machines = [...(given.machines ?? [])];
+  const ordered = (all: readonly NewNode[]) => [
+    ...all.filter(isControlPlane),
+    ...all.filter((each) => !isControlPlane(each)),
+  ];
+  /** The first error that an answer adds. Errors that later answers resolve, such as too few nodes, concern neither its field nor its value. */
+  const problemOf = (earlier: InitOptions, answer: InitOptions, field: string, value?: string) => {
+    const soFar = { ...given, name, profile, machines: ordered(machines), ...earlier };
+    const known = new Set(errorsOf(soFar).map(({ message }) => message));
+    const error = errorsOf({ ...soFar, ...answer }).find(
+      ({ at, message }) => !known.has(message) && (at?.path.includes(field) || (value && message.includes(value))),
+    );
+    return error && [error.message, error.hint].filter(Boolean).join('; ');
+  };
   const add = async (what: string, prefix: string, role?: 'worker') => {
     const number = machines.filter((each) => each.role === role).length + 1;
     const name = await ask.text(`Name of ${what} ${number}`, `${prefix}${number}`, (value) =>
       nodeNameProblem(value, new Set(machines.map((each) => each.name))),
     );
     const owners = new Map(machines.flatMap((each) => each.addresses.map((address) => [address, each.name] as const)));
-    const address = await ask.text(
-      `IP address of ${name}`,
-      undefined,
-      (value) => addressProblems(readAddresses(value), owners)[0],
-    );
-    machines.push({ name, role, source: `${name}=${address}`, ...readAddresses(address) });
+    const nodeAt = (address: string): NewNode => ({
+      name,
+      role,
+      source: `${name}=${address}`,
+      ...readAddresses(address),
+    });
+    const address = await ask.text(`IP address of ${name}`, undefined, (value) => {
+      const node = nodeAt(value);
+      return (
+        addressProblems(node, owners)[0] ??
+        problemOf({}, { machines: ordered([...machines, node]) }, '.addresses', node.addresses[0])
+      );
+    });
+    machines.push(nodeAt(address));
   };
-  const count = async () => Number(await ask.select('Number of control-plane nodes', { 3: '', 5: '', 7: '' }));
+  const count = async () => Number(await ask.select('Number of control-plane nodes', { '3': '', '5': '', '7': '' }));
   const toAdd = machines.some(isControlPlane) ? missing(profile) : isSingle ? 1 : await count();
   for (let i = 0; i < toAdd; i++) await add('control-plane node', 'cp');
   if (machines.every(isControlPlane) && given.nodes === undefined) {
@@ -53,10 +85,14 @@ export async function askForOptions(
   const answers = {
     name,
     profile,
-    machines: [...machines.filter(isControlPlane), ...machines.filter((each) => !isControlPlane(each))],
+    machines: ordered(machines),
     schedulable:
       given.schedulable ?? (isSingle || (await ask.confirm('Run ordinary pods on control-plane nodes?', !hasWorkers))),
-    ...(isSingle ? {} : await askForEndpoint(ask, given)),
+    ...(isSingle
+      ? {}
+      : await askForEndpoint(ask, given, (answer) =>
+          problemOf({}, answer, 'spec.controlPlaneEndpoint', answer.endpoint),
+        )),
     ...(await askForSsh(ask, given, machines)),
     installPackages:
       given.installPackages ??
@@ -64,17 +100,23 @@ export async function askForOptions(
         'Install containerd and the kubelet? On Red Hat, this opens firewalld and makes SELinux permissive.',
         true,
       )),
-    kubernetesVersion:
-      given.kubernetesVersion ??
-      (await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, FORMATS['kubernetes-version'])),
   };
+  const isVersion: Check = (value) =>
+    problemOf(answers, { kubernetesVersion: withPatch(value) }, 'spec.kubernetesVersion');
+  const kubernetesVersion =
+    given.kubernetesVersion ??
+    withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, isVersion));
   ask.outro('Done.');
-  return { ...given, ...answers };
+  return { ...given, ...answers, kubernetesVersion };
 }
 
 const isControlPlane = ({ role }: NewNode): boolean => role === undefined;
 
-async function askForEndpoint(ask: Prompts, { loadBalancer: type, endpoint }: InitOptions) {
+async function askForEndpoint(
+  ask: Prompts,
+  { loadBalancer: type, endpoint }: InitOptions,
+  problemOf: (answer: InitOptions) => string | undefined,
+) {
   if (endpoint !== undefined) return {};
   const loadBalancer =
     type ??
@@ -89,8 +131,8 @@ async function askForEndpoint(ask: Prompts, { loadBalancer: type, endpoint }: In
     loadBalancer === 'external'
       ? 'Address of the load balancer (host[:port])'
       : "Virtual IP address for the API: an unused address in the nodes' subnet";
-  const answer = await ask.text(where, undefined, FORMATS['endpoint']);
-  return { endpoint: answer, ...(loadBalancer !== 'external' && { loadBalancer }) };
+  const answer = (endpoint: string) => ({ endpoint, ...(loadBalancer !== 'external' && { loadBalancer }) });
+  return answer(await ask.text(where, undefined, (value) => FORMATS['endpoint']?.(value) ?? problemOf(answer(value))));
 }
 
 async function askForSsh(ask: Prompts, given: InitOptions, machines: readonly NewNode[]) {
@@ -130,9 +172,13 @@ async function prompts() {
     text,
     optional: async (message: string, check?: Check) => (await text(message, '', check)) || undefined,
     /** @param hints by value */
-    select: async (message: string, hints: Readonly<Record<string, string>>): Promise<string> => {
-      const options = Object.entries(hints).map(([value, hint]) => ({ value, label: value, ...(hint && { hint }) }));
-      return answered(await clack.select({ message, options, output }));
+    select: async <Value extends string>(message: string, hints: Readonly<Record<Value, string>>) => {
+      const options = Object.entries<string>(hints).map(([value, hint]) => ({
+        value,
+        label: value,
+        ...(hint && { hint }),
+      }));
+      return answered(await clack.select({ message, options, output })) as Value;
     },
     confirm: async (message: string, initialValue: boolean) =>
       answered(await clack.confirm({ message, initialValue, output })),

@@ -30,15 +30,13 @@ const FIELDS = {
   apiserverCertExtraSans: 'spec.apiServer.certSANs',
 } as const;
 
-export type FieldOptions = { readonly [key in keyof typeof FIELDS]?: string | readonly string[] | undefined };
-
 /**
  * The fields that the options and the descriptions of machines set. A later one overrides an earlier one.
  * @param nodes in the order of the cluster file
  */
 export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clusterFile: string): readonly Setting[] {
   const ofOptions = Object.entries(FIELDS).flatMap(([key, path]): Setting[] => {
-    const value = options[key as keyof FieldOptions];
+    const value = options[key as keyof typeof FIELDS];
     const flag = `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
     return value === undefined ? [] : [{ source: `${flag} ${value}`, path, value }];
   });

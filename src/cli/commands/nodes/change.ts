@@ -11,7 +11,10 @@ import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
 import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
 import { withVerifiedRepair } from '../../../workflows/repaired.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { NODES_ADD_OPTIONS, NODES_REMOVE_OPTIONS, NODES_REPLACE_OPTIONS } from '../../definitions/nodes.ts';
 import { processIo } from '../../io.ts';
+import { awaitMachines } from '../../new-machines.ts';
 import { Interrupted } from '../../output/format.ts';
 import { type ChangeOptions, changedLines, changeFile } from '../../rollout/change-file.ts';
 import { confirm, consentFor } from '../../rollout/rollout-request.ts';
@@ -21,19 +24,11 @@ import { nodeFaults, readNodes } from '../init/new-node.ts';
 import { discardText } from '../recover.ts';
 import { resetText } from '../reset.ts';
 
-interface ReplaceOptions extends ChangeOptions {
-  readonly address?: string;
-}
+type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 
-interface RemoveOptions extends ReplaceOptions {
-  readonly reset?: boolean;
-  readonly force?: boolean;
-}
+type RemoveOptions = OptionsOf<typeof NODES_REMOVE_OPTIONS>;
 
-export function add(
-  options: ChangeOptions & { readonly role?: string },
-  ...described: readonly string[]
-): Promise<number> {
+export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: readonly string[]): Promise<number> {
   const { nodes, diagnostics: ofForm } = readNodes(described);
   const diagnostics = [...ofForm, ...nodeFaults(nodes)];
   if (diagnostics.length)
@@ -49,7 +44,7 @@ export function add(
 }
 
 /** `nodes replace NAME`: sets a node up again. On the same machine, damaged etcd data is moved aside first. */
-export async function replace(options: ReplaceOptions & { readonly providerId?: string }, name = ''): Promise<number> {
+export async function replace(options: ReplaceOptions, name = ''): Promise<number> {
   const io = processIo(options);
   const addresses = options.address?.split(',').filter(Boolean);
   const discard = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
@@ -68,7 +63,11 @@ export async function replace(options: ReplaceOptions & { readonly providerId?: 
   if (options.dryRun && options.apply !== false) {
     const opened = await openCluster(options);
     const { isEdit } = await checkChange(opened.space, options, decide);
-    await withRun(io, { command: 'bootstrap nodes replace' }, (run) => discard(run, opened, isEdit));
+    await withRun(io, { command: 'bootstrap nodes replace' }, async (run) => {
+      // `changeFile` waits for a new address
+      if (!isEdit) await awaitMachines(run, opened.cluster.controlPlaneNodes, options);
+      await discard(run, opened, isEdit);
+    });
   }
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
     const kept = await discard(run, request, change.isEdit);
@@ -85,6 +84,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   let targets: readonly ClusterNode[] = [];
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
+    if (willReset) await awaitMachines(run, targets, options);
     const tasks = replaceTasks(request.tasks, [removedNodes, removalTask({ removed: targets, willReset })]);
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;

@@ -5,19 +5,23 @@ import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { drainNodes, type MaintenanceRequest, uncordonNodes } from '../../../workflows/nodes/maintain-nodes.ts';
 import { type PendingUpdate, updateNodes } from '../../../workflows/nodes/update-nodes.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type {
+  NODES_DRAIN_OPTIONS,
+  NODES_REBOOT_OPTIONS,
+  NODES_UNCORDON_OPTIONS,
+  NODES_UPDATE_OPTIONS,
+} from '../../definitions/nodes.ts';
+import { awaitNewMachines, withControlPlane } from '../../new-machines.ts';
 import { parseTime, table } from '../../output/format.ts';
-import {
-  type ApplyOptions,
-  confirm,
-  consentFor,
-  maxUnavailable,
-  rejectIfCannotAsk,
-  withRollout,
-} from '../../rollout/rollout-request.ts';
+import { confirm, consentFor, maxUnavailable, rejectIfCannotAsk, withRollout } from '../../rollout/rollout-request.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */
-export async function drain(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
+export async function drain(
+  options: OptionsOf<typeof NODES_DRAIN_OPTIONS>,
+  ...names: readonly string[]
+): Promise<number> {
   const { opened, request } = await open(options, names, 5);
   const own = opened.cluster.controlPlaneNodes.filter(({ name }) => names.includes(name));
   if (own.length > 1)
@@ -33,21 +37,26 @@ export async function drain(options: ApplyOptions, ...names: readonly string[]):
 }
 
 /** `nodes uncordon`: lets new pods run on nodes again. */
-export async function uncordon(options: ApplyOptions, ...names: readonly string[]): Promise<number> {
+export async function uncordon(
+  options: OptionsOf<typeof NODES_UNCORDON_OPTIONS>,
+  ...names: readonly string[]
+): Promise<number> {
   const { opened, request } = await open(options, names);
   await withRollout(opened, 'bootstrap nodes uncordon', false, (run) => uncordonNodes(run, request));
   opened.io.result({ nodes: request.nodes }, () => `${request.nodes.join(', ')} uncordoned`);
   return 0;
 }
 
-interface UpdateOptions extends ApplyOptions {
-  readonly all?: boolean;
-  readonly ifNeeded?: boolean;
-}
+type UpdateOptions = OptionsOf<typeof NODES_REBOOT_OPTIONS> & OptionsOf<typeof NODES_UPDATE_OPTIONS>;
 
 /** `nodes reboot`: restarts machines, one at a time. */
 export async function reboot(options: UpdateOptions, ...names: readonly string[]): Promise<number> {
-  const { io, restarted } = await maintain('reboot', options, names);
+  const { io, pending, restarted } = await maintain('reboot', options, names);
+  if (options.dryRun) {
+    const nodes = pending.map(({ node }) => node);
+    io.result({ nodes }, () => `would restart ${nodes.join(', ') || 'no machine'}`);
+    return nodes.length ? EXIT_STATUS.difference : 0;
+  }
   io.result({ nodes: restarted }, () =>
     restarted.length ? `${restarted.join(', ')} restarted` : 'no machine was restarted',
   );
@@ -109,10 +118,11 @@ const pendingText = (pending: readonly PendingUpdate[]): string =>
     pending.map(({ node, packages, reboots }) => [node, reboots ? 'pending' : '-', listed(packages, 6) || '-']),
   );
 
-async function open(options: ApplyOptions, names: readonly string[], minutes = 5) {
+async function open(options: UpdateOptions, names: readonly string[], minutes = 5) {
   const { force = false, gate } = options;
   const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(minutes)}m`) / 1000);
   const opened = await openCluster(options, 'keep');
+  await awaitNewMachines(opened, options, withControlPlane(opened.cluster, names));
   const request: MaintenanceRequest = { ...opened, nodes: [...new Set(names)], force, seconds, gate };
   return { opened, request };
 }

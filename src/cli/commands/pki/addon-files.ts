@@ -8,16 +8,14 @@ import { readRecipients, SEALED } from '../../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
+import type { RECIPIENT } from '../../definitions/secure.ts';
 import { processIo } from '../../io.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
 /** `pki encrypt FILE…`: replaces manifests or values files by files that are encrypted like the keys. */
-export async function encryptFiles(
-  options: CommonOptions & { readonly recipient?: readonly string[] },
-  names: readonly string[],
-): Promise<number> {
+export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
   if (options.recipient?.length)
     throw new BootstrapError('usage', 'files have the recipients of the keys', {
       hint: '`bootstrap pki rekey --recipient` adds one',

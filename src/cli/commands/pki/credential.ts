@@ -2,11 +2,13 @@ import { join } from 'node:path';
 import { openPkiStore, SEALED } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { processIo } from '../../io.ts';
+import type { Parsed } from '../../option-table.ts';
+import type { DIRECTORY } from '../../shared-options.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
 /** `pki credential`: prints certificate and key for kubectl, which runs this command because of admin.conf. */
-export async function credential(options: { readonly dir?: string }, identity = ''): Promise<number> {
+export async function credential(options: Parsed<typeof DIRECTORY>, identity = ''): Promise<number> {
   if (process.stdout.isTTY) {
     throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
       hint: `kubectl runs this command automatically: \`kubectl --kubeconfig ${identity}.conf get nodes\``,

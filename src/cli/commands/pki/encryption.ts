@@ -12,16 +12,15 @@ import { makeDirectory } from '../../../util/atomic-file.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { type SealedSnapshots, sealSnapshots } from '../../../workflows/etcd/seal-snapshots.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
+import type { RECIPIENT } from '../../definitions/secure.ts';
 import { type Io, processIo } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { hideIdentity, unlocking } from '../../unlock.ts';
 import { withLock, workspace } from '../../workspace.ts';
 import { decryptFiles, encryptFiles } from './addon-files.ts';
 
-interface EncryptOptions extends CommonOptions {
-  readonly recipient?: readonly string[];
-}
+type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 
 /** May contain unencrypted secrets, and is not encrypted by these commands. */
 const USER_DATA = 'user-data';

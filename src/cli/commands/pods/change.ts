@@ -2,13 +2,12 @@ import { resolve } from 'node:path';
 import { readBytes, readTextFile, textOf } from '../../../config/read-file.ts';
 import { addPods, type Manifest } from '../../../workflows/static-pods/add.ts';
 import { removePod, setStopped } from '../../../workflows/static-pods/remove.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { PODS_ADD_OPTIONS } from '../../definitions/pods.ts';
 import { MAX_INPUT_BYTES, readStdin } from '../../io.ts';
 import { type ChangeOptions, changeFile } from '../../rollout/change-file.ts';
 
-interface AddOptions extends ChangeOptions {
-  readonly name?: string;
-  readonly via?: 'file' | 'http';
-}
+type AddOptions = OptionsOf<typeof PODS_ADD_OPTIONS>;
 
 export const add = (options: AddOptions, file = ''): Promise<number> =>
   changeFile(options, 'pods add', async (input) => addPods(input, await loadManifest(file), options));

@@ -9,7 +9,7 @@ import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, timeInWords } from '../../../util/text.ts';
 import { podOfName } from '../../../workflows/static-pods/entries.ts';
 import { observeStaticPods, type PodsContext, podsContext } from '../../../workflows/static-pods/inspect.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { CommonOptions, NodeOptions } from '../../command-parts.ts';
 import { type Data, type Io, pick, type TextOptions, yamlText } from '../../io.ts';
 import { reportDiagnostics, table, wrap } from '../../output/format.ts';
 import { problemLines } from '../../output/problem-text.ts';
@@ -17,7 +17,7 @@ import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
-export async function list(options: CommonOptions): Promise<number> {
+export async function list(options: NodeOptions): Promise<number> {
   const { io, comparison, exitStatus } = await podsNow(options);
   io.result(listData(comparison), () => listText(comparison, Date.now(), io));
   return exitStatus(comparison.problems);
@@ -141,7 +141,7 @@ function mirrorText({ mirror }: PodRow): string {
 }
 
 /** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
-export async function showPod(options: CommonOptions, name: string): Promise<number> {
+export async function showPod(options: NodeOptions, name: string): Promise<number> {
   const { io, wanted, nodes, comparison, exitStatus } = await podsNow(options);
   const known = [...comparison.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
   const pod = podOfName(name, known, nodes);
@@ -176,7 +176,7 @@ export async function showPod(options: CommonOptions, name: string): Promise<num
 }
 
 /** @throws BootstrapError with errors in the cluster file, or `usage` if the node does not exist */
-export async function openPods(options: CommonOptions): Promise<PodsContext & { readonly io: Io }> {
+export async function openPods(options: NodeOptions): Promise<PodsContext & { readonly io: Io }> {
   const { io, space, loaded, cluster, rendered } = await renderInMemory(await openCluster(options, 'keep'));
   const chosen = chosenNodes(cluster, options.node);
   reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);

@@ -1,18 +1,13 @@
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import type { Json } from '../../../util/json.ts';
 import { type NodeLogs, type PodLogs, readPodLogs } from '../../../workflows/static-pods/inspect.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import type { OptionsOf } from '../../command-parts.ts';
+import type { PODS_LOGS_OPTIONS } from '../../definitions/pods.ts';
 import { type Io, processIo } from '../../io.ts';
 import { withRun } from '../../run.ts';
 import { openPods } from './list.ts';
 
-export interface PodsLogsOptions extends CommonOptions {
-  readonly container?: string;
-  readonly tail?: string;
-  /** Show logs of the run before the last restart. */
-  readonly previous?: boolean;
-  readonly follow?: boolean;
-}
+export type PodsLogsOptions = OptionsOf<typeof PODS_LOGS_OPTIONS>;
 
 export async function logs(options: PodsLogsOptions, name: string): Promise<number> {
   const io = processIo(options);

@@ -10,8 +10,10 @@ import { answer, listen, type PodServer, type ServeState, startServer } from '..
 import { type DirectoryWatcher, loadTls, watchServeDirectory } from '../../../publish/serve/snapshot.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { CommonOptions } from '../../command-parts.ts';
+import type { SERVE_OPTIONS } from '../../definitions/pods.ts';
 import { ownProgram } from '../../entry/started-as.ts';
 import { atMostEvery, type Io, outlivingStreams, processIo } from '../../io.ts';
+import type { Parsed } from '../../option-table.ts';
 import { unlocking } from '../../unlock.ts';
 import { accessLine, logWriter } from './log.ts';
 import { serveUnit } from './unit.ts';
@@ -150,13 +152,7 @@ function printUnit(options: ServeOptions, io: Io): number {
   return 0;
 }
 
-interface ServeOptions extends Pick<CommonOptions, 'dir' | 'quiet' | 'color'> {
-  readonly from?: string;
-  readonly listen?: string;
-  readonly metrics: string;
-  readonly unit?: boolean;
-  readonly log: 'text' | 'json';
-}
+type ServeOptions = Parsed<typeof SERVE_OPTIONS> & Pick<CommonOptions, 'quiet' | 'color'>;
 
 /** The absolute path of the directory to serve. @throws BootstrapError `usage` if nothing was published there */
 function servedDir({ dir, from }: ServeOptions): string {

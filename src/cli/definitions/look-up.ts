@@ -1,0 +1,77 @@
+import { Argument } from 'commander';
+import type { CliCommand } from '../command-parts.ts';
+import type { OptionTable } from '../option-table.ts';
+import { DIRECTORY } from '../shared-options.ts';
+
+export function configCommand(root: CliCommand): void {
+  const config = root.group('config', 'check and show the cluster file');
+  config
+    .forCluster('validate', 'check the cluster file and all flags in it; write nothing')
+    .runs(async () => (await import('../commands/config.ts')).validate)
+    .examples('bootstrap config validate', 'bootstrap config validate -f staging.yaml -o json');
+  config
+    .forCluster('show', 'print the cluster file merged with profiles and defaults')
+    .runs(async () => (await import('../commands/config.ts')).showConfig)
+    .examples('bootstrap config show', 'bootstrap config show --profile ha,small -o json');
+  config
+    .standalone('schema', 'print the JSON Schema of the cluster file, for editors')
+    .runs(async () => (await import('../commands/config.ts')).schema)
+    .examples('bootstrap config schema > cluster.schema.json');
+}
+
+export function explainCommand(root: CliCommand): void {
+  root
+    .forCluster('explain', 'show where a field or flag gets its value, and the effect of changing a field')
+    .argument('<what...>', 'a field (spec.…), or a node, a component and a flag')
+    .allowUnknownOption()
+    .runs(async () => (await import('../commands/explain.ts')).explain)
+    .examples('bootstrap explain spec.networking.podSubnet', 'bootstrap explain cp1 kube-apiserver --etcd-servers');
+}
+
+export function profilesCommand(root: CliCommand): void {
+  const profiles = root.group('profiles', 'show the available cluster profiles');
+  profiles
+    .forCluster('list', 'list the profiles')
+    .runs(async () => (await import('../commands/profiles.ts')).listProfiles)
+    .examples('bootstrap profiles list', 'bootstrap profiles list -o json');
+  profiles
+    .forCluster('show', 'print a profile')
+    .argument('<name>', 'profile name')
+    .runs(async () => (await import('../commands/profiles.ts')).showProfile)
+    .examples('bootstrap profiles show ha', 'bootstrap profiles show small > profiles/tiny.yaml');
+}
+
+export function completionCommand(root: CliCommand): void {
+  root
+    .standalone('completion', 'print a completion script for a shell')
+    .addArgument(new Argument('<shell>', 'the shell that reads it').choices(['bash', 'zsh', 'fish']))
+    .runs(async () => (await import('../commands/completion.ts')).completion)
+    .examples(
+      'bootstrap completion bash > /etc/bash_completion.d/bootstrap',
+      'bootstrap completion zsh > "${fpath[1]}/_bootstrap"',
+      'bootstrap completion fish > ~/.config/fish/completions/bootstrap.fish',
+    );
+}
+
+export function completeCommand(root: CliCommand): void {
+  root
+    .command('__complete', { hidden: true })
+    .argument('[word...]')
+    .runs(async () => (await import('../commands/completion.ts')).complete);
+}
+
+export const VERSION_OPTIONS = {
+  ...DIRECTORY,
+  '-o, --output <format>': { text: 'output format', choices: ['text', 'json', 'yaml'], default: 'text' },
+} as const satisfies OptionTable;
+
+export function versionCommand(root: CliCommand): void {
+  root
+    .standalone(
+      'version',
+      'print the version and what it supports; warns if a newer one last changed the cluster',
+      VERSION_OPTIONS,
+    )
+    .runs(async () => (await import('../commands/version.ts')).version)
+    .examples('bootstrap version', 'bootstrap version -o json');
+}

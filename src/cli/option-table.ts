@@ -1,0 +1,66 @@
+import { InvalidArgumentError, Option } from 'commander';
+
+interface OptionDetails {
+  readonly text: string;
+  readonly choices?: readonly string[];
+  readonly default?: string;
+  readonly required?: true;
+  /** Makes it repeatable: adds a value to the earlier ones. */
+  readonly list?: typeof collect;
+  /** Options that cannot be used with it, by their names after parsing: `fromKubeadm`. */
+  readonly conflicts?: readonly string[];
+  readonly hidden?: true;
+}
+
+/** Options by their flags, such as `-n, --node <name>`, with their help texts. Parser, help and types are made from it. */
+export type OptionTable = Readonly<Record<string, string | OptionDetails>>;
+
+export const collect = (value: string, all: readonly string[] = []): readonly string[] => [...all, value];
+
+export const collectList = (value: string, all: readonly string[] = []): readonly string[] => {
+  const names = value.split(',').map((name) => name.trim());
+  if (names.includes('')) throw new InvalidArgumentError('One of the names is empty.');
+  return [...all, ...names];
+};
+
+export function commanderOptions(table: OptionTable): readonly Option[] {
+  return Object.entries(table).map(([flags, entry]) => {
+    const details: OptionDetails = typeof entry === 'string' ? { text: entry } : entry;
+    const { text, choices, list, conflicts = [], required = false, hidden = false } = details;
+    const option = new Option(flags, text).default(details.default).conflicts([...conflicts]);
+    if (choices) option.choices(choices);
+    if (list) option.argParser(list);
+    return option.makeOptionMandatory(required).hideHelp(hidden);
+  });
+}
+
+type CamelCase<Name> = Name extends `${infer First}-${infer Rest}` ? `${First}${Capitalize<CamelCase<Rest>>}` : Name;
+
+/** As in commander: `dryRun` for `--dry-run`, `apply` for `--no-apply`, `node` for `-n, --node <name>`. */
+type NameOf<Flags> = Flags extends `${string}--${infer Long}`
+  ? CamelCase<Long extends `${infer Name} ${string}` ? Name : Long extends `no-${infer Name}` ? Name : Long>
+  : never;
+
+type ValueOf<Flags, Entry> = Entry extends { readonly list: unknown }
+  ? readonly string[]
+  : Entry extends { readonly choices: readonly (infer Choice)[] }
+    ? Choice
+    : Flags extends `${string} <${string}`
+      ? string
+      : Flags extends `${string} [${string}`
+        ? string | true
+        : boolean;
+
+type AlwaysSet = { readonly default: string } | { readonly required: true };
+
+/** The values of the options of a table. */
+export type Parsed<Table> = {
+  readonly [Flags in keyof Table as Table[Flags] extends AlwaysSet ? NameOf<Flags> : never]: ValueOf<
+    Flags,
+    Table[Flags]
+  >;
+} & {
+  readonly [Flags in keyof Table as Table[Flags] extends AlwaysSet ? never : NameOf<Flags>]?:
+    | ValueOf<Flags, Table[Flags]>
+    | undefined;
+};
