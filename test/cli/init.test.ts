@@ -239,7 +239,7 @@ describe('init', () => {
     mkdirSync(join(dir, 'files'));
     const ran = bootstrap(dir, 'init', ...HA_OPTIONS, '--dir', 'my dir', '-f', 'files/prod.yaml');
     expect([ran.status, ran.stderr]).toEqual([0, '']);
-    expect(ran.stdout).toContain("bootstrap render --dir 'my dir' --file files/prod.yaml");
+    expect(ran.stdout).toContain("bootstrap plan --dir 'my dir' --file files/prod.yaml");
     const next = ran.stdout.slice(ran.stdout.indexOf('\nNext'));
     const explain = /bootstrap (explain .*)/.exec(next)?.[1] ?? '';
     const shell = (command: string) => spawnSync('bash', ['-ec', command], { cwd: dir, encoding: 'utf8' });

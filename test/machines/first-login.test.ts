@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { appendFileSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { bootstrap, bootstrapHere, clusterDir, emptyDir } from '../support/cli.ts';
@@ -38,6 +38,18 @@ describe.runIf(needTool('sshd'))('a machine that was just created', { timeout: 6
     expect(accepting.stderr).toContain(`w1  added the host key of [127.0.0.1]:${sshd.port} (ED25519) to known_hosts`);
     expect(CONNECTED).toContain(accepting.status);
     expect(CONNECTED).toContain(bootstrap(dir, ...PREFLIGHT).status);
+  });
+
+  test('gets its host key recorded by `nodes add`, before it is in the cluster file', async () => {
+    const sshd = await started();
+    const dir = clusterAt(sshd);
+    writeFileSync(sshd.knownHosts, '');
+    const config = sshConfigIn(dir, sshd);
+    appendFileSync(join(dir, config), `\nHost 10.0.0.22\n  HostName ${sshd.host}\n`);
+    const ssh = { port: sshd.port, configFile: config };
+    const add = ['nodes', 'add', 'w2=10.0.0.22', '--role', 'worker', '--dry-run', '--trust-cluster-file'];
+    const { stderr } = bootstrap(dir, ...add, '--set', `spec.ssh=${JSON.stringify(ssh)}`, ACCEPT);
+    expect(stderr).toContain(`w2  added the host key of [127.0.0.1]:${sshd.port} (ED25519) to known_hosts`);
   });
 
   test.each(['ed25519', 'ecdsa'])('is rejected immediately if it had a different %s key', async (type) => {

@@ -13,7 +13,7 @@ export async function onTerminal(
   args: readonly string[],
   answers: readonly (readonly [question: string, keys: string])[],
 ) {
-  const command = `stty cols 120; ${[process.execPath, BOOTSTRAP, ...args].map(shellQuoted).join(' ')}`;
+  const command = `stty cols 120 rows 50; ${[process.execPath, BOOTSTRAP, ...args].map(shellQuoted).join(' ')}`;
   const env = { ...process.env, TERM: 'xterm' };
   const child = spawn('/usr/bin/script', ['-qefc', command, '/dev/null'], { cwd, env, timeout: 60_000 });
   const left = [...answers];

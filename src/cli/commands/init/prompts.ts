@@ -44,11 +44,11 @@ export async function askForOptions(
     ...all.filter((each) => !isControlPlane(each)),
   ];
   /** The first error that an answer adds. Errors that later answers resolve, such as too few nodes, concern neither its field nor its value. */
-  const problemOf = (earlier: InitOptions, answer: InitOptions, field: string, value?: string) => {
+  const problemOf = (earlier: InitOptions, answer: InitOptions, field: RegExp, value?: string) => {
     const soFar = { ...given, name, profile, machines: ordered(machines), ...earlier };
     const known = new Set(errorsOf(soFar).map(({ message }) => message));
     const error = errorsOf({ ...soFar, ...answer }).find(
-      ({ at, message }) => !known.has(message) && (at?.path.includes(field) || (value && message.includes(value))),
+      ({ at, message }) => !known.has(message) && (field.test(at?.path ?? '') || (value && message.includes(value))),
     );
     return error && [error.message, error.hint].filter(Boolean).join('; ');
   };
@@ -68,7 +68,7 @@ export async function askForOptions(
       const node = nodeAt(value);
       return (
         addressProblems(node, owners)[0] ??
-        problemOf({}, { machines: ordered([...machines, node]) }, '.addresses', node.addresses[0])
+        problemOf({}, { machines: ordered([...machines, node]) }, /addresses|serviceSubnet/, node.addresses[0])
       );
     });
     machines.push(nodeAt(address));
@@ -90,9 +90,7 @@ export async function askForOptions(
       given.schedulable ?? (isSingle || (await ask.confirm('Run ordinary pods on control-plane nodes?', !hasWorkers))),
     ...(isSingle
       ? {}
-      : await askForEndpoint(ask, given, (answer) =>
-          problemOf({}, answer, 'spec.controlPlaneEndpoint', answer.endpoint),
-        )),
+      : await askForEndpoint(ask, given, (answer) => problemOf({}, answer, /controlPlaneEndpoint/, answer.endpoint))),
     ...(await askForSsh(ask, given, machines)),
     installPackages:
       given.installPackages ??
@@ -101,8 +99,7 @@ export async function askForOptions(
         true,
       )),
   };
-  const isVersion: Check = (value) =>
-    problemOf(answers, { kubernetesVersion: withPatch(value) }, 'spec.kubernetesVersion');
+  const isVersion: Check = (value) => problemOf(answers, { kubernetesVersion: withPatch(value) }, /kubernetesVersion/);
   const kubernetesVersion =
     given.kubernetesVersion ??
     withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, isVersion));
