@@ -60,7 +60,7 @@ export function completeCommand(root: CliCommand): void {
     .runs(async () => (await import('../commands/completion.ts')).complete);
 }
 
-export const VERSION_OPTIONS = {
+const VERSION_OPTIONS = {
   ...DIRECTORY,
   '-o, --output <format>': { text: 'output format', choices: ['text', 'json', 'yaml'], default: 'text' },
 } as const satisfies OptionTable;

@@ -6,13 +6,7 @@ const NODE = 'only on this node (repeatable)';
 const NAME = 'pod name, as in `pods list`';
 const NAME_OR_SOURCE = `${NAME}, or the source of an entry in spec.staticPods`;
 
-export const PODS_LIST_OPTIONS = {
-  ...nodeOption(NODE),
-} as const satisfies OptionTable;
-
-export const PODS_SHOW_OPTIONS = {
-  ...nodeOption(NODE),
-} as const satisfies OptionTable;
+const ON_NODES = nodeOption(NODE);
 
 export const PODS_LOGS_OPTIONS = {
   ...nodeOption(NODE),
@@ -33,17 +27,12 @@ export const PODS_ADD_OPTIONS = {
   },
 } as const satisfies OptionTable;
 
-export const PODS_REMOVE_OPTIONS = {
+const PODS_REMOVE_OPTIONS = {
   ...nodeOption('only from this node (repeatable)'),
   ...FILE_CHANGE,
 } as const satisfies OptionTable;
 
-export const PODS_STOP_OPTIONS = {
-  ...nodeOption(NODE),
-  ...FILE_CHANGE,
-} as const satisfies OptionTable;
-
-export const PODS_START_OPTIONS = {
+const STOP_OR_START = {
   ...nodeOption(NODE),
   ...FILE_CHANGE,
 } as const satisfies OptionTable;
@@ -51,11 +40,11 @@ export const PODS_START_OPTIONS = {
 export function podsCommand(root: CliCommand): void {
   const pods = root.group('pods', 'manage your own static pods, which kubelets run with or without an API server');
   pods
-    .forCluster('list', 'list the static pods on each node, and differences from the cluster file', PODS_LIST_OPTIONS)
+    .forCluster('list', 'list the static pods on each node, and differences from the cluster file', ON_NODES)
     .runs(async () => (await import('../commands/pods/list.ts')).list)
     .examples('bootstrap pods list', 'bootstrap pods list --node cp1 -o json');
   pods
-    .forCluster('show', 'show the manifest, containers and mirror pod of a pod', PODS_SHOW_OPTIONS)
+    .forCluster('show', 'show the manifest, containers and mirror pod of a pod', ON_NODES)
     .argument('<name>', NAME)
     .runs(async () => (await import('../commands/pods/list.ts')).showPod)
     .examples('bootstrap pods show static-web', 'bootstrap pods show default/static-web --node cp1');
@@ -75,12 +64,12 @@ export function podsCommand(root: CliCommand): void {
     .runs(async () => (await import('../commands/pods/change.ts')).remove)
     .examples('bootstrap pods remove static-web', 'bootstrap pods remove static-web --node cp2');
   pods
-    .forCluster('stop', 'stop a pod, but keep it in the cluster file', PODS_STOP_OPTIONS)
+    .forCluster('stop', 'stop a pod, but keep it in the cluster file', STOP_OR_START)
     .argument('<name>', NAME_OR_SOURCE)
     .runs(async () => (await import('../commands/pods/change.ts')).stop)
     .examples('bootstrap pods stop static-web', 'bootstrap pods stop static-web --node cp2 --yes');
   pods
-    .forCluster('start', 'start a stopped pod', PODS_START_OPTIONS)
+    .forCluster('start', 'start a stopped pod', STOP_OR_START)
     .argument('<name>', NAME_OR_SOURCE)
     .runs(async () => (await import('../commands/pods/change.ts')).start)
     .examples('bootstrap pods start static-web', 'bootstrap pods start static-web --node cp2');

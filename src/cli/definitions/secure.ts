@@ -25,7 +25,7 @@ export function auditCommand(root: CliCommand): void {
     .examples('bootstrap audit', 'bootstrap audit --profile ha,hardened', 'bootstrap audit --live -o sarif');
 }
 
-export const ENCRYPTION_ROTATE_OPTIONS = {
+const ENCRYPTION_ROTATE_OPTIONS = {
   '--apply': 'carry out the rotation; without it, only creates the new key and shows the steps',
   '--pause-before <phase>': 'stop before this phase: trust, encrypt or distrust',
   '--rollback': 'return to the previous encryption; possible until the old key is removed from the nodes',
