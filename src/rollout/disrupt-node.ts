@@ -10,7 +10,7 @@ import type { ApplyContext } from './control-plane/observer.ts';
 import type { StepContext } from './step.ts';
 import type { StepOutcome } from './take-steps.ts';
 
-/** A change that takes a node out of service: a new revision, new packages, a reboot. */
+/** A change that takes a node out of service: a new revision, new packages, a reboot, a defragmentation. */
 export interface Disruption {
   readonly node: string;
   /** Left out for workers. */
@@ -26,10 +26,19 @@ export interface Disruption {
 }
 
 /** What the cluster loses with a control-plane node. */
-interface ControlPlaneRole extends Gates {
+type ControlPlaneRole = (Gates | OwnGate) & {
   readonly context: ApplyContext;
   readonly stopsEtcd: boolean;
+};
+
+/** For a repair of a problem that `passGates` rejects. */
+interface OwnGate {
+  /** Waits until the cluster can do without the node. @throws BootstrapError `refused` */
+  readonly passGate: () => Promise<void>;
 }
+
+const awaitSafe = (node: string, role: ControlPlaneRole): Promise<void> =>
+  'passGate' in role ? role.passGate() : passGates(role.context, node, role);
 
 export interface NodeChange {
   /** The node must be ready after each one. */
@@ -74,7 +83,7 @@ export class NotReady extends Error {
 type ActionContext = Pick<StepContext, 'onEvent' | 'signal'>;
 
 /**
- * Takes a node out of service and back, without endangering the cluster. The caller must hold the lock of the node.
+ * Takes a node out of service and back, without endangering the cluster. If its files change, the caller must hold its lock.
  * @throws BootstrapError `refused` before the node has changed
  */
 export async function disruptNode(
@@ -83,11 +92,11 @@ export async function disruptNode(
 ): Promise<StepOutcome> {
   if (!isMade) {
     await askGateProgram(context, node);
-    if (controlPlane) await passGates(controlPlane.context, node, controlPlane);
+    if (controlPlane) await awaitSafe(node, controlPlane);
   }
   if (drain) {
     await drain();
-    if (controlPlane) await passGates(controlPlane.context, node, controlPlane).catch(staysCordoned(node));
+    if (controlPlane) await awaitSafe(node, controlPlane).catch(staysCordoned(node));
   }
   await verify?.();
   if (controlPlane?.stopsEtcd) await moveLeader(controlPlane.context, node);

@@ -43,6 +43,8 @@ export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest
   readonly from: string | undefined;
   /** Called with the state of the data. */
   readonly tell: (state: EtcdDataState) => void;
+  /** Asks the user before etcd is started on nodes that have its data, but not its manifest. @throws if the answer is no */
+  readonly confirmStart: (nodes: readonly string[]) => Promise<void>;
   /** Shows what would be lost and asks the user. @throws if the answer is no */
   readonly confirmLoss: (loss: RestorePoint) => Promise<void>;
 }
@@ -73,7 +75,7 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
   }
   const found = await withChange(run, { space, loaded }, async ({ connections }): Promise<Found> => {
     await refreshAll(connections);
-    await startLateMembers(run, connections);
+    await startLateMembers(run, connections, request.confirmStart);
     const state = await run.step('checking the etcd data', () => etcdDataState(loaded.cluster, connections));
     return { state, instance: instanceIn([...(await recordsOn(connections.controlPlane)).values()]) };
   });

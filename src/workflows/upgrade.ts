@@ -11,7 +11,7 @@ import type { EmulationEnd } from '../rollout/changes/versions.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
-import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
+import { APPLY, type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from './apply/apply.ts';
 import { controlPlaneNodes, controlPlaneTask } from './apply/node-tasks.ts';
 import { newPackages, upgradedPackages } from './apply/packages.ts';
 import type { Applied } from './apply/run-tasks.ts';
@@ -153,7 +153,7 @@ function changed(
 }
 
 /** Adds the emulation that `upgrade --to` would have kept, if the user has changed the minor version in the cluster file directly. */
-export function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd): Change {
+function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd): Change {
   const said = `a downgrade to ${from} stays possible until \`bootstrap upgrade --finish\``;
   return changed({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
 }
@@ -162,7 +162,7 @@ const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
   [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
 
 /** The error if the emulation is missing in the cluster file, and must not be added now. @param but what is not possible */
-export function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
+function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
   const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${but}`;
   const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; \`bootstrap upgrade --to\` does this automatically`;
   return new BootstrapError('refused', message, { hint });
@@ -179,7 +179,7 @@ export function stepTasks(way: readonly string[], keepsPackages: boolean): Tasks
 }
 
 /** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
-export class EmulationEnds extends Error {
+class EmulationEnds extends Error {
   readonly end: EmulationEnd;
 
   constructor(end: EmulationEnd) {
@@ -199,7 +199,7 @@ const finishedUpgrade: Task = ({ loaded }) => ({
 });
 
 /** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
-export const guardEmulation =
+const guardEmulation =
   (tasks: TasksFor): TasksFor =>
   (cluster) => {
     if (cluster.isUpgradeFinished) return [finishedUpgrade, ...tasks(cluster)];
@@ -207,25 +207,49 @@ export const guardEmulation =
     return (versionOption(cluster) ? tasks : replaceTasks(tasks, [controlPlaneNodes, keepingEmulation]))(cluster);
   };
 
+/** For `catch`: planning has stopped before any change, because the files must be rendered again with the emulation. */
+function emulationEndIn(error: unknown): EmulationEnd {
+  if (error instanceof EmulationEnds) return error.end;
+  throw error;
+}
+
 /**
- * After `EmulationEnds`, applies the cluster file with the emulation.
+ * Applies the cluster file, and keeps the downgrade to the previous minor version possible.
  * @param options with which the cluster file was read
- * @throws `error` if it is another one
  */
-export async function applyWithEmulation(
+export async function applyKeepingEmulation(
   run: Run,
   request: ApplyClusterRequest,
   options: ClusterOptions,
-  error: unknown,
 ): Promise<Applied> {
-  if (!(error instanceof EmulationEnds)) throw error;
-  const change = await checkChange(request.space, options, (input) => keepEmulation(input, error.end));
-  const { loaded } = change;
-  if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
-  run.note(
-    `a downgrade to ${error.end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`,
-  );
-  return applyCluster(run, { ...request, loaded });
+  try {
+    return await applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
+  } catch (error) {
+    const end = emulationEndIn(error);
+    const change = await checkChange(request.space, options, (input) => keepEmulation(input, end));
+    const { loaded } = change;
+    if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
+    run.note(`a downgrade to ${end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`);
+    return applyCluster(run, { ...request, loaded });
+  }
+}
+
+/** Plans what `applyKeepingEmulation` would do. @param options `out` is the file to which the plan will be saved */
+export async function planKeepingEmulation(
+  run: Run,
+  request: PlanClusterRequest,
+  options: ClusterOptions & { readonly out?: string | undefined },
+): ReturnType<typeof planCluster> {
+  try {
+    return await planCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
+  } catch (error) {
+    const end = emulationEndIn(error);
+    // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
+    if (options.out !== undefined) throw noDowngrade(end, 'this plan cannot be saved');
+    const { loaded, current, said } = await checkChange(request.space, options, (input) => keepEmulation(input, end));
+    run.note(`${current.shown}: ${said}`);
+    return planCluster(run, { ...request, loaded });
+  }
 }
 
 /** Applies `--finish`. */

@@ -1,13 +1,11 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import type { Run } from '../../operation/run.ts';
 import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
 import { notRolledBack } from '../../workflows/apply/rolled-back.ts';
-import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
-import { applyWithEmulation, guardEmulation } from '../../workflows/upgrade.ts';
+import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions, type SshOptions } from '../new-machines.ts';
 import { appliedData, appliedText } from '../output/apply-text.ts';
@@ -39,13 +37,6 @@ export async function apply(options: ApplyOptions & SshOptions, planFile?: strin
   const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [notRolledBack]), ...tasksFor(options)(cluster)];
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
   return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
-}
-
-/** Applies the cluster file, and keeps the downgrade to the previous minor version possible. */
-export function applyKeepingEmulation(run: Run, request: ApplyClusterRequest, options: ApplyOptions): Promise<Applied> {
-  return applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) }).catch((error: unknown) =>
-    applyWithEmulation(run, request, options, error),
-  );
 }
 
 async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file: string): Promise<number> {

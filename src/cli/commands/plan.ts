@@ -16,8 +16,7 @@ import { APPLY, frozenTasks, planCluster } from '../../workflows/apply/apply.ts'
 import { planDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
-import { checkChange } from '../../workflows/change-cluster-file.ts';
-import { EmulationEnds, guardEmulation, keepEmulation, noDowngrade } from '../../workflows/upgrade.ts';
+import { planKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { ReaderOptions } from '../command-parts.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
@@ -29,7 +28,10 @@ type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & { readonly 
 
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
 export async function plan({ kubeconfig, ...options }: PlanOptions & ReaderOptions): Promise<number> {
-  if (kubeconfig === undefined) return planKeepingEmulation(await openCluster(options), options);
+  if (kubeconfig === undefined)
+    return planOpened(await openCluster(options), options, (run, request) =>
+      planKeepingEmulation(run, request, options),
+    );
   const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
   reportDiagnostics(loaded.warnings, io);
   const chosen = chosenNodes(cluster, options.node);
@@ -48,24 +50,8 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
 export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): TasksFor =>
   tasks ?? (frozen ? frozenTasks(allowOlder) : APPLY);
 
-/** Keeps the downgrade to the previous minor version possible, like `apply`. */
-async function planKeepingEmulation(opened: OpenedCluster, options: PlanOptions): Promise<number> {
-  try {
-    return await planOpened(opened, { ...options, tasks: guardEmulation(tasksFor(options)) });
-  } catch (error) {
-    if (!(error instanceof EmulationEnds)) throw error;
-    // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
-    if (options.out !== undefined) throw noDowngrade(error.end, 'this plan cannot be saved');
-    const { loaded, current, said } = await checkChange(opened.space, options, (input) =>
-      keepEmulation(input, error.end),
-    );
-    opened.io.note(`${current.shown}: ${said}`);
-    return planOpened({ ...opened, loaded, cluster: loaded.cluster }, options);
-  }
-}
-
 /** `plan` for a loaded cluster. */
-export async function planOpened(opened: OpenedCluster, options: PlanOptions): Promise<number> {
+export async function planOpened(opened: OpenedCluster, options: PlanOptions, workflow = planCluster): Promise<number> {
   const { io, space, loaded, cluster } = opened;
   const { out, frozen } = options;
 
@@ -79,7 +65,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions): P
   };
   const settings = { ...options, tasks: tasksFor(options) };
   const request = { ...settings, space, loaded, ...selectNodes(cluster, options.node), showRendered };
-  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => planCluster(run, request));
+  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request));
   if (out !== undefined) {
     if (!found.isComplete) throw cannotKeep();
     const clusterDigest = planDigest(loaded, found.input.rendered.fileSets);

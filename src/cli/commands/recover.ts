@@ -61,6 +61,10 @@ export async function recover(options: RecoverOptions): Promise<number> {
       ...request,
       from,
       tell: (state) => io.note(stateLines(state).join('\n')),
+      confirmStart: (late) =>
+        ask(
+          `The etcd manifest is missing on ${listed(late)}, but the data exists. The manifest will be restored, which starts etcd.`,
+        ),
       confirmLoss: (loss) => ask(restoreSummary(loss, nodes)),
       confirmDiscard: (damaged) => ask(discardText(damaged)),
     }),

@@ -9,6 +9,7 @@ import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import { readHistory } from '../../workflows/read-history.ts';
 import {
   applyFinish,
+  applyKeepingEmulation,
   applyUndo,
   FINISH,
   finishUpgrade,
@@ -28,7 +29,6 @@ import { table } from '../output/format.ts';
 import { type ChangeOptions, changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
-import { applyKeepingEmulation } from './apply.ts';
 
 interface UpgradeOptions extends ChangeOptions {
   readonly to?: string;

@@ -47,8 +47,13 @@ const WAKE_SECONDS = scaled(30);
 /**
  * Starts members that did not start at boot because their disk was not mounted yet (templates/node/parts/boot.sh). If another
  * member's data is permanently lost, `apply` would wait for a quorum and never start them.
+ * @param confirm asks the user first, and throws if the answer is no
  */
-export async function startLateMembers(run: Run, connections: Connections): Promise<void> {
+export async function startLateMembers(
+  run: Run,
+  connections: Connections,
+  confirm: (nodes: readonly string[]) => Promise<void>,
+): Promise<void> {
   const { controlPlane, nodeClients } = connections;
   const looked = await Promise.all(
     controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
@@ -62,6 +67,7 @@ export async function startLateMembers(run: Run, connections: Connections): Prom
   const late = looked.flatMap(({ node, facts }) => (isLate(facts) ? [node] : []));
   if (!late.length) return;
   const names = late.map(({ name }) => name);
+  await confirm(names);
   await run.step(`starting etcd on ${listed(names)}, whose disk was not mounted at boot`, async () => {
     await Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST])));
     const look = async () => {

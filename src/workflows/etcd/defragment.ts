@@ -7,11 +7,13 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { clientOf, refreshAll } from '../../operation/connections.ts';
 import { type ConnectedCluster, NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { GATE_SECONDS, quorumChecks, unsafe } from '../../rollout/control-plane/gates.ts';
+import { GATE_SECONDS, quorumChecks, unsafe, waitAtGate } from '../../rollout/control-plane/gates.ts';
+import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
+import { type Action, disruptNode, NotReady } from '../../rollout/disrupt-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { anyTimedOut } from '../../util/failed-check.ts';
+import { anyTimedOut, prefixed } from '../../util/failed-check.ts';
 import { bytesInWords } from '../../util/text.ts';
-import { checkResult, waitFor } from '../../util/wait.ts';
+import { checkResult } from '../../util/wait.ts';
 import { noMember } from './snapshot.ts';
 
 /** The size of a member's database before and after, in bytes. */
@@ -57,9 +59,6 @@ export async function defragment(
   for (const member of members.toSorted((a, b) => Number(a.leader) - Number(b.leader))) {
     const { name, endpointNode: node = name, dbSizeInUse = 0 } = member;
     const work = async () => {
-      await passGate(run, look, node);
-      const leader = await connections.observer.moveLeader(node);
-      if (leader !== undefined) run.note(`${leader} leads etcd now`, node);
       const client = await clientOf(connections, node).etcdClient();
       const { dbSize: before } = await endpointStatus(client, { signal });
       await defragmentMember(client, { signal, seconds: DEFRAGMENT_SECONDS });
@@ -68,44 +67,67 @@ export async function defragment(
       gains.push({ member: name, before, after });
     };
     const isLong = canSpare && dbSizeInUse >= LARGE_DATABASE_BYTES;
-    await run.step(`defragmenting ${name}`, isLong ? () => withoutApiServer(run, etcd, node, work) : work);
+    await run.step(`defragmenting ${name}`, () => pauseMember(run, etcd, node, isLong, work));
   }
   return gains;
 }
 
-/** Takes the API server of a node out of service during `work`, if another one is ready. Also starts one that an earlier run has stopped. */
-async function withoutApiServer(run: Run, { connections, look }: OpenedEtcd, name: string, work: () => Promise<void>) {
+/**
+ * Runs `work`, during which the member of a node does not respond.
+ * @param isLong its API server leaves service in the meantime, if another one is ready. Also starts one that an earlier run has stopped.
+ */
+async function pauseMember(
+  { signal, onEvent, note, who }: Run,
+  { connections, look }: OpenedEtcd,
+  node: string,
+  isLong: boolean,
+  work: () => Promise<void>,
+): Promise<unknown> {
   const { controlPlane, observer } = connections;
-  const node = controlPlane.find((each) => each.name === name);
-  const { readyApis } = await observer.cluster();
-  if (!node || ![...readyApis].some((other) => other !== name)) return work();
-  await withNodeLocks(controlPlane, run.who, async () => {
-    await passGate(run, look, name);
+  const times = { gateSeconds: GATE_SECONDS, readySeconds: START_SECONDS, confirmSeconds: 0 };
+  const context: ApplyContext = { observer, signal, onEvent, ...times };
+  const passGate = () => passDefragGate(context, look, node);
+  const disrupt = (action: Pick<Action, 'run' | 'isReady'>) =>
+    disruptNode(context, {
+      node,
+      controlPlane: { context, stopsEtcd: true, passGate },
+      begin: async () => ({
+        actions: [{ ...action, seconds: START_SECONDS }],
+        commit: async () => ({ kind: 'done' }),
+        recover: (error) => Promise.reject(error instanceof NotReady ? apiServerNotReady(node, error) : error),
+      }),
+    });
+  const managed = controlPlane.find(({ name }) => name === node);
+  if (!isLong || !managed || ![...(await observer.cluster()).readyApis].some((other) => other !== node))
+    return disrupt({ run: work, isReady: async () => checkResult([]) });
+  const withoutApiServer = async () => {
     try {
-      run.note('its API server leaves service', name);
-      await node.agent.apiServer('stop');
+      note('its API server leaves service', node);
+      await managed.agent.apiServer('stop');
+      // stopping it can take long
+      await passGate();
       await work();
     } finally {
-      await node.agent.apiServer('start');
+      await managed.agent.apiServer('start');
     }
-    await observer.refresh(node);
-    const isReady = async () => {
-      const failure = healthFailure(await clientOf(connections, name).health('kube-apiserver'));
-      return checkResult(failure ? [failure] : []);
-    };
-    const onPending = ([first = '']: readonly string[]) => run.waiting(`${name}: waiting for kube-apiserver: ${first}`);
-    const [problem] = await waitFor(isReady, { seconds: START_SECONDS, signal: run.signal, onPending });
-    if (problem === undefined) return;
-    const message = `the API server of ${name} is not ready after the defragmentation: ${problem.text}`;
-    throw new BootstrapError('failed', message, {
-      hint: '`bootstrap status` shows more',
-      timedOut: anyTimedOut([problem]),
-    });
+    await observer.refresh(managed);
+  };
+  const isReady = async () => {
+    const failure = healthFailure(await clientOf(connections, node).health('kube-apiserver'));
+    return checkResult(failure ? [prefixed('kube-apiserver', failure)] : []);
+  };
+  return withNodeLocks(controlPlane, who, () => disrupt({ run: withoutApiServer, isReady }));
+}
+
+function apiServerNotReady(node: string, { message, pending }: NotReady): BootstrapError {
+  return new BootstrapError('failed', `${node} is not ready after the defragmentation: ${message}`, {
+    hint: '`bootstrap status` shows more',
+    timedOut: anyTimedOut(pending),
   });
 }
 
 /** Runs the usual checks before a step, but ignores the NOSPACE alarm, which defragmenting can resolve. */
-async function passGate(run: Run, look: () => Promise<EtcdView>, node: string): Promise<void> {
+async function passDefragGate(context: ApplyContext, look: () => Promise<EtcdView>, node: string): Promise<void> {
   const safe = async () => {
     const view = await look();
     const members = view.members.map((each) => ({ ...each, alarms: each.alarms.filter((one) => one !== NO_SPACE) }));
@@ -113,8 +135,7 @@ async function passGate(run: Run, look: () => Promise<EtcdView>, node: string): 
       quorumChecks(reasonsNotToStop({ ...view, members }, node, { acceptOutage: true }), view.slowNodes),
     );
   };
-  const onPending = ([first = '']: readonly string[]) => run.waiting(`${node}: not yet safe: ${first}`);
-  const pending = await waitFor(safe, { seconds: GATE_SECONDS, signal: run.signal, onPending });
+  const pending = await waitAtGate(context, node, safe);
   if (pending.length) throw unsafe(node, pending);
 }
 

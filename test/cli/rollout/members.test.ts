@@ -1,4 +1,4 @@
-import { spawnSync } from 'node:child_process';
+import { existsSync, spawnSync } from 'node:child_process';
 import { renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -119,6 +119,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await Promise.all(all.map((name) => given().node(name).start()));
       for (const name of ['cp1', 'cp2']) renameSync(`${data(name)}.away`, data(name));
       expect(run(given().dir, ['apply', '--yes'], { status: 76 }).stderr).toContain('cp4 has no etcd data');
+      const unconfirmed = run(given().dir, ['recover'], { status: 64 });
+      expect(unconfirmed.stderr).toContain('The etcd manifest is missing on cp1 and cp2');
+      for (const name of all)
+        expect(existsSync(join(given().node(name).root, 'etc/kubernetes/manifests/etcd.yaml'))).toBe(false);
       expect(run(given().dir, ['recover', '--yes'], { status: 0 }).stderr).toContain('cp4 leaves (its data is lost)');
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });

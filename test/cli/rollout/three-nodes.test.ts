@@ -202,7 +202,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const leader = members().find((member) => at(member, 'leader'));
       const { stdout, stderr } = run(world.dir, ['etcd', 'defrag'], { status: 0 });
       expect(stdout).toMatch(new RegExp(`^cp\\d, cp\\d, ${textAt(leader, 'name')}: .* released\n$`));
-      expect(stderr).toMatch(new RegExp(`^${textAt(leader, 'name')} +cp\\d leads etcd now$`, 'm'));
+      expect(stderr).toMatch(new RegExp(`^${textAt(leader, 'name')} +etcd leadership transferred to cp\\d$`, 'm'));
       expect(members().map((member) => at(member, 'healthy'))).toEqual([true, true, true]);
       expect(run(world.dir, ['etcd', 'alarms'], { status: 0 }).stdout).toBe('no member has raised an alarm\n');
     });
