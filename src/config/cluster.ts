@@ -399,6 +399,10 @@ export function allNodes({
   return [...nodes, ...workers];
 }
 
+/** The names of `allNodes`. Messages list nodes in this order. */
+export const nodeNames = (cluster: Pick<Cluster, 'controlPlaneNodes' | 'workers'>): readonly string[] =>
+  allNodes(cluster).map(({ name }) => name);
+
 export function hasKubeVip({ loadBalancer }: Pick<Cluster, 'loadBalancer'>): boolean {
   return loadBalancer.type === 'kube-vip';
 }

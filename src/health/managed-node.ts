@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../util/order.ts';
 import type { ClusterNode } from '../config/cluster.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
@@ -64,7 +65,8 @@ export async function readReachable<N extends Pick<ManagedNode, 'agent'>, T>(
     }
   };
   const found = (await mapConcurrent(nodes, one, MACHINES_AT_ONCE)).flat(1) as readonly T[];
-  return { found, unreachable };
+  const names = nodes.map(({ agent }) => agent.node);
+  return { found, unreachable: mapInOrderOf(names, unreachable) };
 }
 
 export const ETCD_MANIFEST = `${MANIFESTS}/etcd.yaml`;

@@ -1,3 +1,4 @@
+import { inOrderOf } from '../util/order.ts';
 import type { EtcdAlarm, EtcdMember } from '../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
 import type { MemberReport } from './etcd-report.ts';
@@ -53,11 +54,15 @@ export function quorumOf(members: number): number {
   return Math.floor(members / 2) + 1;
 }
 
-export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
-  const reports = [...unsorted].sort((a, b) => (a.node < b.node ? -1 : 1));
+/** @param reports in the order of the cluster file. The members get the same order; those without a report come last. */
+export function etcdView(reports: readonly MemberReport[]): EtcdView {
   const best = mostReliableReport(reports);
   const list = best?.members ?? [];
-  const views = list.map((member) => memberView(member, reports));
+  const views = inOrderOf(
+    reports.map(({ node }) => node),
+    list.map((member) => memberView(member, reports)),
+    ({ endpointNode, name }) => endpointNode ?? name,
+  );
   const voters = views.filter(({ voter }) => voter);
   const needed = list.length ? quorumOf(voters.length) : 0;
   const healthyVoters = voters.filter(({ healthy }) => healthy).length;
@@ -65,8 +70,7 @@ export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
   const leader = hasQuorum ? list.find(({ id }) => id === best?.status?.leaderId)?.name : undefined;
   return {
     members: views
-      .map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter }))
-      .sort((a, b) => (a.name < b.name ? -1 : 1)),
+      .map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter })),
     needed,
     healthyVoters,
     leader,
@@ -128,9 +132,8 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
   const names = new Map(list.map(({ id, name }) => [id, name]));
   const leaderName = (id: string) => (id === '0' ? 'none' : (names.get(id) ?? `the unknown member ${id}`));
   const membersText = (members: readonly EtcdMember[]) =>
-    members
+    inOrderOf(reports.map(({ member }) => member), members.toSorted((a, b) => (a.id < b.id ? -1 : 1)), ({ name }) => name)
       .map(({ id, name, isLearner }) => `${name || id}${isLearner ? ' (learner)' : ''}`)
-      .sort()
       .join(' ');
   const answering = reports.flatMap(({ node, status, members }) => (status ? [{ node, status, members }] : []));
   const differ = (what: string, textOf: (report: (typeof answering)[number]) => string | undefined) => {

@@ -1,5 +1,6 @@
+import { mapInOrderOf } from '../util/order.ts';
 import type { ApiClient } from '../clients/api-client.ts';
-import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode, nodeNames } from '../config/cluster.ts';
 import { healthFailure, kubeletHealth } from '../health/component-health.ts';
 import { apiAt, reachApi } from '../health/endpoints/reach.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
@@ -28,6 +29,8 @@ import type { Workspace } from './load-cluster.ts';
 import type { Run } from './run.ts';
 
 export interface Connections {
+  /** All nodes in the order of the cluster file, also those that are not connected. */
+  readonly names: readonly string[];
   /** In the order of the cluster file. */
   readonly controlPlane: readonly ManagedNode[];
   /** Worker nodes in the order of the cluster file. */
@@ -118,6 +121,7 @@ export async function withConnections<T>(
         return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
       });
       return await work({
+        names: nodeNames(cluster),
         controlPlane,
         workers,
         nodeClients,
@@ -188,7 +192,7 @@ export async function withTransports<T>(
     const isWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
     const missing = [...needed].flatMap((node) => unreachable.get(node) ?? []);
     rejectUnreachable(missing, isWorker ? 'nodes' : 'control-plane nodes');
-    return await work(transports, unreachable);
+    return await work(transports, mapInOrderOf(transports.keys(), unreachable));
   } finally {
     await Promise.all([...transports.values()].map((transport) => transport.close()));
     removeRunDir(runDir);
@@ -253,7 +257,7 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   const waited = timeout ? ` within ${secondsText(timeout)}` : '';
   throw new BootstrapError(
     'unreachable',
-    `no apiserver is ready${waited} (${problems.map(pendingText).sort().join('; ')})`,
+    `no apiserver is ready${waited} (${problems.map(pendingText).join('; ')})`,
     {
       timedOut: anyTimedOut(problems),
       hint: '`bootstrap status` shows more',
@@ -267,14 +271,14 @@ interface ApiSearch {
   readonly problems: readonly FailedCheck[];
 }
 
-async function firstReady({ nodeClients, unreachable }: Connections): Promise<ApiSearch> {
-  const problems = [...unreachable].map(([node, error]) => prefixed(node, errorCheck(node, error)));
+async function firstReady({ nodeClients, unreachable, names }: Connections): Promise<ApiSearch> {
+  const failures = new Map([...unreachable].map(([node, error]) => [node, errorCheck(node, error)]));
   for (const [node, nodeClient] of nodeClients) {
     const failure = healthFailure(await nodeClient.health('kube-apiserver'));
     if (!failure) return { ready: nodeClient, problems: [] };
-    problems.push(prefixed(node, failure));
+    failures.set(node, failure);
   }
-  return { problems };
+  return { problems: [...mapInOrderOf(names, failures)].map(([node, failure]) => prefixed(node, failure)) };
 }
 
 /** The API servers of all connected control-plane nodes; without these, the endpoint through a worker. */

@@ -1,4 +1,4 @@
-import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode, nodeNames } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
@@ -14,10 +14,10 @@ export function nodeNamed(cluster: Cluster, name: string): ClusterNode {
   });
 }
 
-/** The nodes selected with `--node`; default: all nodes, including workers. */
+/** The nodes selected with `--node`, in the order of the cluster file; default: all nodes, including workers. */
 export function chosenNodes(cluster: Cluster, names: readonly string[] | undefined): ReadonlySet<string> {
-  if (!names?.length) return new Set(allNodes(cluster).map((node) => node.name));
-  return new Set(names.map((name) => nodeNamed(cluster, name).name));
+  const given = names?.map((name) => nodeNamed(cluster, name).name) ?? [];
+  return new Set(nodeNames(cluster).filter((name) => !given.length || given.includes(name)));
 }
 
 /** The nodes of a rollout. */

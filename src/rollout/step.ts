@@ -111,7 +111,7 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
   return {
     actions: [
       ...runtimeActions(context, checks, step),
-      ...turnsOf(step).map((turn) => activation(context, checks, step, turn)),
+      ...scopesOf(step).map((scope) => activation(context, checks, step, scope)),
     ],
     commit: async () => {
       const what = checks.unchecked?.() ?? [];
@@ -208,7 +208,7 @@ type Turn = 'pods' | 'kubelet' | 'all';
  * they fail because their ports are in use (observed with 1.36.2). So the kubelet is restarted after the pods are replaced, or
  * after half of the timeout, since the old kubelet may be why they are not ready.
  */
-function turnsOf({ plan, hasBefore }: Step): readonly Turn[] {
+function scopesOf({ plan, hasBefore }: Step): readonly Turn[] {
   // pods that only start may depend on pods that the restarted kubelet stops
   const replacesPods = hasBefore && (isInProgress(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const isRestarted = plan.kubelet === 'restart' || plan.kubelet === 'reload';
@@ -242,11 +242,11 @@ export function activation(
   { onEvent, readySeconds, confirmSeconds, afterActivation }: StepContext,
   checks: NodeChecks,
   step: Step,
-  turn: Turn,
+  scope: Turn,
 ): Action {
   const { node, plan, revision, isLearner } = step;
   const { name, fileSet, agent } = node;
-  const later = turn === 'pods';
+  const later = scope === 'pods';
   const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
   // the plan does not list what an earlier run has already activated
 
@@ -260,14 +260,14 @@ export function activation(
       const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
       if (plan.givesUpIdentity) await agent.renewKubelet();
       await afterActivation?.(name);
-      // the second turn is only reported if it restarts the kubelet
-      if (turn === 'kubelet' && plan.kubelet === 'none') return;
+      // the second action is only reported if it restarts the kubelet
+      if (scope === 'kubelet' && plan.kubelet === 'none') return;
       const files = placed.length + removed.length;
       onEvent({ kind: 'activated', node: name, files, kubelet: later ? 'none' : plan.kubelet });
     },
     isRepeatable: true,
     isReady: () => checks.isReady(),
-    seconds: (later ? readySeconds / 2 : readySeconds) + (turn === 'kubelet' ? 0 : stopSeconds(step)),
+    seconds: (later ? readySeconds / 2 : readySeconds) + (scope === 'kubelet' ? 0 : stopSeconds(step)),
     mayTimeOut: later,
     watch: checks.watch,
     monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal),

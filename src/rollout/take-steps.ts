@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../util/order.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
 
 export type StepOutcome =
@@ -43,9 +44,11 @@ export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal,
   );
   if (broken.length) throw broken[0];
   const untouched = left.map(({ node }) => node);
-  const failed = [...ends.values()].flatMap((end) => (end.kind === 'failed' ? [end.error] : []));
+  const names = steps.map(({ node }) => node);
+  const inOrder = mapInOrderOf(names, ends);
+  const failed = [...inOrder.values()].flatMap((end) => (end.kind === 'failed' ? [end.error] : []));
   if (failed.length) throw failure(failed, untouched);
-  const under = [...ends].flatMap(([node, end]) => (end.kind === 'interrupted' ? [{ node, ...end }] : []));
+  const under = [...inOrder].flatMap(([node, end]) => (end.kind === 'interrupted' ? [{ node, ...end }] : []));
   if (!under.length && !untouched.length) return;
   const others = under.filter(({ isPlaced }) => !isPlaced).map(({ node }) => node);
   throw interrupted(

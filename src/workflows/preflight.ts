@@ -1,3 +1,4 @@
+import { inOrderOf } from '../util/order.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import {
@@ -70,7 +71,8 @@ export async function inspectAll(
     }
   };
   const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
-  return { failed, reports: seen.flat() };
+  const names = machines.map(({ node }) => node.name);
+  return { failed: inOrderOf(names, failed, ({ node }) => node), reports: seen.flat() };
 }
 
 /** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */

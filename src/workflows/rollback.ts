@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../util/order.ts';
 import {
   type DirectoryTrust,
   generationText,
@@ -94,7 +95,7 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
     all.controlPlane.map((node) => (chosen.has(node.name) ? earlier(node) : node)),
   );
   const workers = (await Promise.all(all.workers.map(earlierWorkers))).flat();
-  return { connections: { ...all, controlPlane, workers, unreachable }, targets };
+  return { connections: { ...all, controlPlane, workers, unreachable: mapInOrderOf(all.names, unreachable) }, targets };
 
   async function earlier<T extends ManagedNode>(node: T): Promise<T> {
     const facts = await node.agent.facts(factsRequest(node));

@@ -281,7 +281,7 @@ describe('an error with the layer, the message of its component and the fix', ()
       probe: (node, { address }) => (node === 'cp2' && address.startsWith('10.244.') ? silent : undefined),
     });
     expect(text).toMatch(
-      /packets between nodes.*cp2 cannot connect to pods on cp3 and cp1 \(no response\)\n.*UDP port 8472/,
+      /packets between nodes.*cp2 cannot connect to pods on cp1 and cp3 \(no response\)\n.*UDP port 8472/,
     );
   });
 

@@ -112,6 +112,12 @@ describe('in all possible states of 1 to 7 members', () => {
     expect(refused).toEqual([]);
   });
 
+  test('members are listed in the order of the cluster file, not in that of etcd or of the alphabet', () => {
+    const { members, deadNodes } = etcdView(reports(['dead', 'healthy', 'healthy', 'healthy', 'dead']).toReversed());
+    expect(members.map(({ name }) => name)).toEqual(['cp5', 'cp4', 'cp3', 'cp2', 'cp1']);
+    expect(deadNodes).toEqual(['cp5', 'cp1']);
+  });
+
   test('the existing members are counted, whatever the order of the responses', () => {
     fc.assert(
       fc.property(
@@ -123,10 +129,11 @@ describe('in all possible states of 1 to 7 members', () => {
             .map((report) => ({ report, key: order.next().value ?? 0 }))
             .sort((a, b) => a.key - b.key);
           const view = etcdView(shuffled.map(({ report }) => report));
-          expect(view).toEqual({
-            ...etcdView(given),
-            deadNodes: expect.arrayContaining([...etcdView(given).deadNodes]),
-          });
+          const { members, deadNodes, disagreements, ...counts } = etcdView(given);
+          expect(view).toMatchObject(counts);
+          expect(new Set(view.members)).toEqual(new Set(members));
+          expect(new Set(view.deadNodes)).toEqual(new Set(deadNodes));
+          expect(view.disagreements).toHaveLength(disagreements.length);
           if (!view.members.length) return;
           expect(view.needed).toBe(truth(states).needed);
           expect(view.members.length).toBe(states.length);

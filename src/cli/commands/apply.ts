@@ -1,5 +1,5 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import { allPlans, planChanges } from '../../rollout/plan/has-changes.ts';
+import { plansInFileOrder, planChanges } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
@@ -79,6 +79,6 @@ export async function applyOpened(
 }
 
 function warnOfUnmanagedPods(io: Io, plan: Plan): void {
-  for (const { node, strays } of allPlans(plan))
+  for (const { node, strays } of plansInFileOrder(plan))
     for (const path of strays) io.warn(`${node}: the kubelet runs ${path}, which was not installed by bootstrap`);
 }

@@ -1,6 +1,6 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/generations.ts';
-import { allPlans, nodeChanges, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
+import { plansInFileOrder, nodeChanges, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { count, groupByKey } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
@@ -16,8 +16,8 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
   if (quiet) return last;
   // without changes, list only the nodes with unmanaged or manually changed files
   const told = planChanges(plan)
-    ? allPlans(plan)
-    : allPlans(plan).filter(({ strays, drift }) => strays.length || drift.length);
+    ? plansInFileOrder(plan)
+    : plansInFileOrder(plan).filter(({ strays, drift }) => strays.length || drift.length);
   const label = (name: string, texts: readonly string[]) =>
     texts.flatMap((text) => wrap(text, columns, name.padEnd(9)));
   const managed = plan.workers.map(({ node }) => node);
@@ -64,7 +64,7 @@ function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
 }
 
 function nothingToDoText(plan: Plan, clusterFile: string): string {
-  const nodes = allPlans(plan);
+  const nodes = plansInFileOrder(plan);
   if (plan.unchecked) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
   const byRevision = [...groupByKey(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
   const [only, ...more] = byRevision;
@@ -149,7 +149,7 @@ function quorumText(plan: Plan): readonly string[] {
 /** `3 nodes change; restarts: kube-apiserver on each; nothing else stops`. */
 function summary(plan: Plan): string {
   const { objects, members, parts: others } = plan;
-  const changed = allPlans(plan).filter(nodeChanges);
+  const changed = plansInFileOrder(plan).filter(nodeChanges);
   const files = changed.reduce((sum, { changes }) => sum + changes.length, 0);
   const parts = [
     changed.length

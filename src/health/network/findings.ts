@@ -1,5 +1,6 @@
+import { inOrderOf } from '../../util/order.ts';
 import { isSuccess } from '../../clients/api-client.ts';
-import type { Cluster } from '../../config/cluster.ts';
+import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { ApiEvent, Pod } from '../../kubernetes/objects.ts';
 import {
@@ -49,10 +50,11 @@ export async function observePodNetwork(
   nodes: readonly ManagedNode[],
 ): Promise<PodNetwork> {
   const { api, signal } = request;
-  const [objects, found] = await Promise.all([
+  const [registered, found] = await Promise.all([
     api.list(PATHS.nodes.all, { query: { limit: 100 }, signal }),
     api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
   ]);
+  const objects = inOrderOf(nodeNames(request.cluster), registered, nameOf);
   // evicted pods stay in the list
   const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
   const input = { ...request, objects, dnsPods };
@@ -155,10 +157,10 @@ async function dnsFindings(
 }
 
 /** All of it is one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
-function lostPackets({ networking }: Cluster, lost: readonly NodeNetwork[]): Finding {
-  const { plugin, vxlanPort = PORTS.vxlan, podSubnets } = networking;
+function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): Finding {
+  const { plugin, vxlanPort = PORTS.vxlan, podSubnets } = cluster.networking;
   const losses = lost.map(({ node, pods }) => {
-    const failed = [...pods].filter(([, why]) => why);
+    const failed = inOrderOf(nodeNames(cluster), pods, ([name]) => name).filter(([, why]) => why);
     return { from: node, to: failed.map(([name]) => name), error: failed[0]?.[1] ?? '' };
   });
   return finding('error', 'packets-lost', {

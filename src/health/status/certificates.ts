@@ -49,7 +49,7 @@ export function certificateFindings(
   nodes: readonly NodeState[],
   now: number,
 ): readonly Finding[] {
-  const several = expiredOnSeveral(statuses, now);
+  const several = expiredOnSeveral(statuses, nodes, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   // shared certificates belong to no node
   const groups = groupByKey(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
@@ -67,9 +67,9 @@ const isExpiredLeaf = (each: CertificateStatus): boolean =>
   each.state === 'expired' && !isAuthority(each) && isCurrent(each);
 
 /** If certificates have expired on several nodes, this is reported as one problem. */
-function expiredOnSeveral(statuses: readonly CertificateStatus[], now: number): readonly Finding[] {
+function expiredOnSeveral(statuses: readonly CertificateStatus[], all: readonly NodeState[], now: number): readonly Finding[] {
   const expired = statuses.filter((each) => each.state === 'expired' && isCurrent(each));
-  const nodes = [...new Set(expired.flatMap(({ nodes: on }) => on))].sort();
+  const nodes = all.map(({ node }) => node).filter((node) => expired.some((each) => each.nodes.includes(node)));
   const [first] = expired;
   if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
   const names = [...new Set(expired.map(({ name }) => name))].sort();

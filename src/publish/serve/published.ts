@@ -109,7 +109,7 @@ export function planServed(
 ): readonly ServedChange[] {
   const now = publishedLists(dir);
   const next = new Map((wanted?.served ?? []).map(({ node, pods }) => [node, pods]));
-  const nodes = [...new Set([...next.keys(), ...now.keys()])].sort();
+  const nodes = [...new Set([...next.keys(), ...[...now.keys()].sort()])];
   return nodes
     .filter((node) => chosen?.has(node) ?? true)
     .flatMap((node): readonly ServedChange[] => {

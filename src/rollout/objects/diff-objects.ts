@@ -59,17 +59,17 @@ export async function diffObjects(
     if (!live || live === 'hidden') return [];
     return [{ ...deletionOf(object), ...subjectChanges(object, live, undefined) }];
   });
-  const unregistered: string[] = [];
+  const unregistered = new Set<string>();
   const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
     const node = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
-    if (!node) unregistered.push(marks.node);
+    if (!node) unregistered.add(marks.node);
     const change = node && compareMarks(node, marks).change;
     return change ? [change] : [];
   });
   return {
     changes: [...objects.flatMap(({ changes }) => changes), ...deletions.flat(), ...nodes.flat()],
     kept: objects.flatMap(({ kept }) => kept),
-    unregistered,
+    unregistered: wanted.nodes.map(({ node }) => node).filter((node) => unregistered.has(node)),
   };
 }
 

@@ -1,3 +1,4 @@
+import { inOrderOf } from '../../util/order.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodePlan, Plan } from './types.ts';
 
@@ -13,6 +14,10 @@ export function planChanges(plan: Plan): boolean {
   const { objects = [], members, parts } = plan;
   return allPlans(plan).some(nodeChanges) || members.length + parts.length + objects.length > 0;
 }
+
+/** Like `allPlans`, in the order of the cluster file instead of the rollout. */
+export const plansInFileOrder = (plan: Plan): readonly NodePlan[] =>
+  inOrderOf(plan.fileOrder, allPlans(plan), ({ node }) => node);
 
 export const allPlans = ({ nodes, workers }: Pick<Plan, 'nodes' | 'workers'>): readonly NodePlan[] => [
   ...nodes,

@@ -28,6 +28,8 @@ export interface Plan {
   readonly nodes: readonly NodePlan[];
   /** Worker nodes in the order of the rollout, which starts after the control-plane nodes. */
   readonly workers: readonly NodePlan[];
+  /** The names of the nodes in the order of the cluster file, for texts. Without it, they have the order of the rollout. */
+  readonly fileOrder: readonly string[];
   readonly quorum: {
     /** etcd members on the nodes of the plan; 0 with an external etcd. */
     readonly members: number;

@@ -1,7 +1,8 @@
+import { inOrderOf } from '../../util/order.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { openHttp } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
-import type { Cluster } from '../../config/cluster.ts';
+import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
@@ -82,7 +83,7 @@ export async function findMissingServingCertificates(
 ): Promise<MissingServingCertificates> {
   const api = await anyApi(connections);
   if (!api) return new Map(connections.controlPlane.map(({ name }) => [name, 'no apiserver responds']));
-  const nodes = await api.list(PATHS.nodes.all, { signal });
+  const nodes = inOrderOf(connections.names, await api.list(PATHS.nodes.all, { signal }), nameOf);
   const found = await mapConcurrent(nodes, async (node) => {
     const place = kubeletPlace(node);
     let why: string | undefined = 'it has no address';
@@ -150,8 +151,9 @@ export function warnOfUncertified({ warn }: Pick<Run, 'warn'>, uncertified: Miss
 }
 
 /** The serving certificates that kubelets have requested. Workers with `serverTLSBootstrap` do so regardless of the cluster file. */
-export const awaitedCertificates = (api: ApiClient, cluster: Cluster, pki: Pki): Promise<readonly KubeletRequest[]> =>
-  kubeletRequests(api, pkiInventory(cluster, pki.endpoints));
+export async function awaitedCertificates(api: ApiClient, cluster: Cluster, pki: Pki): Promise<readonly KubeletRequest[]> {
+  return inOrderOf(nodeNames(cluster), await kubeletRequests(api, pkiInventory(cluster, pki.endpoints)), ({ node }) => node);
+}
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */
 export function approveRenewals(input: TaskInput): PlannedTask | undefined {

@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../../util/order.ts';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { servedLeaf } from '../../clients/https-client.ts';
@@ -159,7 +160,7 @@ export function workersTask(deliver?: (node: ManagedNode) => Promise<number>): N
       };
       return {
         workers: plans,
-        unreached: new Map([...away, ...unreachable]),
+        unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
         step: 'workers',
         obstacles,
         run: ({ run: { who }, signal, onEvent, times }) =>

@@ -53,7 +53,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     );
     for (const warning of plan.warnings) warn(warning);
     const { kept = [], unregistered: missing = [] } = (await objectDiff(input)) ?? {};
-    const planned = { changes: plan.objects ?? [], unregistered: missing.toSorted() };
+    const planned = { changes: plan.objects ?? [], unregistered: missing };
     const isChange = objectsChange(planned);
     if (dryRun || !isChange) run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
     if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };

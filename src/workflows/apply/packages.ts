@@ -58,7 +58,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
   const { packages: settings } = cluster;
   if (!settings) return undefined;
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-  const obstacles: string[] = [];
+  const lacking = new Map<string, string>();
   const runtimes = new Map<string, string>();
   const api = await anyApi(connections);
   const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
@@ -70,7 +70,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
     if (!files.length && settings.kubelet.kind === 'bundle') {
       if (!installed.versions.kubelet || !installed.versions.containerd)
-        obstacles.push(`${node}: the bundle has no packages for ${platform}: create it with --distribution`);
+        lacking.set(node, `${node}: the bundle has no packages for ${platform}: create it with --distribution`);
       return [];
     }
     const programs = programChanges(cluster, settings, machine, installed, files.length > 0);
@@ -80,6 +80,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     if (usesContainerd(machine.node)) runtimes.set(node, runtime);
     return [{ node, machine, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
+  const obstacles = machines.flatMap(({ name }) => lacking.get(name) ?? []);
   return { changes: all.flat(), settings, obstacles, runtimes, api };
 });
 

@@ -1,3 +1,4 @@
+import { mapInOrderOf, inOrderOf } from '../../util/order.ts';
 import { createHash } from 'node:crypto';
 
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
@@ -69,12 +70,14 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
     if (planned) tasks.push(planned);
   }
   const own = controlPlane?.plan ?? emptyPlan(cluster.loaded.cluster.name);
+  const fileOrder = cluster.connections.names;
   const plan: Plan = {
     ...withTasks(own, tasks),
     workers: workers.map((each) => each.plan),
+    fileOrder,
     outdated: cluster.generations.outdated,
     endpoints: cluster.endpoints,
-    expired: new Map([
+    expired: mapInOrderOf(fileOrder, [
       ...own.expired,
       ...expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired }))),
     ]),
@@ -110,7 +113,7 @@ function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
 
 function taskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
-  const planned = [...(controlPlane?.nodes ?? []), ...workers];
+  const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];
   return {
     ...cluster,

@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../../util/order.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Change } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
@@ -72,7 +73,7 @@ export async function runTasks(
     },
   };
   const changes = () => ({
-    revisions: Object.fromEntries(revisions),
+    revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, revisions)),
     restarted: restartedBy(plan),
     objects: results.objects.length,
   });
@@ -82,7 +83,7 @@ export async function runTasks(
     await request.onConfirmed?.();
     await (planChanges(plan) ? change.record(runChanges, details) : runChanges());
   });
-  return { ...results, plan, unreached: input.unreached };
+  return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
 }
 
 /** Runs the tasks that are due. @param around is called after the tasks that only prepare, and runs the others */

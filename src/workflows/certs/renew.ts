@@ -10,7 +10,7 @@ import type { NodeSelection } from '../../operation/nodes.ts';
 import { beginChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
-import { allPlans } from '../../rollout/plan/has-changes.ts';
+import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import type { FileChange, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -91,7 +91,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
       });
       const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
       const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
-      return { ...applied, renewed, pending: [...pending].sort() };
+      return { ...applied, renewed, pending: connections.names.filter((name) => pending.has(name)) };
     });
   });
 }
@@ -107,7 +107,7 @@ const notDeployed = () =>
 /** @throws BootstrapError `refused` if a node would get more than certificates: missing files, or its first revision */
 function rejectOtherChanges(plan: Plan): void {
   if (plan.mode === 'first-boot') throw notDeployed();
-  const others = allPlans(plan).flatMap(({ node, changes }) =>
+  const others = plansInFileOrder(plan).flatMap(({ node, changes }) =>
     changes.filter((change) => !isRenewal(change)).map(({ path }) => `  ${node}: ${path}`),
   );
   if (!others.length) return;

@@ -114,12 +114,11 @@ async function replaceData(
 ): Promise<ReadonlyMap<string, string>> {
   const agents = connections.controlPlane.map(({ agent }) => agent);
   await run.step('stopping the control plane', () => stopAll(run, connections.controlPlane));
-  const kept = new Map<string, string>();
   const install = async (agent: NodeAgent) => {
     const place = await agent.placeRestored();
-    if (place !== undefined) kept.set(agent.node, place);
+    return place === undefined ? [] : [[agent.node, place] as const];
   };
-  await run.step('installing the restored data', () => Promise.all(agents.map(install)));
+  const kept = new Map((await run.step('installing the restored data', () => Promise.all(agents.map(install)))).flat());
   // the initial members need each other
   await start(run, connections, ['etcd']);
   await checkMembers(connections, replaced);

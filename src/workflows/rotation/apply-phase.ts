@@ -8,7 +8,7 @@ import {
   readGenerations,
   withChange,
 } from '../../operation/open-cluster.ts';
-import { allPlans, nodeChanges } from '../../rollout/plan/has-changes.ts';
+import { plansInFileOrder, nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { trustObjects } from '../apply/api-objects.ts';
 import { podImages } from '../apply/images.ts';
@@ -111,7 +111,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   // the nodes have the files of the version that prepared the rotation
   const onlyFiles = !hasSettingsDigest(context.journal);
   const { plan, input, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
-  const changing = allPlans(plan)
+  const changing = plansInFileOrder(plan)
     .filter((each) => !onlyFiles && nodeChanges(each))
     .map(({ node }) => node);
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
@@ -140,6 +140,6 @@ export async function rejectOtherChanges(context: RotationContext): Promise<void
   if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
   await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
   const { plan } = await planPhase(context, cluster.controlPlaneNodes);
-  const changing = plan.nodes.filter(nodeChanges).map(({ node }) => node);
+  const changing = plansInFileOrder(plan).filter(nodeChanges).map(({ node }) => node);
   if (changing.length) throw otherChanges(changing);
 }

@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../../util/order.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { mapValues, type Tree, toJson } from '../../config/tree.ts';
 import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
@@ -61,7 +62,7 @@ export async function withPhaseFiles(
   const reachable = {
     ...connections,
     workers: workers.filter(({ name }) => !unreachable.has(name)),
-    unreachable: new Map([...connections.unreachable, ...unreachable]),
+    unreachable: mapInOrderOf(connections.names, [...connections.unreachable, ...unreachable]),
   };
   return withDesiredFiles(reachable, found);
 }

@@ -1,3 +1,4 @@
+import { mapInOrderOf } from '../../util/order.ts';
 import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { rollBackEncryption, takeUp } from '../../pki/encryption.ts';
@@ -109,7 +110,7 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
   const skipped = new Map([...connections.unreachable].filter(([name]) => names.includes(name)));
   if (reachable.length) for (const [name, error] of await applyPhase(context, reachable)) skipped.set(name, error);
   const next = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
-  for (const [name, error] of skipped)
+  for (const [name, error] of mapInOrderOf(connections.names, skipped))
     run.warn(
       `${name} was not updated: ${errorTextOn(name, error)}`,
       withSlowHint(error.timedOut, `${next} updates it once it is reachable`),

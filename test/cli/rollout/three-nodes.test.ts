@@ -230,9 +230,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(ended.stderr).toContain('3 members, 2 needed, 3 healthy, none restarts');
       const order = /^One at a time: (.*)$/m.exec(ended.stderr)?.[1]?.split(', ') ?? [];
       expect([...order].sort()).toEqual(NODES);
-      expect(ended.stdout).toBe(
-        `${order.slice(0, 2).join(', ')} and ${order[2]} are at revision 2; 1 API object applied\n`,
-      );
+      expect(ended.stdout).toBe('cp1, cp2 and cp3 are at revision 2; 1 API object applied\n');
       expect(changed).toEqual(order);
       expect(fewest).toBeGreaterThanOrEqual(2);
       for (const [i, node] of NODES.entries()) {

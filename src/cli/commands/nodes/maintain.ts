@@ -1,3 +1,4 @@
+import { inOrderOf } from '../../../util/order.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { chosenNodes, nodeNamed } from '../../../operation/nodes.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
@@ -80,7 +81,8 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
   const limit = maxUnavailable(options.maxUnavailable);
   const { opened, request } = await open(options, names, 15);
   const { io, space, cluster } = opened;
-  const nodes = [...chosenNodes(cluster, request.nodes)];
+  // nodes are restarted in the order of the arguments
+  const nodes = inOrderOf(names, chosenNodes(cluster, request.nodes), (name) => name);
   const here = nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
   if (here)
     throw new BootstrapError('usage', `${here.name} is this machine, so its restart would end this command`, {
