@@ -1,4 +1,4 @@
-import { type ApiPath, type List, PATHS, type Pod, type Status } from '../kubernetes/objects.ts';
+import { type ApiPath, type ApiStatus, type List, PATHS, type Pod } from '../kubernetes/objects.ts';
 import type { Reach } from '../machines/transport.ts';
 import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';
 import type { SecretPem } from '../util/secret.ts';
@@ -162,18 +162,18 @@ export function isSuccess({ status }: ApiAnswer): boolean {
 
 /** Whether the object does not exist. A 404 without a Status is an unknown path, or a different server. */
 export function isMissing(answer: ApiAnswer): boolean {
-  return answer.status === 404 && bodyOf<Status>(answer)?.reason === 'NotFound';
+  return answer.status === 404 && bodyOf<ApiStatus>(answer)?.reason === 'NotFound';
 }
 
 /** The reason given by Kubernetes, such as `Forbidden`, or only the status. */
 export function reasonOf(answer: ApiAnswer): string {
-  const reason = bodyOf<Status>(answer)?.reason;
+  const reason = bodyOf<ApiStatus>(answer)?.reason;
   return reason ? `${answer.status} ${reason}` : String(answer.status);
 }
 
 /** The error message of Kubernetes. Never print it for Secrets: it may quote values. */
 export function messageOf(answer: ApiAnswer): string {
-  return bodyOf<Status>(answer)?.message || answer.text.trim().slice(0, 200);
+  return bodyOf<ApiStatus>(answer)?.message || answer.text.trim().slice(0, 200);
 }
 
 export function apiFailure(what: string, call: string, answer: ApiAnswer): ProbeError {

@@ -1,4 +1,4 @@
-import type { ApiPath, Status } from '../kubernetes/objects.ts';
+import type { ApiPath, ApiStatus } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { FailedCheck } from '../util/failed-check.ts';
@@ -72,7 +72,8 @@ export async function requestWithRetry(
 /** For an object that does not match its schema, the API server always responds with 500 (apimachinery, managedfields). */
 function isMistyped(answer: ApiAnswer): boolean {
   return (
-    answer.status === 500 && bodyOf<Status>(answer)?.message?.includes('failed to create typed patch object') === true
+    answer.status === 500 &&
+    bodyOf<ApiStatus>(answer)?.message?.includes('failed to create typed patch object') === true
   );
 }
 

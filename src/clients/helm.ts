@@ -90,7 +90,7 @@ function errorIn(stderr: string, url: string | undefined, secrets: readonly stri
 }
 
 /** A revision of a release, as Helm 3 and 4 store and print it. */
-export interface Release {
+export interface HelmRelease {
   /** The number of the revision. */
   readonly version: number;
   readonly manifest?: string;
@@ -125,11 +125,14 @@ export async function listRevisions(api: ApiClient, { namespace, release }: Rele
 }
 
 /** @throws BootstrapError `failed` if its Secret is damaged */
-export async function readRelease(api: ApiClient, revision: StoredRevision | undefined): Promise<Release | undefined> {
+export async function readRelease(
+  api: ApiClient,
+  revision: StoredRevision | undefined,
+): Promise<HelmRelease | undefined> {
   const { data, metadata } = (revision && (await api.get<Secret>(revision.path))) ?? {};
   if (!data?.['release']) return undefined;
   try {
-    return JSON.parse(gunzipSync(Buffer.from(decodeBase64(data['release']), 'base64')).toString()) as Release;
+    return JSON.parse(gunzipSync(Buffer.from(decodeBase64(data['release']), 'base64')).toString()) as HelmRelease;
   } catch (cause) {
     const { namespace, name } = metadata ?? {};
     throw new BootstrapError('failed', `Secret ${namespace}/${name}, in which Helm stores a revision, is damaged`, {

@@ -14,7 +14,7 @@ import {
   YAMLParseError,
 } from 'yaml';
 import { parseYamlScalar } from '../kubernetes/go-values.ts';
-import { linesOf } from '../kubernetes/yaml/data.ts';
+import { lineCounterOf } from '../kubernetes/yaml/data.ts';
 import { parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
 import {
   BootstrapError,
@@ -79,7 +79,7 @@ type At = (offset: number) => Located;
 
 function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult): YamlResult {
   const { file, text, origin = (place) => ({ kind: 'file', place }) } = source;
-  const lines = linesOf(text);
+  const lines = lineCounterOf(text);
   const at: At = (offset) => {
     const { line, col } = lines.linePos(offset);
     return { path: '', origin: origin({ file, line, column: col }) };

@@ -16,7 +16,7 @@ import { rolloutOf, type WorkloadObject } from './workload-rollout.ts';
 
 export type ObjectRef = Omit<ClusterObject, 'data'>;
 
-/** The ConfigMap with the `Inventory`. */
+/** The ConfigMap with the `AddonInventory`. */
 export const INVENTORY = {
   apiVersion: 'v1',
   kind: 'ConfigMap',
@@ -25,7 +25,7 @@ export const INVENTORY = {
 } as const;
 
 /** What the cluster records about its addons. */
-export interface Inventory {
+export interface AddonInventory {
   /** The objects that were created from files in `addons/`, one per line, so that they can be deleted with the files. */
   readonly objects: Set<string>;
   /** By `addons/FILE`, or by the name of a Helm release. */
@@ -53,7 +53,7 @@ export interface AddonRecord {
   readonly isInstalledOnce?: boolean;
 }
 
-export async function readInventory(api: ObjectApi): Promise<Inventory> {
+export async function readAddonInventory(api: ObjectApi): Promise<AddonInventory> {
   const found = await readObject<ConfigMap>(api, objectPath(INVENTORY), objectName(INVENTORY), retryFor(10));
   const records = parseJson(found?.data?.['records'] ?? '');
   return {
@@ -102,7 +102,7 @@ export function unlessRejected(error: unknown): undefined {
 
 /** Addons and charts that never became ready. Skips releases that are no longer in the cluster file. */
 export async function addonFindings(api: ReadingApi, { charts }: Cluster): Promise<readonly Finding[]> {
-  const records = (await readInventory(api).catch(unlessRejected))?.records ?? [];
+  const records = (await readAddonInventory(api).catch(unlessRejected))?.records ?? [];
   const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly Finding[]> => {
     if (record.helm && !charts.map(releaseName).includes(name)) return [];
     const why = record.isUnfinished ? ['Helm did not finish'] : await unreadyIn(api, record);

@@ -82,7 +82,7 @@ export async function kubeletHealth(
     const reach = await transport.forward('127.0.0.1', port);
     return await healthz(`the kubelet of ${transport.node}`, reach, undefined, { signal });
   } catch (error) {
-    return notChecked(error);
+    return uncheckedHealth(error);
   }
 }
 
@@ -131,7 +131,8 @@ export const healthFailure = ({ ok, seen, problem }: Health): FailedCheck | unde
   ok ? undefined : { code: 'unhealthy', text: seen, timedOut: problem === 'timeout' };
 
 /** The health of a process that could not be queried because of this error. */
-export const notChecked = (error: unknown): Health => notOk(errorText(error), isTimeout(error) ? 'timeout' : undefined);
+export const uncheckedHealth = (error: unknown): Health =>
+  notOk(errorText(error), isTimeout(error) ? 'timeout' : undefined);
 
 /**
  * Whether a process on the node listens on a TCP port, at any address, according to the kernel; undefined if that cannot be

@@ -1,4 +1,3 @@
-import { mapInOrderOf } from '../util/order.ts';
 import type { ClusterNode } from '../config/cluster.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { FactsRequest, NodeAgent } from '../machines/agent.ts';
@@ -12,6 +11,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { mapInOrderOf } from '../util/order.ts';
 import type { Health } from './component-health.ts';
 
 /** A node that is checked or changed: its desired files and the connections to it. */

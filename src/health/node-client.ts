@@ -9,7 +9,7 @@ import type { Pki } from '../pki/pki.ts';
 import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError, errorText, errorTextOn, isTimeout } from '../util/errors.ts';
 import type { ServedCertificate, Server } from './certificates/served.ts';
-import { componentHealth, type Health, listens, notChecked, notOk, readyz } from './component-health.ts';
+import { componentHealth, type Health, listens, notOk, readyz, uncheckedHealth } from './component-health.ts';
 import { etcdReport, type MemberReport, unreachableMember } from './etcd-report.ts';
 import { credentials, superAdmin } from './find-api.ts';
 import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from './process.ts';
@@ -100,7 +100,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
         wasApiReady ||= health.ok;
         return health;
       } catch (error) {
-        return notChecked(error);
+        return uncheckedHealth(error);
       }
     },
     wasApiReady: () => wasApiReady,

@@ -122,7 +122,7 @@ interface Processes {
 }
 
 /** Reads the state of a node. @throws BootstrapError if it cannot be read */
-export async function readNode(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
+export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
   const { agent, fileSet, name } = node;
   const request = factsRequest(node);
   const readFacts = async () => {
@@ -204,7 +204,7 @@ export interface NodesReached {
  * @param names of the nodes; the result has their order
  * @throws only the signal's reason
  */
-export function readNodes(
+export function readNodeStates(
   names: readonly string[],
   { reached, unreachable, signal }: NodesReached,
   read: (node: ManagedNode) => Promise<NodeState>,

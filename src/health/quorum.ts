@@ -1,6 +1,6 @@
-import { inOrderOf } from '../util/order.ts';
 import type { EtcdAlarm, EtcdMember } from '../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
+import { inOrderOf } from '../util/order.ts';
 import type { MemberReport } from './etcd-report.ts';
 
 /** An etcd member according to the cluster and to its own status. */
@@ -69,8 +69,7 @@ export function etcdView(reports: readonly MemberReport[]): EtcdView {
   const hasQuorum = needed > 0 && healthyVoters >= needed;
   const leader = hasQuorum ? list.find(({ id }) => id === best?.status?.leaderId)?.name : undefined;
   return {
-    members: views
-      .map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter })),
+    members: views.map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter })),
     needed,
     healthyVoters,
     leader,
@@ -132,7 +131,11 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
   const names = new Map(list.map(({ id, name }) => [id, name]));
   const leaderName = (id: string) => (id === '0' ? 'none' : (names.get(id) ?? `the unknown member ${id}`));
   const membersText = (members: readonly EtcdMember[]) =>
-    inOrderOf(reports.map(({ member }) => member), members.toSorted((a, b) => (a.id < b.id ? -1 : 1)), ({ name }) => name)
+    inOrderOf(
+      reports.map(({ member }) => member),
+      members.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
+      ({ name }) => name,
+    )
       .map(({ id, name, isLearner }) => `${name || id}${isLearner ? ' (learner)' : ''}`)
       .join(' ');
   const answering = reports.flatMap(({ node, status, members }) => (status ? [{ node, status, members }] : []));

@@ -3,11 +3,11 @@ import { didYouMean, oneOf, quote } from '../util/text.ts';
 import { isAddress, parseCidr, parseEtcdUrl } from './addresses.ts';
 import { parseDuration } from './duration.ts';
 import { parseCsvRecord, parseGoBool, parseGoFloat, parseGoInt, parseStringMap } from './go-values.ts';
-import type { Problem } from './problem.ts';
+import type { ValueProblem } from './problem.ts';
 import { isQuantity } from './quantity.ts';
 
 /** Why a program rejects a flag value, as a continuation of the sentence `"…"`; or an invalid part of the value, and its problem. */
-type Check = (value: string) => Problem | readonly [part: string, problem: string];
+type Check = (value: string) => ValueProblem | readonly [part: string, problem: string];
 
 const integer =
   (low: bigint, high: bigint): Check =>
@@ -84,7 +84,7 @@ const reservedMemory: Check = (value) =>
 /** etcd's types.NewURLs, which also allows '' and `*`. */
 const urls: Check = (value) => {
   if (value === '' || value === '*') return undefined;
-  const problems = value.split(',').map((text): Problem => {
+  const problems = value.split(',').map((text): ValueProblem => {
     const url = text.trim();
     if (/^unixs?:\/\//i.test(url)) return undefined;
     const [, host = '', port, rest = ''] =

@@ -5,7 +5,7 @@ import type { FlagFacts, FlagTable } from './flag-table.ts';
 import { checkType, NEGATIVE, REPEATABLE } from './flag-types.ts';
 import { parseCsvRecord, parseGoInt } from './go-values.ts';
 import { absence, type Histories, isCompletelyKnown, type Program, programText } from './history.ts';
-import { type Problem, readProblem } from './problem.ts';
+import { readProblem, type ValueProblem } from './problem.ts';
 
 /** Deprecated flags without an alternative: without --config, kube-scheduler has no other way to configure its API server. */
 const STILL_NEEDED: ReadonlySet<string> = new Set(['kube-scheduler kubeconfig']);
@@ -80,7 +80,7 @@ function spellingHint(name: string, spelled: string): string {
  * Port flags are recognized by their names, because their type is the same as for other numbers. kube-apiserver does not check the
  * deprecated ports of kubelets.
  */
-function portProblem(component: Component, { name, type }: FlagFacts, value: string): Problem {
+function portProblem(component: Component, { name, type }: FlagFacts, value: string): ValueProblem {
   const number = /^u?int/.test(type) && /^(?!kubelet-)(.*-)?port$/.test(name) ? parseGoInt(value) : undefined;
   // kube-apiserver needs a secure port; for others, 0 disables it
   const low = component === 'kube-apiserver' && name === 'secure-port' ? 1n : 0n;

@@ -1,6 +1,6 @@
 import { warning } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
-import { checkFields, type FieldFinding, fieldTree } from './kubelet-config.ts';
+import { checkKubeletFields, type FieldFinding, fieldTree } from './kubelet-config.ts';
 
 /** Field paths by type, with the type names of `data/1.36.json` (k8s.io/kube-proxy/config/v1alpha1/types.go and component-base of 1.36). */
 const FIELDS: Readonly<Record<string, string>> = {
@@ -49,7 +49,7 @@ export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly F
   const version = { major: 1, minor: 36 };
   const limits = { ...LIMITS, ...(config['mode'] === 'nftables' && { 'nftables.masqueradeBit': '0..31' }) };
   const fields = fieldTree(version, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');
-  const found = checkFields(fields, version.minor, [], config);
+  const found = checkKubeletFields(fields, version.minor, [], config);
   if (config['mode'] !== 'ipvs' || minor < 35) return found;
   return [...found, { ...warning('"ipvs" is deprecated since Kubernetes 1.35', 'use nftables'), path: ['mode'] }];
 }

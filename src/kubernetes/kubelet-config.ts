@@ -7,7 +7,7 @@ import { CIPHER_SUITES } from './flag-types.ts';
 import { checkGates, type GateData } from './gates.ts';
 import { parseGoFloat } from './go-values.ts';
 import { availabilityIn, type Histories, type Program } from './history.ts';
-import { type Problem, readProblem } from './problem.ts';
+import { readProblem, type ValueProblem } from './problem.ts';
 import { canonicalQuantity, compareQuantities, isQuantity } from './quantity.ts';
 
 /** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
@@ -35,13 +35,13 @@ export function checkKubeletConfig(
     typeof on === 'boolean' ? [[gate, on] as const] : [],
   );
   return [
-    ...checkFields(root, kubelet.minor, [], config),
+    ...checkKubeletFields(root, kubelet.minor, [], config),
     ...checkGates(kubelet, gates, new Map(set)).map(({ gate, ...finding }) => at(['featureGates', gate], finding)),
   ];
 }
 
 /** Checks the names, types and allowed values of all fields of a document, and whether the required ones are set. */
-export function checkFields(parent: KubeletField, minor: number, path: Path, value: JsonMap): FieldFinding[] {
+export function checkKubeletFields(parent: KubeletField, minor: number, path: Path, value: JsonMap): FieldFinding[] {
   const missing = [...parent.children].flatMap(([name, { isRequired }]) =>
     isRequired && isUnset(value[name]) ? [at([...path, name], error('is missing'))] : [],
   );
@@ -72,7 +72,8 @@ function absent(parent: KubeletField, minor: number, name: string, field: Kubele
 /** @param type of the field, or of its items */
 function checkField(field: KubeletField, minor: number, path: Path, value: Json, type = field.type): FieldFinding[] {
   if (type === 'any' || field.path.endsWith('.timeAdded')) return [];
-  if (type === 'object') return isMap(value) ? checkFields(field, minor, path, value) : isNot('a map', path, value);
+  if (type === 'object')
+    return isMap(value) ? checkKubeletFields(field, minor, path, value) : isNot('a map', path, value);
   const item = /^array<(.*)>$/.exec(type)?.[1];
   if (item !== undefined) {
     if (!isList(value)) return isNot('a list', path, value);
@@ -175,7 +176,7 @@ export function fieldTree(
 const isDuration = (value: Json | undefined) => typeof value === 'string' && parseDuration(value) !== undefined;
 
 /** Types of scalars, and why a value does not have them. Other types are not checked. */
-const SCALARS: Readonly<Record<string, (value: Json | undefined) => Problem>> = {
+const SCALARS: Readonly<Record<string, (value: Json | undefined) => ValueProblem>> = {
   boolean: (value) =>
     typeof value !== 'boolean' &&
     `is not true or false${/^(true|false)$/.test(String(value)) ? `; write ${value} without quotes` : ''}`,
@@ -198,7 +199,7 @@ export const isBase64 = (text: string) =>
   /^(?:[\w+/]{4})*(?:[\w+/]{2}==|[\w+/]{3}=)?$/.test(text.replace(/[\r\n]/g, '')) && !text.includes('_');
 
 /** Checks the limits of the kubelet beyond the type (validation.ValidateKubeletConfiguration). */
-function checkLimits(limits: string, value: Json | undefined): Problem {
+function checkLimits(limits: string, value: Json | undefined): ValueProblem {
   const words = limits === 'cipherSuite' ? CIPHER_SUITES : limits.startsWith('=') && limits.slice(1).split('|');
   if (words && !words.includes(String(value))) {
     const named = words.filter(Boolean);
@@ -225,7 +226,7 @@ const FORMS: Readonly<Record<string, readonly [is: string, like: string, accepts
   share: ['a whole percentage', '50%', (value) => /^\+?\d+%/.test(value) && share(value) <= 100],
 };
 
-function checkForm(form: string, value: string): Problem {
+function checkForm(form: string, value: string): ValueProblem {
   const [is, like, accepts] = FORMS[form] ?? [];
   return accepts && !accepts(value) && `is not ${is}; write it like ${like}`;
 }

@@ -49,7 +49,7 @@ export type ApiGroup = Wire<models.V1APIGroup>;
 export type ApiResourceList = Wire<models.V1APIResourceList>;
 export type List<T extends JsonMap> = { readonly metadata?: Wire<models.V1ListMeta>; readonly items?: readonly T[] };
 /** The response to a request that failed. */
-export type Status = Wire<models.V1Status>;
+export type ApiStatus = Wire<models.V1Status>;
 
 declare const OBJECT_TYPE: unique symbol;
 

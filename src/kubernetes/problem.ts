@@ -1,7 +1,7 @@
 import type { Diagnostic, Located } from '../util/errors.ts';
 
 /** What is wrong, and after a semicolon what to do: `is not a boolean; write true`. False, '' or undefined = nothing. */
-export type Problem = string | false | undefined;
+export type ValueProblem = string | false | undefined;
 
 /** The last semicolon that is not in a quoted value. */
 const HINT = /^((?:"(?:[^"\\]|\\.)*"|[^"])*); (.*)$/s;

@@ -15,7 +15,7 @@ import { ENDPOINTS, type Endpoints, endpointsText, movedTo, readEndpoints } from
 import { ensurePki, type PkiChange } from '../pki/ensure.ts';
 import { GENERATIONS, noteGeneration, trustOf } from '../pki/generation.ts';
 import { importPki, type PkiSource } from '../pki/import.ts';
-import { type Inventory, pkiInventory } from '../pki/inventory.ts';
+import { type PkiInventory, pkiInventory } from '../pki/inventory.ts';
 import { generateKey } from '../pki/keys.ts';
 import { readLogins } from '../pki/logins.ts';
 import type { Pki } from '../pki/pki.ts';
@@ -324,7 +324,7 @@ function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, st
 }
 
 /** All certificates and keys that `pki/` must contain, according to the cluster file and the recorded endpoints. */
-export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): Inventory =>
+export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): PkiInventory =>
   pkiInventory(cluster, knownEndpoints(space, cluster, openPkiStore(space.dir), new Date()));
 
 /**
@@ -336,7 +336,7 @@ export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): In
 export function guardPki(
   space: Workspace,
   cluster: Cluster,
-  inventory: Inventory,
+  inventory: PkiInventory,
   store: PkiStore,
   founding: boolean,
 ): void {

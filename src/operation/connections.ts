@@ -1,4 +1,3 @@
-import { mapInOrderOf } from '../util/order.ts';
 import type { ApiClient } from '../clients/api-client.ts';
 import { allNodes, type Cluster, type ClusterNode, nodeNames } from '../config/cluster.ts';
 import { healthFailure, kubeletHealth } from '../health/component-health.ts';
@@ -21,6 +20,7 @@ import { liveObserver, type Observer } from '../rollout/control-plane/observer.t
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, pendingText, prefixed } from '../util/failed-check.ts';
+import { mapInOrderOf } from '../util/order.ts';
 import { secondsText } from '../util/text.ts';
 import { scaled } from '../util/timeouts.ts';
 import { checkResult, waitFor } from '../util/wait.ts';
@@ -255,14 +255,10 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   const { ready, problems } = found;
   if (ready) return ready.api();
   const waited = timeout ? ` within ${secondsText(timeout)}` : '';
-  throw new BootstrapError(
-    'unreachable',
-    `no apiserver is ready${waited} (${problems.map(pendingText).join('; ')})`,
-    {
-      timedOut: anyTimedOut(problems),
-      hint: '`bootstrap status` shows more',
-    },
-  );
+  throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${problems.map(pendingText).join('; ')})`, {
+    timedOut: anyTimedOut(problems),
+    hint: '`bootstrap status` shows more',
+  });
 }
 
 interface ApiSearch {

@@ -52,7 +52,7 @@ export interface Generations {
 }
 
 /** A cluster that this run may change. */
-export interface Change {
+export interface OpenedChange {
   readonly record: RecordChange;
   readonly generations: Generations;
   readonly objectLock: ObjectLock;
@@ -143,7 +143,7 @@ export function withStoredCertificates<T>(
 export function withChange<T>(
   run: Run,
   request: OpenRequest & Guards,
-  work: (opened: ConnectedCluster, change: Change) => Promise<T>,
+  work: (opened: ConnectedCluster, change: OpenedChange) => Promise<T>,
 ): Promise<T> {
   return withCluster(run, request, (opened) => beginChange(run, opened, request, (change) => work(opened, change)));
 }
@@ -183,11 +183,11 @@ export function beginChange<T>(
   run: Run,
   { space, rendered, connections }: Pick<ConnectedCluster, 'space' | 'rendered' | 'connections'>,
   { locks = ({ controlPlane }) => controlPlane, ignored, tolerates }: Guards,
-  work: (change: Change) => Promise<T>,
+  work: (change: OpenedChange) => Promise<T>,
 ): Promise<T> {
   return withNodeLocks(locks(connections), run.who, async () => {
     const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !ignored?.has(name));
-    const generations = await readGenerations(nodes, rendered);
+    const generations = await compareWithNodeRecords(nodes, rendered);
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     const apis = apisOf(connections);
@@ -197,7 +197,7 @@ export function beginChange<T>(
 }
 
 /** Compares the cluster directory with the records on these nodes. */
-export async function readGenerations(
+export async function compareWithNodeRecords(
   nodes: readonly Pick<ManagedNode, 'agent'>[],
   { trust }: Pick<RenderedDirectory, 'trust'>,
 ): Promise<Generations> {

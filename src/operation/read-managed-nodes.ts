@@ -9,7 +9,7 @@ import { encryptionFiles, readProviders } from '../pki/encryption.ts';
 import { type Endpoints, parseEndpoints } from '../pki/endpoints.ts';
 import { GENERATIONS, readGenerations } from '../pki/generation.ts';
 import type { PkiSource } from '../pki/import.ts';
-import { AUTHORITY_PATHS, type Inventory, pkiInventory } from '../pki/inventory.ts';
+import { AUTHORITY_PATHS, type PkiInventory, pkiInventory } from '../pki/inventory.ts';
 import { loginFile } from '../pki/logins.ts';
 import { unlessDamaged } from '../pki/pem-blocks.ts';
 import type { AuthorityName, NodeLeaf } from '../pki/pki.ts';
@@ -137,7 +137,7 @@ interface LeafOnNode {
   readonly path: string;
 }
 
-const leavesOf = ({ leaves }: Inventory, node: string): readonly LeafOnNode[] =>
+const leavesOf = ({ leaves }: PkiInventory, node: string): readonly LeafOnNode[] =>
   leaves.flatMap(({ use, path }) => (use.kind === 'node' && use.node === node ? [{ leaf: use.leaf, path }] : []));
 
 async function readWithLeaves(

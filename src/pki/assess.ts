@@ -4,11 +4,11 @@ import type { SecretPem } from '../util/secret.ts';
 import type { Certificate } from './certificate.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
 import { keyAlgorithm, privateKey } from './keys.ts';
-import { day, endsWithIssuer, lifeState } from './life.ts';
+import { day, expiresWithCa, lifeState } from './life.ts';
 import { unlessDamaged } from './pem-blocks.ts';
 import type { CertifiedAuthority } from './pki.ts';
 import type { PkiStore } from './store.ts';
-import { SERVICE_ACCOUNT, type Stored, type StoredLeaf } from './stored.ts';
+import { type ParsedPki, SERVICE_ACCOUNT, type StoredLeaf } from './stored.ts';
 
 /** What to do with a leaf certificate. */
 export interface LeafVerdict {
@@ -27,7 +27,7 @@ export interface LeafVerdict {
  * Reasons not to issue anything: files are missing that only the user can restore, or a CA has expired. Generating a new CA
  * would make a running cluster unusable.
  */
-export function obstacles(stored: Stored, now: Date, store: PkiStore): readonly Diagnostic[] {
+export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readonly Diagnostic[] {
   const diagnostics: Diagnostic[] = [];
   const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
   for (const { entry, certificate, key } of stored.authorities.values()) {
@@ -130,5 +130,5 @@ export interface Renewal {
 function isSelected({ paths, within }: Renewal, { entry, certificate }: StoredLeaf, issuer: Certificate, now: Date) {
   if (!certificate || !paths.has(entry.path)) return false;
   if (within === undefined) return true;
-  return lifeState(certificate, now.getTime(), within) !== 'ok' && !endsWithIssuer(certificate, issuer);
+  return lifeState(certificate, now.getTime(), within) !== 'ok' && !expiresWithCa(certificate, issuer);
 }

@@ -86,7 +86,7 @@ export async function writingOf(
 }
 
 /** Converts an encryption back to settings. */
-export function settingsOf({ provider, resources }: ResourceEncryption): EncryptionSettings {
+export function encryptionSettingsOf({ provider, resources }: ResourceEncryption): EncryptionSettings {
   const [kind = '', name = '', ...endpoint] = provider.split(':');
   const kms = kind === 'kms' ? { name, endpoint: endpoint.join(':') } : undefined;
   return { provider: kind as EncryptionSettings['provider'], resources, kms };
@@ -152,12 +152,12 @@ export async function ensureEncryption(
   const present = journal?.encryption
     ? writingsIn(journal)
     : [settings && (await writingOf(settings, store, randomBytes))];
-  const also = alsoRead(store);
+  const also = decryptOnlyEncryptions(store);
   const providers = providerLists(present, also);
   const retired = retiredIn(store);
   const names = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
   return {
-    settings: [...present, ...also].flatMap((writing) => (writing ? [settingsOf(writing)] : [])),
+    settings: [...present, ...also].flatMap((writing) => (writing ? [encryptionSettingsOf(writing)] : [])),
     providers,
     keys: new Map([...names].map((name) => [name, readKey(store, name)])),
     retired: new Set(
@@ -194,7 +194,7 @@ const writingsAt = (store: PkiStore, file: string): readonly ResourceEncryption[
 const lineOf = ({ provider, resources }: ResourceEncryption): string => [provider, ...resources].join(' ');
 
 /** Stored resources may need these, although they are no longer used for writing. */
-export const alsoRead = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, ALSO_READ);
+export const decryptOnlyEncryptions = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, ALSO_READ);
 
 /** These are no longer used for writing. */
 export const retiredIn = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, RETIRED);
@@ -249,7 +249,7 @@ async function retire(store: PkiStore, journal: Journal, also: readonly Resource
 
 /** Records that all resources were rewritten: only older snapshots need other encryptions. */
 export async function retireOthers(store: PkiStore, journal: Journal): Promise<void> {
-  await retire(store, journal, alsoRead(store));
+  await retire(store, journal, decryptOnlyEncryptions(store));
   await store.remove([ALSO_READ]);
 }
 

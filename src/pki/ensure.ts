@@ -3,13 +3,13 @@ import { type Diagnostic, warning } from '../util/errors.ts';
 import { type Pem, type SecretPem, SecretText } from '../util/secret.ts';
 import { assessLeaf, type LeafVerdict, obstacles, type Renewal } from './assess.ts';
 import { readCertificate, shareAuthority } from './certificate.ts';
-import type { Inventory } from './inventory.ts';
+import type { PkiInventory } from './inventory.ts';
 import { keyAlgorithm, privateKey, publicPem } from './keys.ts';
 import { day, days, lifeState } from './life.ts';
 import { nameConstraintProblems } from './name-constraints.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
 import type { PkiFile, PkiStore } from './store.ts';
-import { failWith, readStoredPki, SERVICE_ACCOUNT, type Stored } from './stored.ts';
+import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
 import { type Issuing, issueAuthority, issueLeaf } from './x509.ts';
 
 export interface EnsureOptions extends Sources {
@@ -42,7 +42,7 @@ const WITHOUT_KEY =
  *
  * @throws BootstrapError with all existing files that are invalid or must not be replaced
  */
-export async function ensurePki(inventory: Inventory, store: PkiStore, options: EnsureOptions) {
+export async function ensurePki(inventory: PkiInventory, store: PkiStore, options: EnsureOptions) {
   const { now, renewBefore, renewal } = options;
   const { algorithm, certValidity } = inventory;
   store.removeStaleTemps();
@@ -102,7 +102,7 @@ export interface Sources {
 type Authorities = ReadonlyMap<AuthorityName, CertifiedAuthority>;
 
 /** Generates missing CAs. An interrupted run can leave a CA key without its certificate. */
-async function makeAuthorities(stored: Stored, inventory: Inventory, sources: Sources): Promise<Authorities> {
+async function makeAuthorities(stored: ParsedPki, inventory: PkiInventory, sources: Sources): Promise<Authorities> {
   const made = [...stored.authorities.values()].map(async ({ entry, certificate, key, bundle }) => {
     if (certificate) return [entry.name, { entry, certificate, key, bundle }] as const;
     const own = key ?? (await sources.generateKey(inventory.algorithm));
@@ -114,8 +114,8 @@ async function makeAuthorities(stored: Stored, inventory: Inventory, sources: So
 }
 
 async function makeServiceAccount(
-  { serviceAccount }: Stored,
-  { serviceAccountAlgorithm }: Inventory,
+  { serviceAccount }: ParsedPki,
+  { serviceAccountAlgorithm }: PkiInventory,
   { generateKey }: Sources,
 ): Promise<Pki['serviceAccount']> {
   const key = serviceAccount.key ?? (await generateKey(serviceAccountAlgorithm));
@@ -131,7 +131,7 @@ function asAuthority({ certificate, key, bundle }: CertifiedAuthority) {
 async function makeLeaves(
   verdicts: readonly LeafVerdict[],
   authorities: Authorities,
-  inventory: Inventory,
+  inventory: PkiInventory,
   sources: Sources,
 ) {
   const signers = new Map(
@@ -165,7 +165,7 @@ interface Made extends Pick<PkiParts, 'serviceAccount' | 'tokens'> {
   readonly leaves: Awaited<ReturnType<typeof makeLeaves>>;
 }
 
-function newFiles({ authorities, serviceAccount, tokens }: Stored, made: Made) {
+function newFiles({ authorities, serviceAccount, tokens }: ParsedPki, made: Made) {
   /** With tokens. */
   const keys: PkiFile[] = [];
   const certificates: PkiFile[] = [];
@@ -227,7 +227,7 @@ function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly
 }
 
 /** The service account key is never replaced automatically. */
-function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted }: Inventory, store: PkiStore) {
+function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted }: PkiInventory, store: PkiStore) {
   const algorithm = keyAlgorithm(privateKey(key));
   if (algorithm === wanted) return [];
   const text = `${store.shown(SERVICE_ACCOUNT.key)}: is still ${algorithm}, but spec.pki.serviceAccountAlgorithm is ${wanted}`;
@@ -235,7 +235,7 @@ function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted 
 }
 
 /** etcd gives full access to every client with a certificate of a CA that it trusts. */
-function sharedAdvice({ authorities }: Stored, store: PkiStore): readonly Diagnostic[] {
+function sharedAdvice({ authorities }: ParsedPki, store: PkiStore): readonly Diagnostic[] {
   const [cluster, etcd] = [authorities.get('kubernetes'), authorities.get('etcd')];
   if (!cluster || !etcd || !shareAuthority(cluster.bundle, etcd.bundle)) return [];
   const text = 'etcd trusts the cluster CA: every kubelet can read and change all stored data';
@@ -245,7 +245,7 @@ function sharedAdvice({ authorities }: Stored, store: PkiStore): readonly Diagno
 
 function authorityAdvice(
   { entry, certificate, key }: CertifiedAuthority,
-  inventory: Inventory,
+  inventory: PkiInventory,
   verdicts: readonly LeafVerdict[],
   now: Date,
   store: PkiStore,

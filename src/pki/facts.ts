@@ -23,10 +23,10 @@ export interface CertificateFacts extends Life {
 
 type IssuedBy = 'itself' | { readonly ca: string; readonly age: 'old' | 'new' | undefined };
 
-export type Issuer = Pick<CertificateFacts, 'issuer' | 'issuedBy'>;
+export type IssuerFacts = Pick<CertificateFacts, 'issuer' | 'issuedBy'>;
 
 /** @param issuer name of the issuer, if known */
-export function factsOf(certificate: Certificate, issuer?: Issuer): CertificateFacts {
+export function factsOf(certificate: Certificate, issuer?: IssuerFacts): CertificateFacts {
   const { subjectAltName, serialNumber, issuer: name } = certificate.x509;
   return {
     subject: subjectText(certificate),

@@ -5,7 +5,7 @@ import { type Certificate, subjectText } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
 import type { DistinguishedName, ExtendedUsage, LeafEntry } from './inventory.ts';
 import { keyAlgorithm, matchesCertificate } from './keys.ts';
-import { day, days, endsWithIssuer, lifeState, renewalWindow } from './life.ts';
+import { day, days, expiresWithCa, lifeState, renewalWindow } from './life.ts';
 import { PemError } from './pem-blocks.ts';
 
 /** A difference between a certificate and the requirements of the cluster. */
@@ -191,7 +191,7 @@ function lifeMismatch(leaf: Certificate, issuer: Certificate, demands: Certifica
     case 'expired':
       return harmful('life', `expired on ${day(notAfter)}`);
     case 'ending':
-      return endsWithIssuer(leaf, issuer)
+      return expiresWithCa(leaf, issuer)
         ? undefined
         : harmless('life', `expires on ${day(notAfter)}, in ${days(notAfter - now)}`);
   }

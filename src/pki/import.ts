@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeProblems } from './assess.ts';
-import type { Inventory } from './inventory.ts';
+import type { PkiInventory } from './inventory.ts';
 import { nameConstraintProblems } from './name-constraints.ts';
 import { canonicalPem, unlessDamaged } from './pem-blocks.ts';
 import { type PkiFile, type PkiStore, readStored } from './store.ts';
@@ -48,7 +48,7 @@ export function pkiDirectory(directory: string): PkiSource {
  */
 export async function importPki(
   source: PkiSource,
-  inventory: Inventory,
+  inventory: PkiInventory,
   store: PkiStore,
   { now }: { readonly now: Date },
 ): Promise<ImportedPki> {

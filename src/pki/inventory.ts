@@ -47,7 +47,7 @@ export interface TokenEntry {
 }
 
 /** All required files under `pki/`. */
-export interface Inventory {
+export interface PkiInventory {
   readonly authorities: readonly AuthorityEntry[];
   readonly leaves: readonly LeafEntry[];
   /** One for each node if static pods are served by URL, even for nodes that get none. */
@@ -84,7 +84,7 @@ const authority = (name: AuthorityName, commonName: string): AuthorityEntry => (
  * becomes the cluster CA if control-plane nodes are added.
  * @param endpoints endpoints that clients still use; undefined if the endpoint has never changed
  */
-export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): Inventory {
+export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInventory {
   const { serve } = cluster;
   const nodes = allNodes(cluster);
   const former = endpoints ? keptEndpoints(endpoints).map(({ host }) => host) : [];
@@ -259,7 +259,7 @@ export function leafNode({ use }: LeafEntry): string | undefined {
  * @throws BootstrapError `usage` for an unknown name, with the most similar one
  */
 export function selectLeaves(
-  inventory: Inventory,
+  inventory: PkiInventory,
   names: readonly string[],
   nodes?: ReadonlySet<string>,
 ): readonly LeafEntry[] {
@@ -284,7 +284,7 @@ function namesOf(entry: LeafEntry): readonly string[] {
   return [leafName(entry), entry.path, entry.path.replace(/^nodes\//, '')];
 }
 
-function unknown(given: string, name: string, { leaves, authorities }: Inventory): BootstrapError {
+function unknown(given: string, name: string, { leaves, authorities }: PkiInventory): BootstrapError {
   const ca = authorities.find((entry) => entry.name === name || entry.path === name);
   const all = [...new Set(leaves.map(leafName))];
   let hint = didYouMean(name, [...new Set(leaves.flatMap(namesOf))]) ?? `certificates: ${all.join(', ')}`;

@@ -35,7 +35,7 @@ export function lifeState({ notBefore, notAfter }: Life, now: number, within?: n
 }
 
 /** Whether the certificate expires with its CA, so that renewing it would not extend it. */
-export function endsWithIssuer({ notAfter }: Pick<Life, 'notAfter'>, issuer: Pick<Life, 'notAfter'>): boolean {
+export function expiresWithCa({ notAfter }: Pick<Life, 'notAfter'>, issuer: Pick<Life, 'notAfter'>): boolean {
   return notAfter >= issuer.notAfter - TOLERANCE_MS;
 }
 

@@ -1,8 +1,8 @@
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { leafMismatches } from './assess.ts';
 import { type Certificate, hasCertificate, isIssuedBy, readCertificates, uniqueCertificates } from './certificate.ts';
-import { type CertificateFacts, factsOf, type Issuer } from './facts.ts';
-import { type AuthorityEntry, type Inventory, leafName, leafNode } from './inventory.ts';
+import { type CertificateFacts, factsOf, type IssuerFacts } from './facts.ts';
+import { type AuthorityEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
 import { keyAlgorithm, privateKey, publicKeys } from './keys.ts';
 import { type LifeState, lifeState, renewalWindow } from './life.ts';
 import { type PemError, unlessDamaged } from './pem-blocks.ts';
@@ -11,7 +11,7 @@ import { NEW, readJournal } from './rotation/overlay.ts';
 import type { PkiStore } from './store.ts';
 import { readToken, SERVICE_ACCOUNT, storedLeaf } from './stored.ts';
 
-export interface ListOptions {
+export interface PkiListOptions {
   readonly now: Date;
   /** Certificates that expire within this time are `ending`, in milliseconds. Default: those that `render` would renew. */
   readonly within?: number | undefined;
@@ -22,7 +22,7 @@ export interface ListOptions {
  * reported in the list instead of as errors.
  * @param store with the overlay of a rotation, if there is one
  */
-export function listPki(inventory: Inventory, store: PkiStore, { now, within }: ListOptions): ListedPki {
+export function listPki(inventory: PkiInventory, store: PkiStore, { now, within }: PkiListOptions): ListedPki {
   const { algorithm, certValidity } = inventory;
   const seen = inventory.authorities.flatMap((entry) => listAuthorities(entry, store));
   const issuerOf = issuerNames(seen);
@@ -191,7 +191,7 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
 }
 
 /** The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified. */
-export function availablePki(inventory: Inventory, store: PkiStore): Pki {
+export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
   const open = (path: string) => (store.read(path)?.text ?? '') as Pem;
   const secret = (path: string) => {
     const file = store.read(path);
@@ -215,7 +215,7 @@ export function availablePki(inventory: Inventory, store: PkiStore): Pki {
 }
 
 /** Finds the issuer of a certificate by its key, because CAs can have the same name. */
-type IssuerOf = (certificate: Certificate) => Issuer;
+type IssuerOf = (certificate: Certificate) => IssuerFacts;
 
 function issuerNames(seen: readonly ListedAuthority[]): IssuerOf {
   return (certificate) => {

@@ -11,7 +11,7 @@ export const READERS = 'bootstrap:readers';
  *   no group: only a right that is bound to the name can be taken away.
  * @throws BootstrapError `usage` for an invalid name, `failed` if the key of the cluster CA is not here
  */
-export async function issuePerson(
+export async function issueUserCertificate(
   { certificate, key }: Authority,
   name: string,
   role: 'reader' | 'admin',

@@ -3,7 +3,7 @@ import { BootstrapError, type Diagnostic, error, warning } from '../util/errors.
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { type Certificate, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';
-import type { AuthorityEntry, Inventory, LeafEntry, TokenEntry } from './inventory.ts';
+import type { AuthorityEntry, LeafEntry, PkiInventory, TokenEntry } from './inventory.ts';
 import {
   keyAlgorithm,
   matchesCertificate,
@@ -18,7 +18,7 @@ import type { AuthorityName } from './pki.ts';
 import type { PkiStore, StoredFile } from './store.ts';
 
 /** The parsed files under `pki/`, with all checks that do not depend on the time. */
-export interface Stored {
+export interface ParsedPki {
   readonly authorities: ReadonlyMap<AuthorityName, StoredAuthority>;
   readonly serviceAccount: StoredServiceAccount;
   readonly leaves: readonly StoredLeaf[];
@@ -67,7 +67,7 @@ export type PkiReading = Pick<PkiStore, 'directory' | 'shown' | 'read'>;
  * @param isImported `ca.crt` can contain several certificates: the first one signs, and all are trusted
  * @throws BootstrapError with all damaged or mismatched files of CAs, the service account key pair and tokens
  */
-export function readStoredPki(inventory: Inventory, store: PkiReading, isImported = false): Stored {
+export function readStoredPki(inventory: PkiInventory, store: PkiReading, isImported = false): ParsedPki {
   const reader = new PkiReader(store);
   const authorities = new Map(inventory.authorities.map((entry) => [entry.name, reader.authority(entry, isImported)]));
   const serviceAccount = reader.serviceAccount();

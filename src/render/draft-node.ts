@@ -10,7 +10,7 @@ import {
   checkLabels,
   checkPorts,
   checkReach,
-  checkRuntime,
+  checkRuntimeSettings,
   checkWorker,
 } from './check/node.ts';
 import { checkPodUrl } from './check/pod-url.ts';
@@ -108,7 +108,7 @@ export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
     diagnostics: [
       ...(isControlPlaneNode ? [...checkDataDir(input), ...checkEtcdImage(input)] : checkWorker(input)),
       ...checkLabels(input),
-      ...checkRuntime(input),
+      ...checkRuntimeSettings(input),
       ...diagnostics,
       ...inSettings(input, [
         ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
@@ -183,7 +183,7 @@ const memory = new WeakMap<
  * and rendered afterwards.
  * @param signs whether the key of the cluster CA is available
  */
-export function planCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
+export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
   const known = memory.get(cluster);
   if (known && known.context === context && known.signs === signs) return known.plans;
   const plans = allNodes(cluster).map((node) => draftNode({ ...context, cluster, node }, signs));

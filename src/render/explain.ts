@@ -5,7 +5,7 @@ import type { Located } from '../util/errors.ts';
 import { below, type Json, mapOf } from '../util/json.ts';
 import { didYouMean } from '../util/text.ts';
 import type { RenderContext } from './context.ts';
-import { draftNode, type NodeDraft, planCluster } from './draft-node.ts';
+import { draftCluster, draftNode, type NodeDraft } from './draft-node.ts';
 import type { FlagUse } from './flag-use.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
 import { patchOfField } from './place.ts';
@@ -51,7 +51,7 @@ export function explainFlag(
   context: RenderContext,
   signs = true,
 ): FlagExplanation {
-  const plan = planCluster(cluster, context, signs).find((candidate) => candidate.input.node === node);
+  const plan = draftCluster(cluster, context, signs).find((candidate) => candidate.input.node === node);
   const uses = usesOf(plan, component, flag);
   const template = templateLine(cluster, node, component, flag, context);
   const values = uses.map((use) => use.value ?? 'true');
@@ -126,7 +126,7 @@ export function explainKubeletField(
   context: RenderContext,
   path: readonly (string | number)[],
 ): KubeletFieldExplanation {
-  const plan = planCluster(cluster, context, true).find(({ input }) => input.node === node);
+  const plan = draftCluster(cluster, context, true).find(({ input }) => input.node === node);
   const value = below(plan?.kubelet?.config, ...path);
   const patch = plan?.kubelet && patchOfField(node, plan.kubelet, path);
   if (patch) return { value, origin: { kind: 'patch', at: patch.at } };

@@ -7,7 +7,7 @@ import type { Addon } from './cluster/addons.ts';
 import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
 import type { RenderContext } from './context.ts';
-import { planCluster } from './draft-node.ts';
+import { draftCluster } from './draft-node.ts';
 import { pauseImage } from './machine-options.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
@@ -29,7 +29,7 @@ export function usedImages(
   context: RenderContext,
   addons: readonly Pick<Addon, 'objects'>[] = [],
 ): readonly UsedImage[] {
-  const own = planCluster(cluster, context, true).flatMap(({ input: { node }, pods, balancer, staticPods }) => {
+  const own = draftCluster(cluster, context, true).flatMap(({ input: { node }, pods, balancer, staticPods }) => {
     const manifests = [
       ...pods.map(({ component, data }) => [component, data] as const),
       ...balancer.pods.map(({ name, data }) => [name, data] as const),

@@ -5,7 +5,7 @@ import type { Pki } from '../pki/pki.ts';
 import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../util/errors.ts';
 import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
-import { planCluster } from './draft-node.ts';
+import { draftCluster } from './draft-node.ts';
 import { type KnownInputs, nodeOutput } from './file-set.ts';
 import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
@@ -30,13 +30,13 @@ export interface ClusterFile {
  * @param signs whether the key of the cluster CA is available
  */
 export function checkCluster(cluster: Cluster, context: RenderContext, signs = true): readonly Diagnostic[] {
-  return uniqueDiagnostics(planCluster(cluster, context, signs).flatMap((plan) => plan.diagnostics));
+  return uniqueDiagnostics(draftCluster(cluster, context, signs).flatMap((plan) => plan.diagnostics));
 }
 
 /** What can only be known when the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   return uniqueDiagnostics(
-    planCluster(cluster, context, true).flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) =>
+    draftCluster(cluster, context, true).flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) =>
       findUnknowns(
         input,
         [...pods, ...(kubelet ? [kubelet] : [])],
@@ -55,7 +55,7 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const signs = pki.authorities.get('kubernetes')?.key !== undefined;
   // during a rotation, its phase determines the encryption, not the cluster file
   const present = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
-  const plans = planCluster(present, context, signs);
+  const plans = draftCluster(present, context, signs);
   const found = plans.flatMap((plan) => plan.diagnostics);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
   if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) {

@@ -4,14 +4,14 @@ import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { type Pending, pendingLine } from '../util/failed-check.ts';
 import { oneLine } from '../util/text.ts';
 import { type CheckResult, retryable, type Watch, waitFor } from '../util/wait.ts';
-import { moveLeader } from './control-plane/change-members.ts';
+import { transferLeadership } from './control-plane/change-members.ts';
 import { type Gates, passGates } from './control-plane/gates.ts';
 import type { ApplyContext } from './control-plane/observer.ts';
 import type { StepContext } from './step.ts';
 import type { StepOutcome } from './take-steps.ts';
 
 /** A change that takes a node out of service: a new revision, new packages, a reboot, a defragmentation. */
-export interface Disruption {
+export interface DisruptiveStep {
   readonly node: string;
   /** Left out for workers. */
   readonly controlPlane?: ControlPlaneRole | undefined;
@@ -22,7 +22,7 @@ export interface Disruption {
   /** Evicts its pods. That can take long, so the cluster is checked before and after it. */
   readonly drain?: (() => Promise<void>) | undefined;
   /** Called once the cluster can do without the node. */
-  readonly begin: () => Promise<NodeChange>;
+  readonly begin: () => Promise<StepActions>;
 }
 
 /** What the cluster loses with a control-plane node. */
@@ -40,7 +40,7 @@ interface OwnGate {
 const awaitSafe = (node: string, role: ControlPlaneRole): Promise<void> =>
   'passGate' in role ? role.passGate() : passGates(role.context, node, role);
 
-export interface NodeChange {
+export interface StepActions {
   /** The node must be ready after each one. */
   readonly actions: readonly Action[];
   /** Called once the node is ready after the last action. */
@@ -88,7 +88,7 @@ type ActionContext = Pick<StepContext, 'onEvent' | 'signal'>;
  */
 export async function disruptNode(
   context: ActionContext & Pick<StepContext, 'gate'>,
-  { node, controlPlane, isMade = false, verify, drain, begin }: Disruption,
+  { node, controlPlane, isMade = false, verify, drain, begin }: DisruptiveStep,
 ): Promise<StepOutcome> {
   if (!isMade) {
     await askGateProgram(context, node);
@@ -99,7 +99,7 @@ export async function disruptNode(
     if (controlPlane) await awaitSafe(node, controlPlane).catch(staysCordoned(node));
   }
   await verify?.();
-  if (controlPlane?.stopsEtcd) await moveLeader(controlPlane.context, node);
+  if (controlPlane?.stopsEtcd) await transferLeadership(controlPlane.context, node);
   const { actions, commit, recover } = await begin();
   try {
     for (const action of actions) {

@@ -10,7 +10,7 @@ import {
 import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
 import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
-import type { Node, Pod, Status } from '../kubernetes/objects.ts';
+import type { ApiStatus, Node, Pod } from '../kubernetes/objects.ts';
 import {
   conditionOf,
   controllerOf,
@@ -226,7 +226,7 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
   };
   const answer = await api.request('POST', path, { body, signal });
   if (isMissing(answer)) return undefined;
-  const status = bodyOf<Status>(answer);
+  const status = bodyOf<ApiStatus>(answer);
   if (isSuccess(answer)) {
     // for a pod with two budgets, the API returns 201 and a Status with `Failure`
     if (status?.status !== 'Failure') return kept;

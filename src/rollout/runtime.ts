@@ -5,9 +5,9 @@ import { blame, type FailedCheck } from '../util/failed-check.ts';
 import type { CheckResult } from '../util/wait.ts';
 import type { OnEvent } from './events.ts';
 import { restartsRuntime, startingPods } from './plan/has-changes.ts';
-import type { Step } from './step.ts';
+import type { RevisionStep } from './step.ts';
 
-type NodeWithPlan = Pick<Step, 'node' | 'plan'>;
+type NodeWithPlan = Pick<RevisionStep, 'node' | 'plan'>;
 
 /** Whether containerd gets new settings. The plan does not list those that an interrupted run has installed. */
 export const changesRuntime = ({ node: { fileSet }, plan }: NodeWithPlan): boolean =>

@@ -18,7 +18,7 @@ import {
 } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, type Watch, waitFor } from '../util/wait.ts';
-import { type Action, type NodeChange, NotReady } from './disrupt-node.ts';
+import { type Action, NotReady, type StepActions } from './disrupt-node.ts';
 import type { OnEvent } from './events.ts';
 import { startingPods } from './plan/has-changes.ts';
 import { observedDigest } from './plan/plan-document.ts';
@@ -39,7 +39,7 @@ const ROLLBACK_SECONDS = scaled(120);
 export const SETTLE_MS = 5000;
 
 /** The update of one node to a revision that is already stored on it. */
-export interface Step {
+export interface RevisionStep {
   readonly node: ManagedNode;
   readonly plan: NodePlan;
   readonly revision: number;
@@ -102,7 +102,7 @@ export interface StepContext {
 }
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
-export function revisionChange(given: StepContext, checks: NodeChecks, step: Step): NodeChange {
+export function revisionChange(given: StepContext, checks: NodeChecks, step: RevisionStep): StepActions {
   const confirmSeconds = given.confirmSeconds && given.confirmSeconds + stopSeconds(step);
   const context = { ...given, confirmSeconds };
   const { onEvent, signal } = context;
@@ -145,12 +145,12 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Ste
 }
 
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
-const stopSeconds = ({ node: { fileSet }, plan: { pods } }: Pick<Step, 'node' | 'plan'>): number =>
+const stopSeconds = ({ node: { fileSet }, plan: { pods } }: Pick<RevisionStep, 'node' | 'plan'>): number =>
   Math.ceil(Math.max(shutdownDelay(manifestsOf(fileSet)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
 
 /** The error for a node that became unreachable during its step. */
 function unreachableError(
-  { node: { name }, revision }: Step,
+  { node: { name }, revision }: RevisionStep,
   cause: BootstrapError,
   confirmSeconds: number,
 ): BootstrapError {
@@ -168,7 +168,7 @@ export async function stageStep<N extends ManagedNode>(
   { onEvent }: Pick<StepContext, 'onEvent'>,
   { node, plan, facts }: PlannedNode<N>,
   deliver: (node: N) => Promise<number>,
-): Promise<Omit<Step, 'hasBefore'>> {
+): Promise<Omit<RevisionStep, 'hasBefore'>> {
   const revision = isInProgress(plan) && plan.unfinished ? plan.unfinished.revision : await deliver(node);
   onEvent({ kind: 'staged', node: node.name, revision });
   return { node, plan, revision, wasActive: facts.kubelet.active === 'active' };
@@ -176,7 +176,7 @@ export async function stageStep<N extends ManagedNode>(
 
 /** Whether there were such files before this revision, from any tool. */
 export async function replacesExistingFiles(
-  { node, plan }: Pick<Step, 'node' | 'plan'>,
+  { node, plan }: Pick<RevisionStep, 'node' | 'plan'>,
   what: 'manifest' | 'file',
 ): Promise<boolean> {
   if (plan.currentRevision !== undefined) return true;
@@ -189,7 +189,7 @@ export async function replacesExistingFiles(
 }
 
 /** @throws BootstrapError `refused` if the node has changed since it was planned */
-export function rejectChangedNode({ node, plan }: Pick<Step, 'node' | 'plan'>, facts: NodeFacts): void {
+export function rejectChangedNode({ node, plan }: Pick<RevisionStep, 'node' | 'plan'>, facts: NodeFacts): void {
   if (observedDigest(facts, node.fileSet) === plan.observed) return;
   const message = `the files of ${node.name} have changed since it was planned`;
   const hint = 'check the node and run the command again: it creates a new plan';
@@ -201,14 +201,14 @@ export const isInProgress = ({ unfinished }: NodePlan): boolean =>
   unfinished !== undefined && unfinished.state !== 'preparing';
 
 /** What is replaced: only pods, then the kubelet; or everything at once. */
-type Turn = 'pods' | 'kubelet' | 'all';
+type ActionScope = 'pods' | 'kubelet' | 'all';
 
 /**
  * A kubelet that has just started treats the old pods as orphans. It starts changed pods immediately, next to the old ones, and
  * they fail because their ports are in use (observed with 1.36.2). So the kubelet is restarted after the pods are replaced, or
  * after half of the timeout, since the old kubelet may be why they are not ready.
  */
-function scopesOf({ plan, hasBefore }: Step): readonly Turn[] {
+function scopesOf({ plan, hasBefore }: RevisionStep): readonly ActionScope[] {
   // pods that only start may depend on pods that the restarted kubelet stops
   const replacesPods = hasBefore && (isInProgress(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const isRestarted = plan.kubelet === 'restart' || plan.kubelet === 'reload';
@@ -221,7 +221,7 @@ function scopesOf({ plan, hasBefore }: Step): readonly Turn[] {
 export function runtimeActions(
   { onEvent, readySeconds, confirmSeconds }: StepContext,
   checks: NodeChecks,
-  step: Step,
+  step: RevisionStep,
 ): readonly Action[] {
   if (!changesRuntime(step)) return [];
   const { node, plan, revision } = step;
@@ -241,8 +241,8 @@ export function runtimeActions(
 export function activation(
   { onEvent, readySeconds, confirmSeconds, afterActivation }: StepContext,
   checks: NodeChecks,
-  step: Step,
-  scope: Turn,
+  step: RevisionStep,
+  scope: ActionScope,
 ): Action {
   const { node, plan, revision, isLearner } = step;
   const { name, fileSet, agent } = node;
@@ -281,7 +281,7 @@ export function activation(
 async function rollBackNode(
   { onEvent, signal, confirmSeconds }: StepContext,
   checks: NodeChecks,
-  { node, plan, hasBefore, wasActive }: Step,
+  { node, plan, hasBefore, wasActive }: RevisionStep,
   pending: readonly Pending[],
 ): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean }> {
   const { name } = node;
@@ -339,7 +339,7 @@ export async function isHealthyAfterRollback(
 /** Commits a revision that is ready, even if the user has interrupted the run. @param began `performance.now()` */
 export async function commitStep(
   { onEvent, confirmSeconds }: Pick<StepContext, 'onEvent' | 'confirmSeconds'>,
-  { node: { name, agent }, revision }: Pick<Step, 'node' | 'revision'>,
+  { node: { name, agent }, revision }: Pick<RevisionStep, 'node' | 'revision'>,
   began: number,
 ): Promise<void> {
   try {
@@ -356,7 +356,7 @@ export async function commitStep(
 /** Commits a revision that is not ready, because there is none to roll back to. */
 export async function keepStep(
   { onEvent }: Pick<StepContext, 'onEvent'>,
-  { node: { name, agent }, plan, revision }: Pick<Step, 'node' | 'plan' | 'revision'>,
+  { node: { name, agent }, plan, revision }: Pick<RevisionStep, 'node' | 'plan' | 'revision'>,
   why: readonly Pending[],
 ): Promise<void> {
   onEvent({ kind: 'kept', node: name, why: why.map(pendingText) });

@@ -3,7 +3,7 @@ import type { UnifiedDiff } from '../config/unified-diff.ts';
 import { isEtcdStuck, readContainers } from '../health/containers.ts';
 import { revisionTrustPaths } from '../health/generations.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/managed-node.ts';
-import { readNode } from '../health/node-state.ts';
+import { readNodeState } from '../health/node-state.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
 import { CLOCK_LIMIT_MS, isUnprovisioned, MIN_FREE_BYTES } from '../health/preflight/checks.ts';
 import { fileTexts } from '../health/process.ts';
@@ -88,7 +88,7 @@ export interface SurveyedNode {
 /** Reads everything that the plan of a node needs. @throws BootstrapError if it cannot be read */
 export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
   const { fileSet } = node;
-  const { contact, contents, kubeletIdentity } = await readNode(node, {
+  const { contact, contents, kubeletIdentity } = await readNodeState(node, {
     contents: (facts) => [
       ...RUNNING_PATHS,
       ...pathsToRead(fileSet, facts),

@@ -1,5 +1,5 @@
-import { mapInOrderOf } from '../util/order.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
+import { mapInOrderOf } from '../util/order.ts';
 
 export type StepOutcome =
   | { readonly kind: 'done' }

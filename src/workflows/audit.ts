@@ -1,6 +1,6 @@
 import type { ManagedNode } from '../health/managed-node.ts';
 import { unenforcedPolicies } from '../health/network/policies.ts';
-import { readNode } from '../health/node-state.ts';
+import { readNodeState } from '../health/node-state.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
 import type { ConfigMap } from '../kubernetes/objects.ts';
@@ -99,7 +99,7 @@ async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
     const file = known.get(path);
     return file && sha256(file.content) === hash;
   };
-  const { contact, contents } = await readNode(node, {
+  const { contact, contents } = await readNodeState(node, {
     paths: [...PATHS, ...directories.map(({ path }) => path)],
     contents: (facts) =>
       [...facts.files]

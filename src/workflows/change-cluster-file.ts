@@ -21,7 +21,7 @@ import { BootstrapError, errorText } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import type { Applied } from './apply/run-tasks.ts';
-import { COPIES, type Entry, entriesOf } from './static-pods/entries.ts';
+import { COPIES, type Entry, podEntriesOf } from './static-pods/entries.ts';
 
 /** The exact content of the cluster file. */
 export interface CurrentFile extends ClusterFileText {
@@ -90,7 +90,7 @@ export async function checkChange(
     cluster,
     current,
     get entries() {
-      return entriesOf(space, cluster);
+      return podEntriesOf(space, cluster);
     },
   });
   const { text, files = [], sources, explained } = change;

@@ -26,7 +26,7 @@ import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError } from '../util/errors.ts';
 
 /** The objects of a resource that etcd stores with one provider. */
-export interface Stored {
+export interface ObjectsByProvider {
   readonly resource: string;
   readonly provider: Provider;
   /** Their keys in etcd. */
@@ -50,7 +50,7 @@ export async function storedIn(
   cluster: Cluster,
   lists: ProviderLists,
   signal: AbortSignal,
-): Promise<readonly Stored[]> {
+): Promise<readonly ObjectsByProvider[]> {
   const etcd = await servingEtcd(nodeClients);
   const present = (await providersOn(controlPlane)).flatMap((each) => [...each.keys()]);
   const found = [];
@@ -96,7 +96,7 @@ export const encryptsItself = ({ fileSets }: Pick<RenderedDirectory, 'fileSets'>
   fileSets.some((fileSet) => ownEncryption(runningWith(fileSet)) !== undefined);
 
 /** What a kube-apiserver with one of these provider lists could not decrypt. It would not even become ready. */
-export function unreadBy(
+export function undecryptableWith(
   stored: readonly ResourceEncryption[],
   each: readonly ProviderLists[],
 ): readonly ResourceEncryption[] {
@@ -127,7 +127,7 @@ export async function unreadable(
   const known = [...present.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
   const written = snapshotWrittenWith(await contentsOf(snapshot), rootOf(cluster), known);
   const stored = [...written].map(([provider, resources]) => ({ provider, resources: [...resources] }));
-  const unread = unreadBy(stored, present);
+  const unread = undecryptableWith(stored, present);
   // a kube-apiserver ignores encryption settings for resources that it does not have
   const [nameless] = unread.flatMap(({ resources }) => resources.filter((resource) => FORMATS['resource']?.(resource)));
   if (nameless === undefined) return unread;

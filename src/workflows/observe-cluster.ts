@@ -15,7 +15,7 @@ import { readyApi, refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import type { NodeSelection } from '../operation/nodes.ts';
 import type { OpenRequest } from '../operation/open-cluster.ts';
-import { readGenerations, withCluster } from '../operation/open-cluster.ts';
+import { compareWithNodeRecords, withCluster } from '../operation/open-cluster.ts';
 import type { ReaderInput } from '../operation/reader.ts';
 import { withReader } from '../operation/reader.ts';
 import type { Run } from '../operation/run.ts';
@@ -41,7 +41,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const reached = [...controlPlane, ...workers];
     // in parallel, so that both share the same request to each machine
     const [{ outdated }, reachable] = await Promise.all([
-      readGenerations(reached, rendered),
+      compareWithNodeRecords(reached, rendered),
       // unreadable nodes are reported separately
       reachableAt(connections).catch(() => undefined),
       refreshAll(connections),

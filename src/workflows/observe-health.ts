@@ -10,7 +10,7 @@ import type { Part } from '../health/causes/cause.ts';
 import { type Finding, finding } from '../health/causes/table.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
 import { FLANNEL_PODS, observePodNetwork, type PodNetwork } from '../health/network/findings.ts';
-import { isReached, readNode, readNodes } from '../health/node-state.ts';
+import { isReached, readNodeState, readNodeStates } from '../health/node-state.ts';
 import { lastMessage } from '../health/pods/problems.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { holderOf, isEndpointDown } from '../health/status/endpoint.ts';
@@ -60,7 +60,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     api && !quick
       ? Promise.all([checkAggregatedApis(api, signal), checkAdminRights(api, signal), missingObjects(input, api)])
       : undefined,
-    readNodes(
+    readNodeStates(
       wanted.map(({ name }) => name),
       { reached, unreachable, signal },
       (node) => {
@@ -70,7 +70,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
           reached.map((each) => each.node),
         );
         const processes = { nodeClient: nodeClients.get(node.name), api, questions };
-        return quick ? readNode(node, { facts: quick.facts(node.name), processes }) : observeNode(node, processes);
+        return quick ? readNodeState(node, { facts: quick.facts(node.name), processes }) : observeNode(node, processes);
       },
     ),
   ]);

@@ -1,4 +1,3 @@
-import { inOrderOf } from '../util/order.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import {
@@ -29,6 +28,7 @@ import { managesContainerd, prepareArguments } from '../render/machine-options.t
 import { isWithin } from '../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
+import { inOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
 import { closedFirewalls } from './apply/firewalld.ts';
 import type { PlannedTask, Task, TaskInput } from './apply/task.ts';
@@ -96,10 +96,10 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
   };
 }
 
-export const preflightChecks: Task = (input) => preflightTask(input, input.force === true);
+export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
 
 /** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
-export const mirrorChecks: Task = async ({ loaded: { cluster }, changing, signal }, earlier) => {
+export const checkMirrors: Task = async ({ loaded: { cluster }, changing, signal }, earlier) => {
   const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
   const machines = changing
     .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))

@@ -15,18 +15,18 @@ import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
-import { skippedCharts } from './apply/addons.ts';
+import { rejectSkippedCharts } from './apply/addons.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
-import { controlPlaneNodes, controlPlaneTask, generation } from './apply/node-tasks.ts';
-import { missingPackages, newPackages, upgradedPackages } from './apply/packages.ts';
-import { podNetwork } from './apply/pod-network.ts';
-import { checkCluster } from './apply/result.ts';
+import { controlPlaneTask, recordGeneration, updateControlPlane } from './apply/node-tasks.ts';
+import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
+import { awaitFirstPods } from './apply/pod-network.ts';
+import { verifyCluster } from './apply/result.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
 import { availableSnapshots, fetchChecked, firstUsable, newestSnapshot } from './backup/choose-snapshot.ts';
 import { byInstance, choiceLines, type Instance, instanceIn } from './backup/instances.ts';
-import { bucketTest, createdInstance, earlierCluster, instanceTask, planBucketTest } from './backup/tasks.ts';
+import { checkForEarlierCluster, instanceTask, planBucketTest, recordInstance, testBucket } from './backup/tasks.ts';
 import { recordsOn } from './backup/upload-directory.ts';
 import { providersOn, unreadable } from './encryption-status.ts';
 import { removeSaved, saveBestMember } from './etcd/best-member.ts';
@@ -35,7 +35,7 @@ import { type EtcdDataState, etcdDataState, startLateMembers } from './etcd/data
 import { discardDamaged, discardMembers, type RebuildRequest } from './etcd/rebuild-members.ts';
 import { findUnfinishedRestore, type RestorePoint, restore } from './etcd/restore.ts';
 import { makeFolderOf, readNote, SNAPSHOT_FOLDERS, snapshotsIn, takenAt, timeInName } from './etcd/snapshot.ts';
-import { preflightChecks, preflightTask } from './preflight.ts';
+import { preflightTask, runPreflightChecks } from './preflight.ts';
 import { withVerifiedRepair } from './repaired.ts';
 
 export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
@@ -267,18 +267,18 @@ function emptyClusterTasks(sha256: string): TasksFor {
   });
   return replaceTasks(
     APPLY,
-    [preflightChecks, (input) => preflightTask(input, true)],
-    [bucketTest, (input) => planBucketTest(input, true)],
-    [earlierCluster],
-    [newPackages, missingPackages],
-    [createdInstance, instanceTask('recovered')],
-    [generation, awaitRestore, generation],
-    [controlPlaneNodes, controlPlaneTask({ createsNewEtcd: true })],
-    [upgradedPackages],
+    [runPreflightChecks, (input) => preflightTask(input, true)],
+    [testBucket, (input) => planBucketTest(input, true)],
+    [checkForEarlierCluster],
+    [installNewPackages, installMissingPackages],
+    [recordInstance, instanceTask('recovered')],
+    [recordGeneration, awaitRestore, recordGeneration],
+    [updateControlPlane, controlPlaneTask({ createsNewEtcd: true })],
+    [upgradeInstalledPackages],
     // the data is restored first
-    [podNetwork],
-    [checkCluster],
-    [skippedCharts],
+    [awaitFirstPods],
+    [verifyCluster],
+    [rejectSkippedCharts],
   );
 }
 

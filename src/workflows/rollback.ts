@@ -1,4 +1,3 @@
-import { mapInOrderOf } from '../util/order.ts';
 import {
   type DirectoryTrust,
   generationText,
@@ -16,13 +15,14 @@ import type { Run } from '../operation/run.ts';
 import { storedUnencrypted } from '../pki/encryption.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { mapInOrderOf } from '../util/order.ts';
 import { listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
-import { podImages } from './apply/images.ts';
+import { prePullPodImages } from './apply/images.ts';
 import { controlPlaneTask, ONLY_FILES, workersTask } from './apply/node-tasks.ts';
 import { planTasks } from './apply/plan.ts';
 import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts';
-import { runtimePlaces } from './apply/runtime-places.ts';
+import { rejectMovedRuntime } from './apply/runtime-places.ts';
 import type { NodesTask, Task, TaskList } from './apply/task.ts';
 import { verifyRepair } from './repaired.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
@@ -66,9 +66,9 @@ function rollbackTasks({ space, to }: RollbackRequest, targets: ReadonlyMap<stri
     run: () => (to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
   });
   const tasks = [
-    validCertificates,
-    runtimePlaces,
-    podImages,
+    rejectExpiredCertificates,
+    rejectMovedRuntime,
+    prePullPodImages,
     rememberTargets,
     controlPlaneTask({ ...ONLY_FILES, deliver }),
     workersTask(deliver),
@@ -133,7 +133,7 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
 }
 
 /** The certificates in an old revision may have expired since it was applied. */
-const validCertificates: Task = ({ surveyed, chosen }) => {
+const rejectExpiredCertificates: Task = ({ surveyed, chosen }) => {
   for (const [node, { expired }] of surveyed) {
     const [path] = expired.wanted;
     if (path === undefined || !chosen.has(node)) continue;

@@ -12,11 +12,11 @@ import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from './apply/apply.ts';
-import { controlPlaneNodes, controlPlaneTask } from './apply/node-tasks.ts';
-import { newPackages, upgradedPackages } from './apply/packages.ts';
+import { controlPlaneTask, updateControlPlane } from './apply/node-tasks.ts';
+import { installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { replaceTasks, type Task, type TasksFor } from './apply/task.ts';
-import { upgradeChecks, upgradeChecksFor } from './apply/upgrade-checks.ts';
+import { checkUpgrade, checkUpgradeTo } from './apply/upgrade-checks.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -111,7 +111,7 @@ export function undoUpgrade(input: ChangeInput): Change {
 export const [UNDO, FINISH] = ['upgrade --undo', 'upgrade --finish'];
 
 /** Whether this command was the last change of the cluster, and did not succeed. It has already edited the cluster file. */
-export function wasInterrupted(history: readonly HistoryEntry[], command: string): boolean {
+export function isLastCommandUnfinished(history: readonly HistoryEntry[], command: string): boolean {
   const last = history.findLast((entry) => entry.command !== undefined);
   return last?.command === command && (last.ended === undefined || last.error !== undefined);
 }
@@ -169,13 +169,13 @@ function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
 }
 
 /** The first steps of an upgrade over several minors, and its undoing. */
-export const WITHOUT_PACKAGES = replaceTasks(APPLY, [newPackages], [upgradedPackages]);
+export const WITHOUT_PACKAGES = replaceTasks(APPLY, [installNewPackages], [upgradeInstalledPackages]);
 
 /** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
 export function stepTasks(way: readonly string[], keepsPackages: boolean): TasksFor {
   const last = parseVersion(way.at(-1) ?? '');
-  const checks = 'error' in last ? upgradeChecks : upgradeChecksFor(last);
-  return replaceTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, [upgradeChecks, checks]);
+  const checks = 'error' in last ? checkUpgrade : checkUpgradeTo(last);
+  return replaceTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, [checkUpgrade, checks]);
 }
 
 /** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
@@ -188,13 +188,13 @@ class EmulationEnds extends Error {
   }
 }
 
-const keepingEmulation = controlPlaneTask({
+const updateUnlessEmulationEnds = controlPlaneTask({
   onEmulationEnd: (end) => {
     throw new EmulationEnds(end);
   },
 });
 
-const finishedUpgrade: Task = ({ loaded }) => ({
+const rejectUntriedFinish: Task = ({ loaded }) => ({
   check: rejectUntried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
 });
 
@@ -202,9 +202,11 @@ const finishedUpgrade: Task = ({ loaded }) => ({
 const guardEmulation =
   (tasks: TasksFor): TasksFor =>
   (cluster) => {
-    if (cluster.isUpgradeFinished) return [finishedUpgrade, ...tasks(cluster)];
+    if (cluster.isUpgradeFinished) return [rejectUntriedFinish, ...tasks(cluster)];
     // a version from a command-line option cannot be kept in the cluster file
-    return (versionOption(cluster) ? tasks : replaceTasks(tasks, [controlPlaneNodes, keepingEmulation]))(cluster);
+    return (versionOption(cluster) ? tasks : replaceTasks(tasks, [updateControlPlane, updateUnlessEmulationEnds]))(
+      cluster,
+    );
   };
 
 /** For `catch`: planning has stopped before any change, because the files must be rendered again with the emulation. */

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { type Accepted, acceptGiven, takeIn } from '../../src/pki/external/accept.ts';
 import { makeRequests } from '../../src/pki/external/requests.ts';
-import { type Inventory, pkiInventory } from '../../src/pki/inventory.ts';
+import { type PkiInventory, pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { describeDiagnostic } from '../../src/util/errors.ts';
@@ -23,7 +23,7 @@ const pki = (path = '') => join(dir, 'pki', path);
 const text = (path: string) => readFileSync(pki(path), 'utf8');
 const authority = (path: string) => join(safe, authorityOf(path));
 
-async function requests(paths: readonly string[], wanted: Inventory = inventory): Promise<Map<string, string>> {
+async function requests(paths: readonly string[], wanted: PkiInventory = inventory): Promise<Map<string, string>> {
   const { requests: made } = await makeRequests(wanted, openPkiStore(dir), {
     now: new Date(),
     generateKey,
@@ -44,7 +44,7 @@ const accept = (files: readonly Given[], now = new Date(), wanted = inventory): 
 const deliver = async (files: readonly Given[]) => takeIn(accept(files), openPkiStore(dir));
 
 /** The error for files that cannot be imported. Verifies that nothing has changed. */
-async function refused(files: readonly Given[], now?: Date, wanted?: Inventory): Promise<string> {
+async function refused(files: readonly Given[], now?: Date, wanted?: PkiInventory): Promise<string> {
   const before = contents(dir);
   const said = await refusal(Promise.resolve().then(() => accept(files, now, wanted)));
   expect(contents(dir)).toEqual(before);

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { daysLeft, leftInWords, lifeState, renewalWindow } from '../../src/pki/life.ts';
-import { type ListedCertificate, type ListOptions, listPki } from '../../src/pki/list.ts';
+import { type ListedCertificate, listPki, type PkiListOptions } from '../../src/pki/list.ts';
 import type { Phase } from '../../src/pki/rotation/phases.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { type ClusterOptions, testCluster, threeMasters } from '../support/pki-clusters.ts';
@@ -13,14 +13,14 @@ const inventory = pkiInventory(testCluster());
 
 let dir: string;
 const pki = (path: string) => join(dir, 'pki', path);
-const list = (options: Partial<ListOptions> = {}, cluster: ClusterOptions = {}) =>
+const list = (options: Partial<PkiListOptions> = {}, cluster: ClusterOptions = {}) =>
   listPki(pkiInventory(testCluster(cluster)), openPkiStore(dir), { now: new Date(), ...options });
 const named = (all: readonly ListedCertificate[], name: string, node?: string): ListedCertificate => {
   const found = all.find((each) => each.name === name && each.node === node);
   if (!found) throw new Error(`${name} is not listed`);
   return found;
 };
-const leaf = (name: string, options: Partial<ListOptions> = {}, cluster: ClusterOptions = {}) =>
+const leaf = (name: string, options: Partial<PkiListOptions> = {}, cluster: ClusterOptions = {}) =>
   named(list(options, cluster).certificates, name, 'master-0');
 
 beforeEach(() => {

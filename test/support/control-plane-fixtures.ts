@@ -9,7 +9,7 @@ import type { ReadinessInput } from '../../src/rollout/control-plane/readiness.t
 import type { ApplyEvent } from '../../src/rollout/events.ts';
 import { observedDigest } from '../../src/rollout/plan/plan-document.ts';
 import type { FileChange, NodePlan } from '../../src/rollout/plan/types.ts';
-import type { Step, StepExpectations } from '../../src/rollout/step.ts';
+import type { RevisionStep, StepExpectations } from '../../src/rollout/step.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 
 export const GOOD: ReadinessInput = {
@@ -211,7 +211,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     confirmSeconds: 600,
   };
   const fleet = { controlPlane, nodes: names };
-  const stepOf = (name: string, more: Partial<NodePlan> = {}, hasBefore = true): Step => {
+  const stepOf = (name: string, more: Partial<NodePlan> = {}, hasBefore = true): RevisionStep => {
     const node = controlPlane.find((each) => each.name === name);
     if (!node) throw new Error(name);
     const observed = observedDigest({ ...FACTS, ...facts.get(name) }, node.fileSet);

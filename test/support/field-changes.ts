@@ -10,7 +10,7 @@ import type { Segment } from '../../src/config/tree.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { ensureEncryption } from '../../src/pki/encryption.ts';
 import type { EnsuredPki } from '../../src/pki/ensure.ts';
-import { type Inventory, pkiInventory } from '../../src/pki/inventory.ts';
+import { type PkiInventory, pkiInventory } from '../../src/pki/inventory.ts';
 import type { Pki } from '../../src/pki/pki.ts';
 import { inMemory, openPkiStore, type PkiStore } from '../../src/pki/store.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
@@ -47,7 +47,7 @@ export async function startStates(spec: Block): Promise<States> {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-changes-'));
   for (const [name, text] of Object.entries(BESIDE)) writeFileSync(join(dir, name), text);
   const made = new Map<string, Promise<EnsuredPki>>();
-  const pkiFor = async (inventory: Inventory, store: PkiStore): Promise<Pki> => {
+  const pkiFor = async (inventory: PkiInventory, store: PkiStore): Promise<Pki> => {
     const key = JSON.stringify(inventory);
     const pki = made.get(key) ?? ensure(inventory, dir, {}, store);
     made.set(key, pki);

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { type EnsuredPki, type EnsureOptions, ensurePki } from '../../src/pki/ensure.ts';
-import type { Inventory } from '../../src/pki/inventory.ts';
+import type { PkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
@@ -22,7 +22,7 @@ export function temporaryDirectory(): string {
 
 /** Calls `ensurePki` like the program does, with real keys. */
 export function ensure(
-  inventory: Inventory,
+  inventory: PkiInventory,
   dir: string,
   options: Partial<EnsureOptions> = {},
   store = openPkiStore(dir),

@@ -29,7 +29,7 @@ import {
   readInstallScripts,
 } from '../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../src/publish/user-data/payload.ts';
-import { type Machine, type Secrets, withoutSecrets } from '../../src/publish/user-data/seal.ts';
+import { type Secrets, type UserDataMachine, withoutSecretFiles } from '../../src/publish/user-data/seal.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { replay, SYSTEMCTL, showUnit } from '../recorded/recorded.ts';
 import { contextFor } from './render-fixtures.ts';
@@ -67,7 +67,7 @@ profiles: [single]
 kubernetesVersion: v1.36.2
 nodes: [{name: cp1, addresses: [10.0.0.11]}]`;
 
-export function machineOf(fileSet: NodeFiles, more: Partial<Machine> = {}): Machine {
+export function machineOf(fileSet: NodeFiles, more: Partial<UserDataMachine> = {}): UserDataMachine {
   const etcdDataDir = fileSet.files.some(({ path }) => path.endsWith('/manifests/etcd.yaml')) ? ETCD_DATA : undefined;
   return {
     fileSet,
@@ -81,8 +81,8 @@ export function machineOf(fileSet: NodeFiles, more: Partial<Machine> = {}): Mach
 }
 
 /** The files for a machine's first boot, from the complete bundle or, with `none`, without secrets. */
-export function bootFiles(machine: Machine, secrets: Secrets = { kind: 'inline' }): readonly FirstBootFile[] {
-  const payload = packPayload(secrets.kind === 'none' ? withoutSecrets(machine.fileSet) : machine.fileSet);
+export function bootFiles(machine: UserDataMachine, secrets: Secrets = { kind: 'inline' }): readonly FirstBootFile[] {
+  const payload = packPayload(secrets.kind === 'none' ? withoutSecretFiles(machine.fileSet) : machine.fileSet);
   return firstBootFiles(machine, secrets, payload, SCRIPTS);
 }
 

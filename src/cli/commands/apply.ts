@@ -1,9 +1,9 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import { plansInFileOrder, planChanges } from '../../rollout/plan/has-changes.ts';
+import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
-import { notRolledBack } from '../../workflows/apply/rolled-back.ts';
+import { rejectRolledBack } from '../../workflows/apply/rolled-back.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
 import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
@@ -34,7 +34,7 @@ export async function apply(options: ApplyOptions & SshOptions, planFile?: strin
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [notRolledBack]), ...tasksFor(options)(cluster)];
+  const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [rejectRolledBack]), ...tasksFor(options)(cluster)];
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
   return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
 }

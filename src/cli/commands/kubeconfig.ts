@@ -9,7 +9,7 @@ import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { certificatesIn, readCertificate, shareAuthority } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
 import type { Authority } from '../../pki/pki.ts';
-import { issuePerson, READERS, readerUser } from '../../pki/reader.ts';
+import { issueUserCertificate, READERS, readerUser } from '../../pki/reader.ts';
 import { mergeKubeconfig } from '../../publish/merge-kubeconfig.ts';
 import { authorityOf, oidcKubeconfig, personKubeconfig } from '../../render/kubeconfig.ts';
 import { normalPath } from '../../render/view/common.ts';
@@ -94,7 +94,11 @@ async function forPerson(
     );
   const authority = authorityOf(rendered.identities, 'kubernetes');
   rejectShared(authority, cluster, rendered);
-  const pair = await issuePerson(authority, name, role, { now: new Date(), validity, serial: randomBytes(16) });
+  const pair = await issueUserCertificate(authority, name, role, {
+    now: new Date(),
+    validity,
+    serial: randomBytes(16),
+  });
   if (admin && !cluster.access.admins.users.includes(name))
     throw new BootstrapError('refused', `${name} is not in spec.access.admins.users`, {
       hint: 'add the name, and run `bootstrap apply`',

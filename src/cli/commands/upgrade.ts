@@ -13,6 +13,7 @@ import {
   applyUndo,
   FINISH,
   finishUpgrade,
+  isLastCommandUnfinished,
   renewalOnUpgrade,
   resumeUpgrade,
   stepTasks,
@@ -21,7 +22,6 @@ import {
   upgradeTo,
   versionsAhead,
   WITHOUT_PACKAGES,
-  wasInterrupted,
   wayTo,
 } from '../../workflows/upgrade.ts';
 import { type Io, processIo } from '../io.ts';
@@ -146,7 +146,7 @@ async function isResumed(cluster: Cluster, options: UpgradeOptions, command: str
   const history = withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
   // without the history, the error names `apply`, which resumes too
   return history.then(
-    ({ entries }) => wasInterrupted(entries, command),
+    ({ entries }) => isLastCommandUnfinished(entries, command),
     (error: unknown) =>
       error instanceof BootstrapError && error.code === 'unreachable' ? false : Promise.reject(error),
   );

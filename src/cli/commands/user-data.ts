@@ -15,10 +15,10 @@ import type { Compress, Format } from '../../publish/user-data/encode.ts';
 import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
 import { type Own, readOwn } from '../../publish/user-data/merge.ts';
 import {
+  type CloudProvider,
   type Handed,
   KEPT_ON_THE_MACHINE,
   PROVIDERS,
-  type Provider,
   type ProviderName,
 } from '../../publish/user-data/providers.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
@@ -395,7 +395,7 @@ function lastStep({ secrets }: UserDataSettings, { controlPlane, token }: Conten
 }
 
 /** A tar file is not passed to the provider, but unpacked in an image or by an installer. */
-function handOver(handed: Handed, provider: Provider): string {
+function handOver(handed: Handed, provider: CloudProvider): string {
   if (handed.format !== 'tar') return provider.handOver(handed);
   return `tar -xpf ${shellQuoted(handed.file)} -C / on the machine, as root, then systemctl enable --now kubelet`;
 }

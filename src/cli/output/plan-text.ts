@@ -1,6 +1,6 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/generations.ts';
-import { plansInFileOrder, nodeChanges, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
+import { nodeChanges, planChanges, plansInFileOrder, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { count, groupByKey } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';

@@ -1,5 +1,5 @@
 import { listed } from '../../util/text.ts';
-import { cause, type Part, type Place, rollbackOr } from './cause.ts';
+import { cause, type Part, type ProblemPlace, rollbackOr } from './cause.ts';
 
 /** A webhook or a policy, and the object that activates it. */
 export interface Admission {
@@ -22,7 +22,7 @@ interface RejectedWrites {
 export const admissionText = ({ kind, name }: Admission): string =>
   `the ${kind.endsWith('Binding') ? 'admission policy' : 'webhook'} ${name}`;
 
-const deletion = ({ kind, object }: Admission, { kubectl }: Place): string =>
+const deletion = ({ kind, object }: Admission, { kubectl }: ProblemPlace): string =>
   `\`${kubectl} delete ${kind.toLowerCase()} ${object}\``;
 
 const brokenByRejection = ({ resources }: RejectedWrites): readonly Part[] =>

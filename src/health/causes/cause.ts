@@ -89,7 +89,7 @@ export const WHOLE_NODE: readonly Part[] = [
 ];
 
 /** What `apply` does about a cause. `plan`: it installs the files and API objects of its plan. */
-export type Action =
+export type RepairAction =
   | 'plan'
   | 'start-runtime'
   | 'restart-process'
@@ -98,7 +98,7 @@ export type Action =
   | 'restart-flannel';
 
 /** Where a problem is, and the commands that fit there. */
-export interface Place {
+export interface ProblemPlace {
   /** '' for a problem of the entire cluster. */
   readonly node: string;
   readonly component: string;
@@ -110,16 +110,16 @@ export interface Place {
   readonly change?: { readonly revision: number; readonly ageMs: number } | undefined;
 }
 
-type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<Place, 'component'>) => T);
+type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
 /** A row of the table of causes. */
 export interface Cause<Evidence> {
   readonly code: ByEvidence<Evidence, ProblemCode>;
-  readonly what: (evidence: Evidence, place: Place) => string;
+  readonly what: (evidence: Evidence, place: ProblemPlace) => string;
   /** The one next step. */
-  readonly repair: (evidence: Evidence, place: Place) => string;
+  readonly repair: (evidence: Evidence, place: ProblemPlace) => string;
   /** Set if `apply` repairs it. Only then may `repair` advise `apply` first. */
-  readonly action?: ByEvidence<Evidence, Action | undefined>;
+  readonly action?: ByEvidence<Evidence, RepairAction | undefined>;
   readonly breaks?: ByEvidence<Evidence, readonly Part[]>;
   /** It is a consequence if one of these parts is broken. */
   readonly follows?: ByEvidence<Evidence, readonly Part[]>;
@@ -134,7 +134,7 @@ export interface Cause<Evidence> {
 export const cause = <Evidence = undefined>(row: Cause<Evidence>): Cause<Evidence> => row;
 
 /** Advises a rollback if a change is the likely cause. */
-export const rollbackOr = ({ change, node }: Place, otherwise: string): string =>
+export const rollbackOr = ({ change, node }: ProblemPlace, otherwise: string): string =>
   change
     ? `revision ${change.revision} was applied ${timeInWords(change.ageMs)} ago: \`bootstrap rollback --node ${node}\` undoes it. If that change is not the cause, ${otherwise}`
     : otherwise;

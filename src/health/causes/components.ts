@@ -1,6 +1,6 @@
 import { listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
-import { cause, OWN_PODS, type Part, type Place, rollbackOr, WHOLE_NODE } from './cause.ts';
+import { cause, OWN_PODS, type Part, type ProblemPlace, rollbackOr, WHOLE_NODE } from './cause.ts';
 
 interface Detail {
   /** What was observed, with the words of the component. */
@@ -20,12 +20,12 @@ const NEEDS: Readonly<Record<string, readonly Part[]>> = {
 
 const LEADER_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'etcd', 'quorum', 'kube-apiserver', 'writes'];
 
-const itself = (_: unknown, { component }: Pick<Place, 'component'>): readonly Part[] =>
+const itself = (_: unknown, { component }: Pick<ProblemPlace, 'component'>): readonly Part[] =>
   component === 'kubelet'
     ? WHOLE_NODE.filter((part) => part !== 'runtime')
     : OWN_PODS.filter((pod) => pod === component);
 
-const itselfOrItsNeeds = (_: unknown, place: Pick<Place, 'component'>): readonly Part[] => [
+const itselfOrItsNeeds = (_: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] => [
   ...(place.component === 'kubelet' ? (['kubelet'] as const) : itself(_, place)),
   ...(NEEDS[place.component] ?? LEADER_NEEDS),
 ];
@@ -33,12 +33,12 @@ const itselfOrItsNeeds = (_: unknown, place: Pick<Place, 'component'>): readonly
 /** A symptom, which can have any cause in the component or in what it needs. */
 const SYMPTOM = { code: 'component', what: detail, breaks: itself, follows: itselfOrItsNeeds } as const;
 
-const logCommand = ({ node, component }: Place): string =>
+const logCommand = ({ node, component }: ProblemPlace): string =>
   component === 'kubelet'
     ? `\`journalctl -u kubelet\` on ${node}`
     : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
 
-const correctIt = (_: Detail, place: Place): string =>
+const correctIt = (_: Detail, place: ProblemPlace): string =>
   rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
 
 /** The error of runc. */

@@ -1,6 +1,14 @@
 import { listed } from '../../util/text.ts';
 import type { ClusterProblem } from '../problem.ts';
-import { type Action, type Cause, CLUSTER_PARTS, OWN_PODS, type Part, type Place, type ProblemCode } from './cause.ts';
+import {
+  type Cause,
+  CLUSTER_PARTS,
+  OWN_PODS,
+  type Part,
+  type ProblemCode,
+  type ProblemPlace,
+  type RepairAction,
+} from './cause.ts';
 import { CAUSES, type Finding } from './table.ts';
 
 /** A finding with its sentences, and its place among the others. */
@@ -8,14 +16,14 @@ export type Problem = Finding &
   ClusterProblem & {
     readonly code: ProblemCode;
     /** How `apply` repairs it; undefined if it does not. */
-    readonly action: Action | undefined;
+    readonly action: RepairAction | undefined;
     readonly isTransient: boolean;
     /** The problem that it is a consequence of, and whose hint it has. That one has no cause itself. */
     readonly causedBy: Problem | undefined;
   };
 
 /** The commands for the problems of a node, or of the cluster. */
-export type Advice = (node: string | undefined) => Omit<Place, 'node' | 'component'>;
+export type Advice = (node: string | undefined) => Omit<ProblemPlace, 'node' | 'component'>;
 
 const PLAIN_ADVICE: Advice = () => ({ apply: '`bootstrap apply`', kubectl: 'kubectl' });
 

@@ -42,7 +42,7 @@ export type CauseName = keyof typeof CAUSES;
 
 export type EvidenceOf<Name extends CauseName> = (typeof CAUSES)[Name] extends Cause<infer Evidence> ? Evidence : never;
 
-export interface Subject {
+export interface ProblemSubject {
   /** Undefined for the entire cluster. */
   readonly node?: string | undefined;
   /** The kubelet, or a static pod. */
@@ -51,7 +51,7 @@ export interface Subject {
 
 /** The result of a check that has failed. It contains no sentence of ours: those are in the row of its cause. */
 export type Finding<Name extends CauseName = CauseName> = {
-  readonly [Each in Name]: Subject & {
+  readonly [Each in Name]: ProblemSubject & {
     readonly severity: 'error' | 'warning';
     readonly cause: Each;
     readonly evidence: EvidenceOf<Each>;
@@ -62,5 +62,5 @@ export const finding = <Name extends CauseName>(
   severity: Finding['severity'],
   cause: Name,
   evidence: EvidenceOf<Name>,
-  subject: Subject = {},
+  subject: ProblemSubject = {},
 ): Finding => ({ severity, cause, evidence, ...subject }) as Finding;

@@ -1,11 +1,11 @@
 import { dirname } from 'node:path/posix';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
-import type { Inventory } from '../../pki/inventory.ts';
+import type { PkiInventory } from '../../pki/inventory.ts';
 import type { ListedCertificate, ListedPki } from '../../pki/list.ts';
 import { type Authority, type KeyPair, makePki, type Pki } from '../../pki/pki.ts';
 import type { RenderContext } from '../../render/context.ts';
-import { type NodeDraft, planCluster } from '../../render/draft-node.ts';
+import { draftCluster, type NodeDraft } from '../../render/draft-node.ts';
 import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
 import { below } from '../../util/json.ts';
@@ -46,11 +46,11 @@ export interface CertificateInventory extends Pick<ListedPki, 'issuerOf'> {
 export function certificateInventory(
   cluster: Cluster,
   context: RenderContext,
-  inventory: Inventory,
+  inventory: PkiInventory,
   listed: ListedPki,
   signs: boolean,
 ): CertificateInventory {
-  const plans = planCluster(cluster, context, signs);
+  const plans = draftCluster(cluster, context, signs);
   const placement = placementOf(cluster, inventory, context, signs);
   const uses = new Map(plans.map((plan) => [nameOf(plan), fileUses(plan)]));
   // the same on all control-plane nodes; workers do not have it
@@ -145,7 +145,7 @@ const SERVICE_ACCOUNT_PLACE = 'service-account';
  * Finds the files of each certificate and key by rendering the file sets with a marker instead of each of them. So the
  * certificates do not have to exist.
  */
-function placementOf(cluster: Cluster, inventory: Inventory, context: RenderContext, signs: boolean): Placement {
+function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderContext, signs: boolean): Placement {
   const places = new Map(allNodes(cluster).map(({ name }) => [name, new Map<string, PlacedFile[]>()]));
   const marks = new Map<string, string>();
   const mark = (what: string, part: string): string => {
@@ -168,7 +168,7 @@ function placementOf(cluster: Cluster, inventory: Inventory, context: RenderCont
 }
 
 /** The marker of a leaf does not contain the node, because each node has its own file set. */
-function markedPki(inventory: Inventory, mark: (what: string, part: string) => string, signs: boolean): Pki {
+function markedPki(inventory: PkiInventory, mark: (what: string, part: string) => string, signs: boolean): Pki {
   const pair = (what: string): KeyPair => ({
     certificate: mark(what, 'certificate') as Pem,
     key: new SecretPem(mark(what, 'key')),

@@ -6,7 +6,7 @@ import type { Pki } from '../../pki/pki.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { type Health, notChecked, readyz } from '../component-health.ts';
+import { type Health, readyz, uncheckedHealth } from '../component-health.ts';
 import { superAdmin } from '../find-api.ts';
 import type { NodeClient } from '../node-client.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from './clients.ts';
@@ -52,7 +52,7 @@ async function checkThroughEndpoint(
     return await look(api).finally(() => api.close());
   } catch (error) {
     if (error instanceof ProbeError) return error;
-    if (error instanceof BootstrapError && !signal.aborted) return notChecked(error);
+    if (error instanceof BootstrapError && !signal.aborted) return uncheckedHealth(error);
     throw error;
   }
 }

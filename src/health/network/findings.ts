@@ -1,4 +1,3 @@
-import { inOrderOf } from '../../util/order.ts';
 import { isSuccess } from '../../clients/api-client.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
@@ -15,6 +14,7 @@ import {
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
+import { inOrderOf } from '../../util/order.ts';
 import { count, oneLine } from '../../util/text.ts';
 import type { PodError } from '../causes/network.ts';
 import { type Finding, finding } from '../causes/table.ts';

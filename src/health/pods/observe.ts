@@ -14,7 +14,14 @@ import type { JsonMap } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { oneLine } from '../../util/text.ts';
 import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from '../manifest.ts';
-import { isReached, type NodeState, type NodesReached, type ReachedNode, readNode, readNodes } from '../node-state.ts';
+import {
+  isReached,
+  type NodeState,
+  type NodesReached,
+  type ReachedNode,
+  readNodeState,
+  readNodeStates,
+} from '../node-state.ts';
 import { type MirrorPod, mirrorEntry } from './mirror-pod.ts';
 import { KUBELET_LINES } from './problems.ts';
 import type { DesiredPods } from './state.ts';
@@ -96,7 +103,7 @@ export function declaredPods(
 }
 
 /** SHA-256 of the current file on a node, and of the same file in the last revision; undefined if it does not exist there. */
-export function fileOn({ contact: { facts } }: ReachedNode, path: string) {
+export function fileDigestsOn({ contact: { facts } }: ReachedNode, path: string) {
   return {
     there: facts.files.get(path)?.sha256 || undefined,
     applied: facts.index.find((entry) => entry.path === path)?.sha256,
@@ -119,9 +126,9 @@ export async function observePods(look: ObservePodsInput): Promise<ObservedPods>
   const { nodes, reached, published, wanted } = look;
   const [mirrors, seen] = await Promise.all([
     readMirrors(look),
-    readNodes(nodes, look, (node) => {
+    readNodeStates(nodes, look, (node) => {
       const mine = wanted.declared.filter((pod) => pod.node === node.name && pod.via === 'file');
-      return readNode(node, {
+      return readNodeState(node, {
         paths: mine.flatMap((pod) => [manifestFile(pod), stoppedFile(pod)]),
         contents: ({ manifests }) => manifests.map((file) => `${MANIFESTS}/${file}`),
         runtime: true,

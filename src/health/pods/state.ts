@@ -6,7 +6,7 @@ import { digestIn, manifestPod, nameOnNode, withoutNodeSuffix } from '../manifes
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import type { ClusterProblem } from '../problem.ts';
 import type { MirrorPod } from './mirror-pod.ts';
-import { type DeclaredPod, fileOn, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
+import { type DeclaredPod, fileDigestsOn, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
 import { instancesOf, type PodVerdict } from './verdict.ts';
 
@@ -108,7 +108,7 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const run = runOf(podName, seen, { digest: source.digest, containers }, isOwn ? via : undefined);
   const others = files
     .map(({ path }) => path)
-    .filter((path) => path !== declared.file?.path && fileOn(seen, path).applied === undefined)
+    .filter((path) => path !== declared.file?.path && fileDigestsOn(seen, path).applied === undefined)
     .filter(() => files.length > 1 || via === 'http');
   const sources = new Set(instances.filter(({ ready }) => ready).map(({ configSource }) => configSource));
   const twice: readonly Problem[] = others.length
@@ -123,14 +123,15 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
 
 function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
   const active = manifestFile(pod);
-  const isActive = fileOn(seen, active).there !== undefined;
+  const isActive = fileDigestsOn(seen, active).there !== undefined;
   const digest = seen.manifests.find(({ path }) => path === active)?.digest;
   if (pod.isStopped && isActive)
-    return { state: fileOn(seen, active).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
-  const { there, applied } = fileOn(seen, pod.file?.path ?? active);
+    return { state: fileDigestsOn(seen, active).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
+  const { there, applied } = fileDigestsOn(seen, pod.file?.path ?? active);
   const given = { isGiven: isActive, digest };
   if (there === undefined) {
-    if (!pod.isStopped && fileOn(seen, stoppedFile(pod)).applied !== undefined) return { state: 'stopped', ...given };
+    if (!pod.isStopped && fileDigestsOn(seen, stoppedFile(pod)).applied !== undefined)
+      return { state: 'stopped', ...given };
     return { state: applied === undefined ? 'not applied' : 'missing', ...given };
   }
   if (there === pod.file?.sha256) return { state: pod.isStopped ? 'stopped' : 'in place', ...given };
@@ -142,7 +143,7 @@ function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
   const isServed = digest !== undefined && polls(seen);
   if (pod.isStopped) return isServed ? { state: 'left', isGiven: true, digest } : { state: 'stopped', isGiven: false };
   const file = manifestFile(pod);
-  if (fileOn(seen, file).applied !== undefined)
+  if (fileDigestsOn(seen, file).applied !== undefined)
     return { state: 'older', isGiven: true, digest: seen.manifests.find(({ path }) => path === file)?.digest };
   if (!isServed) return { state: 'not applied', isGiven: false };
   return { state: digest === pod.digest ? 'by URL' : 'older', isGiven: true, digest };
@@ -189,7 +190,7 @@ function compareReached(
     // of several files with the same pod, the kubelet uses the last one
     if (taken.has(pod) || files.findLast((each) => each.pod === pod) !== file)
       return { pod, problems: [otherFile(path, node)] };
-    const isOurs = fileOn(seen, path).applied !== undefined;
+    const isOurs = fileDigestsOn(seen, path).applied !== undefined;
     const what = `is not in the cluster file: unmanaged file ${path}`;
     const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
     const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
@@ -200,7 +201,7 @@ function compareReached(
   const isNew = (pod: string) => !taken.has(pod) && taken.add(pod);
   const stopped = seen.contact.facts.index
     .map(({ path }) => path)
-    .filter((path) => path.startsWith(`${STOPPED_PODS}/`) && fileOn(seen, path).there && isNew(podOfFile(path)))
+    .filter((path) => path.startsWith(`${STOPPED_PODS}/`) && fileDigestsOn(seen, path).there && isNew(podOfFile(path)))
     .map((path) => {
       const pod = podOfFile(path);
       const source: Source = { state: 'left', isGiven: false };

@@ -67,7 +67,11 @@ const isExpiredLeaf = (each: CertificateStatus): boolean =>
   each.state === 'expired' && !isAuthority(each) && isCurrent(each);
 
 /** If certificates have expired on several nodes, this is reported as one problem. */
-function expiredOnSeveral(statuses: readonly CertificateStatus[], all: readonly NodeState[], now: number): readonly Finding[] {
+function expiredOnSeveral(
+  statuses: readonly CertificateStatus[],
+  all: readonly NodeState[],
+  now: number,
+): readonly Finding[] {
   const expired = statuses.filter((each) => each.state === 'expired' && isCurrent(each));
   const nodes = all.map(({ node }) => node).filter((node) => expired.some((each) => each.nodes.includes(node)));
   const [first] = expired;

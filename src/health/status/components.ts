@@ -35,17 +35,21 @@ type Cause =
   | 'quota-exceeded'
   | 'member-isolated';
 
-export interface Verdict {
+export interface ComponentVerdict {
   readonly state: State;
   /** Human-readable; '' if there is nothing to add. */
   readonly detail: string;
   readonly cause: Cause;
 }
 
-const OK: Verdict = { state: 'ok', detail: '', cause: 'none' };
-const starting = (detail: string, cause: Cause = 'starting'): Verdict => ({ state: 'starting', detail, cause });
-const failing = (detail: string, cause: Cause = 'unhealthy'): Verdict => ({ state: 'failing', detail, cause });
-const unknown = (detail: string): Verdict => ({ state: 'unknown', detail, cause: 'unchecked' });
+const OK: ComponentVerdict = { state: 'ok', detail: '', cause: 'none' };
+const starting = (detail: string, cause: Cause = 'starting'): ComponentVerdict => ({
+  state: 'starting',
+  detail,
+  cause,
+});
+const failing = (detail: string, cause: Cause = 'unhealthy'): ComponentVerdict => ({ state: 'failing', detail, cause });
+const unknown = (detail: string): ComponentVerdict => ({ state: 'unknown', detail, cause: 'unchecked' });
 
 /** The state of all components of a node. `now`: milliseconds since the epoch, by this machine's clock. */
 export function componentsOf(
@@ -69,7 +73,7 @@ export function componentsOf(
   ];
 }
 
-function kubeletVerdict(node: NodeState): Verdict {
+function kubeletVerdict(node: NodeState): ComponentVerdict {
   const { contact, health, logs } = node;
   const asked = health.kubelet;
   const own = healthVerdict(asked, node);
@@ -92,7 +96,12 @@ function kubeletVerdict(node: NodeState): Verdict {
 }
 
 /** Combines the component's own health check with the state of its pod in the API. */
-function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdObservation, now: number): Verdict {
+function componentVerdict(
+  node: NodeState,
+  component: PodComponent,
+  etcd: EtcdObservation,
+  now: number,
+): ComponentVerdict {
   const own = component === 'etcd' ? etcdVerdict(node, etcd) : healthVerdict(node.health[component], node);
   const pod = node.pods?.get(component);
   const log = node.logs.get(component) ?? '';
@@ -159,7 +168,7 @@ function componentVerdict(node: NodeState, component: PodComponent, etcd: EtcdOb
 }
 
 /** Undefined if the health endpoint was not checked. */
-function healthVerdict(health: Health | undefined, node: NodeState): Verdict | undefined {
+function healthVerdict(health: Health | undefined, node: NodeState): ComponentVerdict | undefined {
   if (!health) return undefined;
   return health.ok ? OK : failing(healthText(health), health.problem === 'timeout' ? hangsOrSlow(node) : 'unhealthy');
 }
@@ -196,7 +205,7 @@ function nodeTime({ contact }: NodeState, now: number): number {
  * @param log the last lines of its container's log; '' if they were not read
  * @param now by the node's clock, milliseconds since the epoch
  */
-function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now: number): Verdict {
+function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now: number): ComponentVerdict {
   if (digestIn(pod.annotations) !== wanted)
     return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
   const state = mirrorState(pod, now);
@@ -224,7 +233,7 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
 }
 
 /** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
-function etcdVerdict(seen: NodeState, etcd: EtcdObservation): Verdict | undefined {
+function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict | undefined {
   const { node, contact } = seen;
   if (etcd.kind === 'silent') {
     const own = etcd.slow?.get(node);

@@ -11,7 +11,7 @@ import { type OutdatedDirectory, revisionTrustPaths } from '../generations.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import type { PodNetwork } from '../network/findings.ts';
 import type { NodeClient } from '../node-client.ts';
-import { type NodeParts, type NodeState, readNode } from '../node-state.ts';
+import { type NodeParts, type NodeState, readNodeState } from '../node-state.ts';
 import { type EtcdView, etcdView } from '../quorum.ts';
 import type { ClusterSummary, Note } from './status.ts';
 
@@ -64,7 +64,7 @@ export type EtcdObservation =
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
 export function observeNode(node: ManagedNode, processes: NonNullable<NodeParts['processes']>): Promise<NodeState> {
   const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
-  return readNode(node, {
+  return readNodeState(node, {
     // must not contain secrets
     contents: (facts) => [
       ...manifests.filter((name) => facts.manifests.includes(name)).map((name) => `${MANIFESTS}/${name}`),

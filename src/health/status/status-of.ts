@@ -3,7 +3,7 @@ import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts'
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { isoSeconds, oneLine } from '../../util/text.ts';
-import type { Place } from '../causes/cause.ts';
+import type { ProblemPlace } from '../causes/cause.ts';
 import { type Advice, diagnose } from '../causes/diagnose.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { isRecorded } from '../drift.ts';
@@ -107,7 +107,7 @@ function adviceFor(observed: ClusterObservation): Advice {
 const RECENT_MS = 60 * 60_000;
 
 /** A repair also creates a revision, but with the same files. */
-function recentChange({ contact }: NodeState): Place['change'] {
+function recentChange({ contact }: NodeState): ProblemPlace['change'] {
   if (contact.kind !== 'reached') return undefined;
   const { revisions, current, clock } = contact.facts;
   const [before, last] = revisions

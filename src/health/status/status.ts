@@ -7,7 +7,7 @@ import type { EndpointReport } from '../endpoints/report.ts';
 import type { NodeNetwork } from '../network/probe.ts';
 import type { NodeComponent } from '../node-state.ts';
 import type { EtcdMemberView } from '../quorum.ts';
-import type { Verdict } from './components.ts';
+import type { ComponentVerdict } from './components.ts';
 
 /** The cluster according to its directory. A type, not an interface, so that it can be printed as data. */
 export type ClusterSummary = {
@@ -56,7 +56,7 @@ export interface Note {
   readonly text: string;
 }
 
-export interface ComponentStatus extends Verdict {
+export interface ComponentStatus extends ComponentVerdict {
   readonly component: NodeComponent;
   /** Restarts of its container; undefined if unknown. */
   readonly restarts: number | undefined;

@@ -2,7 +2,7 @@ import { dirname, resolve } from 'node:path/posix';
 import { below, isMap, type Json, listAt, numberAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { isDnsLabel, isLabelValue, isObjectName, isQualifiedName } from '../names.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { checkData, checkFile, form, isSet, type Reading, readDocument, text, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, nested, type Problems } from './rule.ts';
@@ -69,7 +69,7 @@ const EVENT_LIMITS: Reading = {
 };
 
 /** pkg/apis/core/validation/validation.go, ValidateTolerations. */
-const toleration = (value: Json | undefined): Problem => {
+const toleration = (value: Json | undefined): ValueProblem => {
   const [key = '', operator, own = ''] = ['key', 'operator', 'value'].map((name) => textAt(value, name));
   if (key && !isQualifiedName(key)) return `has the invalid key ${quote(key)}`;
   if (!key && operator !== 'Exists') return 'has no key; write operator: Exists for all taints';

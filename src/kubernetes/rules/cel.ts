@@ -1,5 +1,5 @@
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 
 const words = (text: string): ReadonlySet<string> => new Set(text.split(' '));
 
@@ -48,7 +48,7 @@ const NAME = /^(?:(?!(?:in|true|false|null)$)[A-Za-z_]\w*|`.*`)$/;
  * can return true or false.
  * @returns what is wrong, as a continuation of the expression
  */
-export function celProblem(text: string, variable: Variable, mustBeBool: boolean): Problem {
+export function celProblem(text: string, variable: Variable, mustBeBool: boolean): ValueProblem {
   const tokens = [...text.matchAll(TOKEN)].flatMap(([, token]) => token ?? []);
   const rest = text.replace(TOKEN, '');
   const problem = rest ? `unexpected ${quote(rest)}` : syntaxProblem(tokens) || nameProblem(tokens, variable);
@@ -58,7 +58,7 @@ export function celProblem(text: string, variable: Variable, mustBeBool: boolean
 }
 
 /** Brackets must match, and values and operators must alternate. */
-function syntaxProblem(tokens: readonly string[]): Problem {
+function syntaxProblem(tokens: readonly string[]): ValueProblem {
   const open: string[] = [];
   let needsValue = true;
   for (const [i, token] of tokens.entries()) {
@@ -90,11 +90,11 @@ function typeBefore(tokens: readonly string[], dot: number, variable: Variable):
   return FIELDS.get(type)?.has(name) ? name : undefined;
 }
 
-function nameProblem(tokens: readonly string[], variable: Variable): Problem {
+function nameProblem(tokens: readonly string[], variable: Variable): ValueProblem {
   const isCall = (i: number) => tokens[i + 1] === '(';
   const declared = tokens.filter((_, i) => MACROS.has(tokens[i - 2] ?? '') && isCall(i - 2) && tokens[i + 1] === ',');
   const variables = [variable, ...declared];
-  const problems = tokens.map((name, i): Problem => {
+  const problems = tokens.map((name, i): ValueProblem => {
     if (!NAME.test(name)) return undefined;
     const dot = tokens[i - 1] === '?' && tokens[i - 2] === '.' ? i - 2 : i - 1;
     const type = tokens[dot] === '.' ? typeBefore(tokens, dot, variable) : undefined;

@@ -2,7 +2,7 @@ import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json
 import { oneOf, quote } from '../../util/text.ts';
 import { isBase64 } from '../kubelet-config.ts';
 import { isObjectName } from '../names.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
@@ -150,7 +150,7 @@ const groupOf = (resource: string) => grouped(resource).replace(/^[^.]*\./, '');
 const masks = (wide: string, resource: string) =>
   wide !== resource && (wide === '*.*' || wide === `*.${groupOf(resource)}`);
 
-const resourceProblem = (resource: string): Problem => {
+const resourceProblem = (resource: string): ValueProblem => {
   const [shown, group] = [quote(resource), groupOf(resource)];
   if (resource !== resource.toLowerCase()) return `${shown} contains capital letters; write ${resource.toLowerCase()}`;
   if (resource === '*') return '"*" is not a resource; write "*." for the core group, or "*.*" for all groups';

@@ -3,8 +3,8 @@ import { newCache } from '../../util/cache.ts';
 import { below, isMap, type Json, type JsonMap, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { availabilityIn, type Histories, isCompletelyKnown, type Program } from '../history.ts';
-import { checkFields as checkTypes, fieldTree, type KubeletField } from '../kubelet-config.ts';
-import type { Problem } from '../problem.ts';
+import { checkKubeletFields as checkTypes, fieldTree, type KubeletField } from '../kubelet-config.ts';
+import type { ValueProblem } from '../problem.ts';
 import { firstDocument, type Parsed } from '../yaml/data.ts';
 import { checkFields, type FieldCheck, type FieldChecks, type Violation, valuesAt, violation } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
@@ -115,7 +115,7 @@ export const unique =
 
 /** A rule for texts; missing and empty ones have other findings. */
 export const text =
-  (problem: (value: string, settings: Settings, root: JsonMap) => Problem): FieldCheck =>
+  (problem: (value: string, settings: Settings, root: JsonMap) => ValueProblem): FieldCheck =>
   (value, settings, root) =>
     typeof value === 'string' && value !== '' && problem(value, settings, root);
 

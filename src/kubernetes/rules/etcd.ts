@@ -2,7 +2,7 @@ import { isMap, type Json } from '../../util/json.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { parseDuration } from '../duration.ts';
 import { readGates } from '../gates.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
 import {
   atFlag,
@@ -236,7 +236,7 @@ function outputsOf(settings: Settings): readonly string[] {
   return [...new Set(settings.text('log-outputs', 'default').split(','))];
 }
 
-function rotationProblem(text: string): Problem {
+function rotationProblem(text: string): ValueProblem {
   let config: Json;
   try {
     config = JSON.parse(text);
@@ -260,7 +260,7 @@ function isGateOn(settings: Settings, flag: string): boolean {
 }
 
 /** `jwt,priv-key=/path,sign-method=RS256,ttl=10m`. */
-function tokenProblem(value: string): Problem {
+function tokenProblem(value: string): ValueProblem {
   const [type = '', ...pairs] = value.split(',');
   const options = new Map(pairs.map((pair) => pair.split('=') as [string, string]));
   if (!['', 'simple', 'jwt'].includes(type)) return `${quote(type)} is not a type of token; write simple or jwt`;

@@ -2,7 +2,7 @@ import { X509Certificate } from 'node:crypto';
 import { dirname, resolve } from 'node:path/posix';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { checkFile, type Reading } from './documents.ts';
 import { nested, type Path, type Problems, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -68,7 +68,7 @@ const isEmbedded = (map: Json | undefined, name: string) => {
   return data === '' || hasCertificates(Buffer.from(data, 'base64').toString());
 };
 
-function clusterProblems(cluster: Json | undefined): readonly Problem[] {
+function clusterProblems(cluster: Json | undefined): readonly ValueProblem[] {
   if (cluster === undefined) return [];
   const has = (name: string) => textAt(cluster, name) !== '';
   const [file, data] = [has('certificate-authority'), has('certificate-authority-data')];
@@ -85,7 +85,7 @@ function clusterProblems(cluster: Json | undefined): readonly Problem[] {
   ];
 }
 
-function userProblems(user: Json | undefined): readonly Problem[] {
+function userProblems(user: Json | undefined): readonly ValueProblem[] {
   const has = (name: string) => textAt(user, name) !== '';
   return [
     ...['client-certificate', 'client-key'].map(
@@ -103,7 +103,7 @@ function userProblems(user: Json | undefined): readonly Problem[] {
   ];
 }
 
-function execProblems(exec: Json | undefined): readonly Problem[] {
+function execProblems(exec: Json | undefined): readonly ValueProblem[] {
   if (!exec) return [];
   const [version, mode] = [textAt(exec, 'apiVersion'), textAt(exec, 'interactiveMode')];
   const isOld = /v1(?:alpha|beta)1$/.test(version);

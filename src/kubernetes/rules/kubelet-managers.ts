@@ -1,7 +1,7 @@
 import { isMap, type Json, type JsonMap, listAt, textAt, textsAt } from '../../util/json.ts';
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import { parseGoBool } from '../go-values.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { compareQuantities, sumOfQuantities } from '../quantity.ts';
 import { type FieldRules, nested, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -46,7 +46,7 @@ export const MANAGERS: FieldRules = {
 };
 
 /** Most options are true or false. */
-function optionProblem(names: readonly string[], name: string, value: string): Problem {
+function optionProblem(names: readonly string[], name: string, value: string): ValueProblem {
   if (!names.includes(name))
     return `${quote(name)} is not an option; ${didYouMean(name, names) ?? `use ${oneOf(names)}`}`;
   return (
@@ -60,7 +60,7 @@ function cpuOptionViolations(
   value: Json | undefined,
   settings: Settings,
   config: JsonMap,
-): Problem | readonly Violation[] {
+): ValueProblem | readonly Violation[] {
   const options = Object.entries(textsAt(value));
   if (textAt(config, 'cpuManagerPolicy') !== 'static') return options.length > 0 && 'needs cpuManagerPolicy: static';
   const chosen = options.flatMap(([name, on]) => (parseGoBool(on) ? [name] : []));

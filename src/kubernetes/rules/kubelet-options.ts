@@ -2,7 +2,7 @@ import { quote } from '../../util/text.ts';
 import { familyOf, isAddress, isWildcard } from '../addresses.ts';
 import { isLabelValue, isQualifiedName } from '../names.ts';
 import { mayKubeletSetLabel } from '../node-labels.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { eachItem, type FlagRules, notNegative, REQUIRED, required } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
@@ -64,7 +64,7 @@ export const KUBELET_FLAGS: FlagRules = {
   },
 };
 
-function labelProblem(label: string): Problem {
+function labelProblem(label: string): ValueProblem {
   const [key = '', ...rest] = label.split('=').map((part) => part.trim());
   const value = rest.join('=');
   if (!mayKubeletSetLabel(key))

@@ -2,7 +2,7 @@ import { below, isList, type Json, type JsonMap, listAt, sameJson, textAt, texts
 import { quote } from '../../util/text.ts';
 import { parseDuration } from '../duration.ts';
 import { isLabelValue, isQualifiedName } from '../names.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { isWholeQuantity } from '../quantity.ts';
 import { text } from './documents.ts';
 import { missing } from './kubeconfig.ts';
@@ -207,7 +207,7 @@ export const KUBELET_FIELDS: FieldRules = {
   },
 };
 
-function atLeastOneSecond(period: Json | undefined, settings: Settings): Problem {
+function atLeastOneSecond(period: Json | undefined, settings: Settings): ValueProblem {
   const duration = parseDuration(String(period)) ?? 0;
   return settings.gate('GracefulNodeShutdown') && duration !== 0 && duration < 1000 && 'must be 0s, or at least 1s';
 }
@@ -240,7 +240,7 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
     [caField, ca] as const,
     ...(hasPair ? [[['tlsCertFile'], certificate] as const, [['tlsPrivateKeyFile'], key] as const] : []),
   ];
-  const at = (field: readonly string[], problem: Problem) => problem && violation(field, problem);
+  const at = (field: readonly string[], problem: ValueProblem) => problem && violation(field, problem);
   return [
     ...files.map(([field, path]) => missing(path, settings, field)),
     at(caField, ca !== '' && contentProblem(settings, ca, 'certificate')),
@@ -262,7 +262,7 @@ const IMAGE = /^(?:[A-Za-z0-9.[\]:-]+\/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:\/[a-z0
 /** Before 1.36, names must be complete (reference.ParseNormalizedNamed). */
 const COMPLETE = /^(?!(?:index\.)?docker\.io\/[^/]+$|index\.docker\.io\/)(?:[^/]*[.:][^/]*|localhost)\//;
 
-function allowlistViolations(list: Json | undefined, settings: Settings, config: JsonMap): Problem | Problems {
+function allowlistViolations(list: Json | undefined, settings: Settings, config: JsonMap): ValueProblem | Problems {
   const patterns = listAt(list).map(String);
   if (!patterns.length || !settings.gate('KubeletEnsureSecretPulledImages')) return undefined;
   if (config['imagePullCredentialsVerificationPolicy'] !== 'NeverVerifyAllowlistedImages')
@@ -282,7 +282,7 @@ const SYSCTL = /^(?=.{1,253}$)(?:[a-z0-9](?:[-_a-z0-9]*[a-z0-9])?[./])*(?:[a-z0-
 const NAMESPACED =
   /^(?:net\.|fs\.mqueue\.|kernel\.(?:sem|shmall|shmmax|shmmni|shm_rmid_forced|shm|msgmax|msgmnb|msgmni|msg)$)/;
 
-function sysctlProblem(item: Json | undefined): Problem {
+function sysctlProblem(item: Json | undefined): ValueProblem {
   const name = String(item);
   if (!SYSCTL.test(name))
     return `${quote(name)} is not a sysctl name or prefix; write it like net.core.somaxconn or net.*`;

@@ -1,6 +1,6 @@
 import { below, textAt } from '../../util/json.ts';
 import { parseDuration } from '../duration.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { atFlag, type FlagRules } from './rule.ts';
 import type { Settings } from './settings.ts';
 
@@ -15,7 +15,7 @@ const FLAGS = [...TIMES.map(([flag]) => flag), 'leader-elect-resource-lock'];
 
 const configOf = (settings: Settings) => below(settings.file(settings.text('config'))?.data, 'leaderElection');
 
-function timesProblem(settings: Settings): Problem {
+function timesProblem(settings: Settings): ValueProblem {
   const [lease = 0, renew = 0, retry = 0] = TIMES.map(([flag, field, otherwise]) => {
     const inFile = textAt(configOf(settings), field);
     return settings.duration(flag, parseDuration(inFile) ? inFile : otherwise) / 1000;

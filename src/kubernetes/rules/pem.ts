@@ -1,5 +1,5 @@
 import { createPrivateKey, createPublicKey, X509Certificate } from 'node:crypto';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { type FlagCheck, needs } from './rule.ts';
 import type { KnownFile, Settings } from './settings.ts';
 
@@ -21,7 +21,7 @@ function isParsed(text: string, content: Content): boolean {
 }
 
 /** Reports a file without a certificate or key. Missing files have other findings. */
-export function contentProblem(settings: Settings, path: string, content: Content): Problem {
+export function contentProblem(settings: Settings, path: string, content: Content): ValueProblem {
   const { is, text } = settings.file(path) ?? { is: content };
   if (is === 'other')
     return text !== undefined && !isParsed(text, content) && `${path} contains no valid ${content}; use PEM`;
@@ -29,7 +29,7 @@ export function contentProblem(settings: Settings, path: string, content: Conten
 }
 
 /** Reports files that are not a certificate and its private key. */
-export function keyPairProblem(settings: Settings, certificate: string, key: string): Problem {
+export function keyPairProblem(settings: Settings, certificate: string, key: string): ValueProblem {
   return (
     contentProblem(settings, certificate, 'certificate') ||
     contentProblem(settings, key, 'private key') ||

@@ -1,7 +1,7 @@
 import type { Diagnostic } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
-import { type Problem, readProblem } from '../problem.ts';
+import { readProblem, type ValueProblem } from '../problem.ts';
 import type { Settings } from './settings.ts';
 
 /**
@@ -27,9 +27,9 @@ export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'depend
 
 export type Path = readonly (string | number)[];
 
-export type Problems = readonly (Problem | Violation)[];
+export type Problems = readonly (ValueProblem | Violation)[];
 
-type Check<Value, Place> = (value: Value, settings: Settings, place: Place) => Problem | Violation | Problems;
+type Check<Value, Place> = (value: Value, settings: Settings, place: Place) => ValueProblem | Violation | Problems;
 
 /** Gets the last value of the flag, which takes effect, or '' if it is not set; and the name of the flag. */
 export type FlagCheck = Check<string, string>;
@@ -41,7 +41,7 @@ export type FieldCheck = Check<Json | undefined, JsonMap>;
 export type FieldChecks = Readonly<Record<string, FieldCheck | readonly FieldCheck[]>>;
 
 /** What is wrong, reported where the flag or the field is set. */
-export interface Finding extends Diagnostic {
+export interface RuleFinding extends Diagnostic {
   readonly flag: string;
   /** For the kubelet: the field of KubeletConfiguration, if the value comes from there. */
   readonly field?: Path;
@@ -54,7 +54,7 @@ const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic =
 });
 
 /** Applies tables to the flags of a process. */
-export function checkFlagRules(tables: readonly FlagRules[], settings: Settings): readonly Finding[] {
+export function checkFlagRules(tables: readonly FlagRules[], settings: Settings): readonly RuleFinding[] {
   const rules = tables.flatMap((table) => Object.values(table)).flatMap((checks) => Object.entries(checks));
   return rules.flatMap(([names, checks]) =>
     names.split(/\s+/).flatMap((name) =>
@@ -71,7 +71,7 @@ export function checkFlagRules(tables: readonly FlagRules[], settings: Settings)
 }
 
 /** Applies tables to the configuration of a kubelet. */
-export const checkFieldRules = (tables: readonly FieldRules[], settings: Settings): readonly Finding[] =>
+export const checkFieldRules = (tables: readonly FieldRules[], settings: Settings): readonly RuleFinding[] =>
   tables
     .flatMap((table) => Object.values(table).flatMap((checks) => checkFields(checks, settings.config, settings)))
     .map((violation) => ({ ...diagnosticOf(violation), flag: '', field: violation.at }));
@@ -124,7 +124,7 @@ export function valuesAt(
 
 /** For each item of a list flag. `problem` continues the sentence `"…"`. */
 export const eachItem =
-  (problem: (item: string, settings: Settings, items: readonly string[]) => Problem): FlagCheck =>
+  (problem: (item: string, settings: Settings, items: readonly string[]) => ValueProblem): FlagCheck =>
   (_, settings, flag) => {
     const items = settings.list(flag);
     return items.map((item) => {

@@ -1,7 +1,7 @@
 import { below, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { isLabelValue, isQualifiedName } from '../names.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, type FieldChecks, nested, valuesAt, violation } from './rule.ts';
@@ -61,7 +61,7 @@ const namesIn = (plugins: Json | undefined, point: string, state: 'enabled' | 'd
 const pluginViolations: FieldCheck = (plugins, { minor }) => {
   if (!isMap(plugins)) return undefined;
   const known = Object.keys(PLUGINS).filter((name) => (SINCE.get(name) ?? 0) <= minor);
-  const problemOf = (name: string, point: string): Problem => {
+  const problemOf = (name: string, point: string): ValueProblem => {
     if (REMOVED.includes(name)) return 'was removed; use NodeVolumeLimits';
     if (!known.includes(name))
       return ['is not a plugin of the scheduler', didYouMean(name, known)].filter(Boolean).join('; ');
@@ -149,7 +149,7 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
 };
 
 /** component-helpers/scheduling/corev1/nodeaffinity, newNodeSelectorTerm. */
-function nodeRequirement(value: Json | undefined): Problem {
+function nodeRequirement(value: Json | undefined): ValueProblem {
   const key = textAt(value, 'key');
   const operator = textAt(value, 'operator');
   const values = listAt(value, 'values').map(String);

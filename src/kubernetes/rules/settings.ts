@@ -33,9 +33,9 @@ export interface Known {
 }
 
 /** The settings with which a process starts. */
-export type Settings = ReturnType<typeof settingsOf>;
+export type Settings = ReturnType<typeof ruleSettingsOf>;
 
-export function settingsOf(known: Known) {
+export function ruleSettingsOf(known: Known) {
   const all = (flag: string) => known.flags.get(flag) ?? [];
   const text = (flag: string, otherwise = '') => all(flag).at(-1) ?? otherwise;
   return {

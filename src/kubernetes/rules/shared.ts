@@ -1,6 +1,6 @@
 import { quote } from '../../util/text.ts';
 import { parseStringMap } from '../go-values.ts';
-import type { Problem } from '../problem.ts';
+import type { ValueProblem } from '../problem.ts';
 import { emulatedMinor } from '../version.ts';
 import { isKeyOf, keyPairProblem } from './pem.ts';
 import { eachItem, excludes, type FlagCheck, type FlagRules, needs, needsGate, since, withoutGate } from './rule.ts';
@@ -10,7 +10,7 @@ import type { Settings } from './settings.ts';
 const HTTP2_CIPHERS = ['TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256', 'TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256'];
 
 /** Go's HTTP/2 server rejects some cipher suites (golang.org/x/net/http2, ConfigureServer). */
-export const http2Problem = (suites: readonly string[], minVersion: string): Problem =>
+export const http2Problem = (suites: readonly string[], minVersion: string): ValueProblem =>
   suites.length > 0 &&
   minVersion !== 'VersionTLS13' &&
   !suites.some((suite) => HTTP2_CIPHERS.includes(suite)) &&
@@ -43,13 +43,13 @@ const versionIn =
 
 export const emulatedBy = (settings: Settings) => emulatedMinor(settings.list('emulated-version')[0]) ?? settings.minor;
 
-export const previousMinor = (value: string, { minor }: Settings): Problem =>
+export const previousMinor = (value: string, { minor }: Settings): ValueProblem =>
   value !== '' &&
   value !== `1.${minor - 1}` &&
   `${quote(value)} is not the previous minor version; write "1.${minor - 1}"`;
 
 /** staging/src/k8s.io/component-base/tracing/api/v1/config.go, validateEndpoint. */
-export const endpointProblem = (endpoint: string): Problem =>
+export const endpointProblem = (endpoint: string): ValueProblem =>
   endpoint.includes('//') &&
   !/^(?:dns|unix|unix-abstract):/i.test(endpoint) &&
   `${quote(endpoint)} is not supported; write it like localhost:4317`;

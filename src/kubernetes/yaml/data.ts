@@ -118,7 +118,7 @@ const overLimit = (node: YamlNode, message: string) =>
   new YAMLParseError([offsetOf(node), offsetOf(node)], 'RESOURCE_EXHAUSTION', message);
 
 /** Converts offsets in a text to lines and columns. */
-export function linesOf(text: string): LineCounter {
+export function lineCounterOf(text: string): LineCounter {
   const lines = new LineCounter();
   let start = 0;
   do {
@@ -138,7 +138,7 @@ export type Parsed = { readonly data: Json } | { readonly problem: string };
 export function firstDocument(content: string, isLenient: boolean): Parsed {
   const text = content.replace(/\r\n?/g, '\n').replace(/^\ufeff/, '');
   const problem = (message: string, offset: number): Parsed => {
-    const { line, col } = linesOf(text).linePos(offset);
+    const { line, col } = lineCounterOf(text).linePos(offset);
     return { problem: `is not valid YAML: ${message} at line ${line}, column ${col}` };
   };
   try {

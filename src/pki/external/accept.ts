@@ -3,11 +3,11 @@ import { SecretPem } from '../../util/secret.ts';
 import { obstacles } from '../assess.ts';
 import { type Certificate, noCertificate, readCertificate, subjectText } from '../certificate.ts';
 import { type CertificateRequirements, findMismatches } from '../fit.ts';
-import type { AuthorityEntry, Inventory, LeafEntry } from '../inventory.ts';
+import type { AuthorityEntry, LeafEntry, PkiInventory } from '../inventory.ts';
 import { matchesCertificate, privateKey, publicKeyInfoOf, publicKeyOf } from '../keys.ts';
 import { PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
-import { failWith, readStoredPki, type Stored, type StoredLeaf } from '../stored.ts';
+import { failWith, type ParsedPki, readStoredPki, type StoredLeaf } from '../stored.ts';
 import { pendingKey } from './requests.ts';
 
 /** A file to import. */
@@ -56,7 +56,12 @@ interface Report {
  * to their CA certificate. CA certificates in the files are compared with existing ones, but never imported.
  * @throws BootstrapError with everything that cannot be used, and why
  */
-export function acceptGiven(inventory: Inventory, store: PkiStore, files: readonly GivenFile[], now: Date): Accepted {
+export function acceptGiven(
+  inventory: PkiInventory,
+  store: PkiStore,
+  files: readonly GivenFile[],
+  now: Date,
+): Accepted {
   const stored = readStoredPki(inventory, store);
   failWith(obstacles(stored, now, store), store.directory);
   const report: Report = { diagnostics: [], warnings: [...stored.warnings], notes: [] };
@@ -85,7 +90,7 @@ export function acceptGiven(inventory: Inventory, store: PkiStore, files: readon
 /** Only private keys of CAs can be imported. */
 function acceptKey(
   { file, content: key }: Given<SecretPem>,
-  { authorities }: Stored,
+  { authorities }: ParsedPki,
   store: PkiStore,
   { diagnostics }: Report,
 ): Accepted['authorities'] {
@@ -101,7 +106,7 @@ function acceptKey(
 /** Selects the usable certificate with the latest expiration for each key. */
 function acceptLeaves(
   certificates: readonly Given<Certificate>[],
-  stored: Stored,
+  stored: ParsedPki,
   store: PkiStore,
   demands: CertificateRequirements,
   { diagnostics, warnings, notes }: Report,
@@ -170,7 +175,7 @@ interface Candidate {
 }
 
 /** The candidates by their public key. Pending keys take precedence. */
-function candidatesByKey({ leaves }: Stored, store: PkiStore): ReadonlyMap<string, Candidate> {
+function candidatesByKey({ leaves }: ParsedPki, store: PkiStore): ReadonlyMap<string, Candidate> {
   const inUse = leaves.map((leaf) => ({ leaf, key: leaf.key, pending: undefined }));
   const requested = leaves.map((leaf) => {
     const file = store.read(pendingKey(leaf.entry.path));

@@ -4,7 +4,7 @@ import { makeDirectory, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, error } from '../../util/errors.ts';
 import type { SecretPem } from '../../util/secret.ts';
 import type { Certificate } from '../certificate.ts';
-import type { AuthorityEntry, Inventory } from '../inventory.ts';
+import type { AuthorityEntry, PkiInventory } from '../inventory.ts';
 import type { AuthorityName } from '../pki.ts';
 import { filesToWrite, type PkiStore, readRecipients, readStored } from '../store.ts';
 import { failWith, readStoredPki } from '../stored.ts';
@@ -22,7 +22,7 @@ export interface ExportedAuthority {
  * @throws BootstrapError if a key is missing, a different file exists at the target, or a copy is wrong
  */
 export async function exportAuthorities(
-  inventory: Inventory,
+  inventory: PkiInventory,
   store: PkiStore,
   names: readonly AuthorityName[],
   directory: string,

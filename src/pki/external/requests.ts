@@ -3,11 +3,11 @@ import { SecretPem } from '../../util/secret.ts';
 import { keyHasAlgorithm, leafMismatches, obstacles } from '../assess.ts';
 import type { Certificate } from '../certificate.ts';
 import type { Mismatch } from '../fit.ts';
-import type { Inventory, LeafEntry } from '../inventory.ts';
+import type { LeafEntry, PkiInventory } from '../inventory.ts';
 import { publicPem } from '../keys.ts';
 import { day } from '../life.ts';
 import type { PkiStore } from '../store.ts';
-import { failWith, readStoredPki, SERVICE_ACCOUNT, type Stored, type StoredLeaf } from '../stored.ts';
+import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT, type StoredLeaf } from '../stored.ts';
 import { requestLeaf } from '../x509.ts';
 
 export interface RequestOptions {
@@ -32,7 +32,7 @@ export type LeafRequest = Requests['requests'][number];
  * before the requests are returned; files in use are not changed. The caller must hold the lock on the cluster directory.
  * @throws BootstrapError if a CA or the service account key pair is damaged or missing
  */
-export async function makeRequests(inventory: Inventory, store: PkiStore, options: RequestOptions) {
+export async function makeRequests(inventory: PkiInventory, store: PkiStore, options: RequestOptions) {
   const { now, named, newKeys, generateKey } = options;
   const { algorithm } = inventory;
   store.removeStaleTemps();
@@ -83,7 +83,7 @@ export async function makeRequests(inventory: Inventory, store: PkiStore, option
 }
 
 /** Certificates that are required for rendering and can only be issued by an external CA, which has not done so. */
-export function stillMissing(inventory: Inventory, store: PkiStore, now: Date): readonly LeafEntry[] {
+export function stillMissing(inventory: PkiInventory, store: PkiStore, now: Date): readonly LeafEntry[] {
   const stored = readStoredPki(inventory, store);
   return stored.leaves
     .filter((leaf) => {
@@ -97,7 +97,7 @@ export function stillMissing(inventory: Inventory, store: PkiStore, now: Date): 
 function mismatches(
   leaf: StoredLeaf,
   issuer: Certificate,
-  { algorithm, certValidity }: Inventory,
+  { algorithm, certValidity }: PkiInventory,
   { now, renewBefore }: Pick<RequestOptions, 'now' | 'renewBefore'>,
 ): readonly Pick<Mismatch, 'text' | 'harmful'>[] {
   if (!leaf.certificate && leaf.damage === undefined) return [{ text: 'is missing', harmful: true }];
@@ -105,7 +105,7 @@ function mismatches(
 }
 
 /** The CA certificate of a leaf if its key is not here. Undefined for a missing CA, which `init` generates. */
-function externalIssuer({ authorities }: Stored, { entry }: StoredLeaf): Certificate | undefined {
+function externalIssuer({ authorities }: ParsedPki, { entry }: StoredLeaf): Certificate | undefined {
   const authority = authorities.get(entry.authority);
   return authority?.key ? undefined : authority?.certificate;
 }

@@ -4,7 +4,7 @@ import { type Pem, SecretPem } from '../../util/secret.ts';
 import { readCertificate, readCertificates } from '../certificate.ts';
 import { settle } from '../encryption.ts';
 import type { Sources } from '../ensure.ts';
-import { AUTHORITY_PATHS, type Inventory } from '../inventory.ts';
+import { AUTHORITY_PATHS, type PkiInventory } from '../inventory.ts';
 import { matchesCertificate, privateKey } from '../keys.ts';
 import { unlessDamaged } from '../pem-blocks.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
@@ -29,7 +29,7 @@ export interface GivenAuthority {
  */
 export async function prepareNew(
   subjects: readonly Subject[],
-  inventory: Inventory,
+  inventory: PkiInventory,
   store: PkiStore,
   sources: Sources,
   given: readonly GivenAuthority[] = [],

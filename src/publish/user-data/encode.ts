@@ -1,6 +1,6 @@
 import { constants, deflateRawSync, gzipSync, type ZlibOptions } from 'node:zlib';
 import { BootstrapError } from '../../util/errors.ts';
-import type { Form, Provider } from './providers.ts';
+import type { CloudProvider, Form } from './providers.ts';
 
 /** A document in the form in which it is passed to the provider. */
 export interface Encoded {
@@ -17,7 +17,7 @@ export interface Encoded {
  * here, because their contents already are.
  * @throws BootstrapError `usage` if compression was requested, but the provider does not support it
  */
-export function encode(document: Buffer, provider: Provider, compress: Compress, format: Format): Encoded {
+export function encode(document: Buffer, provider: CloudProvider, compress: Compress, format: Format): Encoded {
   const plain = encodeAs(document, 'plain', provider, format);
   if (compress === 'none' || format === 'ignition') return plain;
   const form = compressedForm(provider, format);
@@ -33,17 +33,17 @@ export function encode(document: Buffer, provider: Provider, compress: Compress,
   return isWanted && compressed.counted < plain.counted ? compressed : plain;
 }
 
-export function fits({ counted }: Encoded, { limit }: Provider): boolean {
+export function fits({ counted }: Encoded, { limit }: CloudProvider): boolean {
   return limit === undefined || counted <= limit;
 }
 
 /** Tar archives are not passed to a provider, so they can always be binary. */
-function compressedForm({ gzip }: Provider, format: Format): Form | undefined {
+function compressedForm({ gzip }: CloudProvider, format: Format): Form | undefined {
   if (format === 'tar' || gzip === 'binary') return 'gzip';
   return gzip === 'base64' ? 'gzip+base64' : undefined;
 }
 
-function encodeAs(document: Buffer, form: Form, provider: Provider, format: Format): Encoded {
+function encodeAs(document: Buffer, form: Form, provider: CloudProvider, format: Format): Encoded {
   const content = inForm(document, form);
   // most providers count bytes, and there are never fewer bytes than characters
   const counted = provider.counts === 'base64' ? 4 * Math.ceil(content.length / 3) : content.length;

@@ -3,7 +3,7 @@ import { onlyFunctions, readScript } from '../../machines/node-script.ts';
 import { CONTAINERD_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Payload } from './payload.ts';
-import { BY, type Machine, type Secrets } from './seal.ts';
+import { BY, type Secrets, type UserDataMachine } from './seal.ts';
 
 /** The directory for the files of the first boot. Only root can read it, and the machine deletes it at the end. */
 export const FIRST_BOOT_DIR = '/etc/bootstrap';
@@ -23,7 +23,7 @@ export const INSTALL = `${FIRST_BOOT_DIR}/install.sh`;
  * @param payload all files of the node, or with `none` only those without secrets
  */
 export function firstBootFiles(
-  machine: Machine,
+  machine: UserDataMachine,
   secrets: Secrets,
   payload: Payload,
   scripts: InstallScripts,
@@ -58,7 +58,7 @@ const READERS = [
   [CONTAINERD_DROP_IN, 'containerd.service'],
 ] as const;
 
-function settings(machine: Machine, secrets: Secrets, payload: Payload): string {
+function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload): string {
   const readers = READERS.filter(([file]) => machine.fileSet.files.some(({ path }) => path === file));
   const values = {
     secrets: secrets.kind,

@@ -16,12 +16,12 @@ import {
   PREPARE_UNIT,
 } from './first-boot.ts';
 import { copyOf, isNumber, type Payload, type RecordFile, revisionDirectories, revisionRecords } from './payload.ts';
-import { type Machine, type Secrets, withoutSecrets } from './seal.ts';
+import { type Secrets, type UserDataMachine, withoutSecretFiles } from './seal.ts';
 
 const VERSION = '3.4.0';
 
 interface IgnitionInput {
-  readonly machine: Machine;
+  readonly machine: UserDataMachine;
   readonly secrets: Secrets;
   readonly scripts: InstallScripts;
   /** The files that `secrets` allows on the machine now, or that it downloads. */
@@ -74,8 +74,8 @@ const HOSTNAME = '/etc/hostname';
  * only files that may be installed before the secrets. With SELinux, Ignition labels all files according to the machine's policy
  * (internal/exec/util/selinux.go).
  */
-function nodeFileContents(machine: Machine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
-  const { files, directories } = isWhole ? machine.fileSet : withoutSecrets(machine.fileSet);
+function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
+  const { files, directories } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
   // similar files next to each other, and each copy after its original: gzip only finds repetitions within 32 KiB
   const entries = inPlacingOrder(files).flatMap((file) => [
     ...(isKubeletUnit(file) ? [] : [fileEntry(file, file.owner)]),

@@ -6,7 +6,7 @@ import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { packEntries, type TarEntry } from '../../util/tar.ts';
 import { compressFully } from './encode.ts';
-import { BY, type Machine, type Secrets, withoutSecrets } from './seal.ts';
+import { BY, type Secrets, type UserDataMachine, withoutSecretFiles } from './seal.ts';
 
 /** The files of one machine in a single file that a POSIX shell with coreutils can unpack (templates/user-data/install.sh). */
 export interface Payload {
@@ -105,7 +105,7 @@ export interface RecordFile {
  * The files that make a provisioned machine a node with revision 1 for plan, apply and rollback. They are the same as those of
  * templates/user-data/install.sh, except for the time, which is unknown here. The two files that refer to the revision come last.
  */
-export function revisionFiles(machine: Machine): readonly RecordFile[] {
+export function revisionRecordFiles(machine: UserDataMachine): readonly RecordFile[] {
   return [...inPlacingOrder(machine.fileSet.files).map(copyOf), ...revisionRecords(machine)];
 }
 
@@ -113,8 +113,8 @@ export function copyOf({ path, content }: NodeFile): RecordFile {
   return { path: `${FIRST}/files${path}`, content, mode: 0o600 };
 }
 
-/** All of `revisionFiles` except for the copies. */
-export function revisionRecords({ fileSet, digest, additional = [] }: Machine): readonly RecordFile[] {
+/** All of `revisionRecordFiles` except for the copies. */
+export function revisionRecords({ fileSet, digest, additional = [] }: UserDataMachine): readonly RecordFile[] {
   const record = (path: string, text: string): RecordFile => ({ path, content: Buffer.from(text), mode: 0o600 });
   return [
     ...additional,
@@ -125,10 +125,10 @@ export function revisionRecords({ fileSet, digest, additional = [] }: Machine): 
   ];
 }
 
-/** The directories of `revisionFiles`, parents first; only root can read them. */
-export function revisionDirectories(machine: Machine): readonly NodeDirectory[] {
+/** The directories of `revisionRecordFiles`, parents first; only root can read them. */
+export function revisionDirectories(machine: UserDataMachine): readonly NodeDirectory[] {
   const paths = new Set<string>();
-  for (const { path } of revisionFiles(machine)) {
+  for (const { path } of revisionRecordFiles(machine)) {
     for (let dir = dirname(path); dir.startsWith(NODE_STATE); dir = dirname(dir)) paths.add(dir);
   }
   return [...paths].sort().map((path) => ({ path, mode: 0o700, owner: ROOT }));
@@ -142,19 +142,19 @@ const ROOT = 'root:root';
  * creates the others with root's umask and does not change existing ones.
  * @throws BootstrapError `usage` with `fetch`: a tar archive cannot run anything
  */
-export async function tarOf(machine: Machine, secrets: Secrets): Promise<Buffer> {
+export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise<Buffer> {
   if (secrets.kind === 'fetch') {
     throw new BootstrapError('usage', '--secrets fetch cannot be used with --format tar', {
       hint: 'use --format cloud-config or ignition, or --secrets none and `bootstrap apply` later',
     });
   }
   const isWhole = secrets.kind === 'inline';
-  const { directories, files } = isWhole ? machine.fileSet : withoutSecrets(machine.fileSet);
+  const { directories, files } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
   return packEntries([
     ...directories.map(directoryEntry),
     ...inPlacingOrder(files).map((file) => fileEntry(file, file.owner)),
     ...(isWhole ? revisionDirectories(machine) : []).map(directoryEntry),
-    ...(isWhole ? revisionFiles(machine) : []).map((file) => fileEntry(file)),
+    ...(isWhole ? revisionRecordFiles(machine) : []).map((file) => fileEntry(file)),
   ]);
 }
 

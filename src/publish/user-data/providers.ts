@@ -22,7 +22,7 @@ export interface Handed {
   readonly format: Format;
 }
 
-export interface Provider {
+export interface CloudProvider {
   readonly title: string;
   /** In bytes; undefined if there is no relevant limit. */
   readonly limit: number | undefined;
@@ -66,7 +66,7 @@ const NO_ARP = 'does not support';
  * The limits are the providers' own. cloud-init decompresses gzip from every data source (user_data.py, convert_string), so gzip works
  * wherever the provider accepts binary data.
  */
-export const PROVIDERS: Readonly<Record<ProviderName, Provider>> = {
+export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
   aws: {
     title: 'AWS EC2',
     // docs.aws.amazon.com/AWSEC2/latest/UserGuide/instancedata-add-user-data.html: 16 KB, before it is base64-encoded

@@ -25,7 +25,7 @@ class SealKey extends Secret {
  * guess can be verified. Here that is impossible: the payload contains private keys of at least 128 bits each. It does not hide
  * the length of a payload, or that two are equal. A client that once had the key can decrypt the file until the payload changes.
  */
-export function seal(payload: Buffer): Sealed {
+export function sealPayload(payload: Buffer): SealedPayload {
   const derived = (label: string, length: number): Buffer =>
     Buffer.from(hkdfSync('sha256', payload, '', `bootstrap user-data ${label}`, length));
   const key = derived('key', KEY_BYTES).toString('base64url');
@@ -37,7 +37,7 @@ export function seal(payload: Buffer): Sealed {
 }
 
 /** The name of the file to upload. It depends on the content, so an old file is never confused with it and may be kept. */
-export function sealedName(node: string, sealed: Sealed): string {
+export function sealedName(node: string, sealed: SealedPayload): string {
   return `${node}-${sealed.sha256.slice(0, 16)}.bundle`;
 }
 
@@ -91,7 +91,7 @@ function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefin
   };
 }
 
-export interface Machine {
+export interface UserDataMachine {
   readonly fileSet: NodeFiles;
   readonly digest: string;
   /** The desired host name; undefined: the one that the cloud sets. */
@@ -114,10 +114,10 @@ export type Secrets =
   /** Later, from `apply`. The kubelet does not start before that. */
   | { readonly kind: 'none' }
   /** The machine downloads all files encrypted. Its user-data contains the URL, the hash and the key. */
-  | { readonly kind: 'fetch'; readonly url: string; readonly sealed: Sealed };
+  | { readonly kind: 'fetch'; readonly url: string; readonly sealed: SealedPayload };
 
 /** An encrypted file that can be stored anywhere. */
-export interface Sealed {
+export interface SealedPayload {
   readonly content: Buffer;
   readonly sha256: string;
   readonly key: Secret;
@@ -130,7 +130,7 @@ export const BY = 'user-data';
  * The files that may be installed before the secrets: public ones that do not start anything. Manifests are left out, because a
  * kubelet would run them without their keys.
  */
-export function withoutSecrets({ node, directories, files }: NodeFiles): NodeFiles {
+export function withoutSecretFiles({ node, directories, files }: NodeFiles): NodeFiles {
   const open = files.filter(({ sensitive, effect }) => !sensitive && effect.kind !== 'manifest');
   return makeNodeFiles(node, directories, open);
 }

@@ -15,7 +15,15 @@ import { ignitionConfig } from './ignition.ts';
 import { mergeOwn, type Own } from './merge.ts';
 import { packPayload, tarOf } from './payload.ts';
 import { PROVIDERS, type ProviderName } from './providers.ts';
-import { type Machine, type Sealed, type Secrets, seal, sealedName, urlFor, withoutSecrets } from './seal.ts';
+import {
+  type SealedPayload,
+  type Secrets,
+  sealedName,
+  sealPayload,
+  type UserDataMachine,
+  urlFor,
+  withoutSecretFiles,
+} from './seal.ts';
 
 export interface UserDataSettings {
   readonly format: Format;
@@ -37,8 +45,8 @@ export interface UserData {
   /** What is passed to the cloud provider. */
   readonly document: Encoded;
   /** The file to upload to the URL from which the machine downloads it. */
-  readonly upload: { readonly name: string; readonly url: string; readonly sealed: Sealed } | undefined;
-  /** See {@link Machine}. */
+  readonly upload: { readonly name: string; readonly url: string; readonly sealed: SealedPayload } | undefined;
+  /** See {@link UserDataMachine}. */
   readonly hostname: string | undefined;
   /** What the machine should get, but the provider has no space for. */
   readonly leftOut: readonly Addition[];
@@ -95,9 +103,9 @@ export async function userDataOf(
   }
 }
 
-async function documentOf(machine: Machine, settings: UserDataSettings, scripts: InstallScripts) {
+async function documentOf(machine: UserDataMachine, settings: UserDataSettings, scripts: InstallScripts) {
   const { fileSet } = machine;
-  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecrets(fileSet) : fileSet);
+  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecretFiles(fileSet) : fileSet);
   const { secrets, upload } = secretsOf(settings, fileSet.node, payload.content);
   const provider = PROVIDERS[settings.provider];
   const made = (content: Buffer) => ({
@@ -123,7 +131,7 @@ async function documentOf(machine: Machine, settings: UserDataSettings, scripts:
   }
 }
 
-function machineOf(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles, isGroup = false): Machine {
+function machineOf(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles, isGroup = false): UserDataMachine {
   const isTold = node.kubelet.extraArgs.some(({ name, values }) => name === 'hostname-override' && values !== null);
   return {
     fileSet,
@@ -143,7 +151,7 @@ function secretsOf(
   payload: Buffer,
 ): { readonly secrets: Secrets; readonly upload: UserData['upload'] } {
   if (secrets.kind !== 'fetch') return { secrets: { kind: secrets.kind }, upload: undefined };
-  const sealed = seal(payload);
+  const sealed = sealPayload(payload);
   const name = sealedName(node, sealed);
   const url = urlFor(secrets.url, node, name);
   return { secrets: { kind: 'fetch', url, sealed }, upload: { name, url, sealed } };

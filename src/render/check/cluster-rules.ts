@@ -2,7 +2,7 @@ import { canonicalAddress, isWildcard, parseCidr, parseEtcdUrl } from '../../kub
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import { minorFacts } from '../../kubernetes/facts.ts';
-import type { Problem } from '../../kubernetes/problem.ts';
+import type { ValueProblem } from '../../kubernetes/problem.ts';
 import { type FlagCheck, type FlagRules, type Violation, violation, warns } from '../../kubernetes/rules/rule.ts';
 import type { Settings } from '../../kubernetes/rules/settings.ts';
 import { below, type Json, listAt } from '../../util/json.ts';
@@ -130,7 +130,7 @@ function sameNetworks(value: string, wanted: readonly string[]): boolean {
 }
 
 /** etcd does not start if --initial-cluster does not contain its own name. */
-function memberProblem(name: string, settings: Settings): Problem {
+function memberProblem(name: string, settings: Settings): ValueProblem {
   if (!settings.text('initial-cluster')) return undefined;
   const members = settings
     .text('initial-cluster')

@@ -123,7 +123,7 @@ export function checkLabels({ cluster, node }: NodeInput): readonly Diagnostic[]
 }
 
 /** Reports settings for containerd on a node with a different container runtime. */
-export function checkRuntime({ cluster, node }: NodeInput): readonly Diagnostic[] {
+export function checkRuntimeSettings({ cluster, node }: NodeInput): readonly Diagnostic[] {
   if (usesContainerd(node) || !(cluster.registries.hosts.size || cluster.httpProxy || node.containerdConfigs.length))
     return [];
   const message = 'is not containerd: configure registries and the proxy of this runtime yourself';

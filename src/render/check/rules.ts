@@ -11,7 +11,7 @@ import {
   type FieldRules,
   type FlagRules,
 } from '../../kubernetes/rules/rule.ts';
-import { type KnownFile, settingsOf } from '../../kubernetes/rules/settings.ts';
+import { type KnownFile, ruleSettingsOf } from '../../kubernetes/rules/settings.ts';
 import { unknownsOf } from '../../kubernetes/rules/unknowns.ts';
 import { emulatedMinor } from '../../kubernetes/version.ts';
 import type { Diagnostic } from '../../util/errors.ts';
@@ -133,7 +133,7 @@ function checkProcess(
       ? new Map(Object.entries(config?.['featureGates'] ?? {}))
       : readGates(values.get('feature-gates') ?? []);
   const find = (path: string) => files(onHost(mounts, path));
-  const settings = settingsOf({
+  const settings = ruleSettingsOf({
     minor:
       component === 'etcd'
         ? Number(etcdMinorFor(node.etcd.imageTag, cluster.version.minor).slice(2))

@@ -1,7 +1,7 @@
 import { YAMLParseError } from 'yaml';
 import { textOf } from '../../config/read-file.ts';
 import { duplicateKeyWarning, ignoredTextWarning, syntaxProblem } from '../../config/read-yaml.ts';
-import { dataDocuments, linesOf } from '../../kubernetes/yaml/data.ts';
+import { dataDocuments, lineCounterOf } from '../../kubernetes/yaml/data.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
@@ -62,7 +62,7 @@ export function readValues(file: string, bytes: Buffer): readonly JsonMap[] {
 
 function documentsIn(file: string, bytes: Buffer) {
   const text = textOf(bytes, file, MAX_ADDON_BYTES);
-  const lines = linesOf(text);
+  const lines = lineCounterOf(text);
   const at = (offset: number): Located => {
     const { line, col: column } = lines.linePos(offset);
     return { path: '', origin: { kind: 'file', place: { file, line, column } } };

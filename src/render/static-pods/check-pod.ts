@@ -1,6 +1,6 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
 import { isDnsLabel, isObjectName } from '../../kubernetes/names.ts';
-import { errorFrom, type Problem, warningFrom } from '../../kubernetes/problem.ts';
+import { errorFrom, type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { MANIFESTS } from '../layout.ts';
@@ -180,7 +180,7 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
   const priorityClass = textIn(tree, 'spec', 'priorityClassName');
   const hasOwnClass = !PRIORITY_CLASSES.includes(priorityClass);
   const namespace = textIn(tree, 'metadata', 'namespace');
-  const unsuitable: Readonly<Record<string, Problem>> = {
+  const unsuitable: Readonly<Record<string, ValueProblem>> = {
     // pkg/kubelet/config/common.go, applyDefaults: the UID is a hash of the manifest only if it is not set
     'metadata.uid': 'the kubelet does not notice changes of the manifest if the UID is set',
     'metadata.resourceVersion': 'the API server rejects the mirror pod',
@@ -199,7 +199,7 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
       ? 'without an API server the kubelet ignores it'
       : 'a new cluster has no RuntimeClass to start with',
   };
-  const withoutMirror: Readonly<Record<string, Problem>> = {
+  const withoutMirror: Readonly<Record<string, ValueProblem>> = {
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
       hasOwnClass &&
@@ -213,7 +213,7 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
       isDnsLabel(namespace) &&
       `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists; use one of ${NAMESPACES.join(', ')}`,
   };
-  const report = (problems: Readonly<Record<string, Problem>>, make: typeof errorFrom) =>
+  const report = (problems: Readonly<Record<string, ValueProblem>>, make: typeof errorFrom) =>
     Object.entries(problems).flatMap(([path, problem]) => {
       const steps = path.split('.');
       if (!problem || !isSetIn(tree, ...steps)) return [];

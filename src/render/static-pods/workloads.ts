@@ -1,5 +1,5 @@
 import { asList, at, fromJson, locate, type MapTree, type Segment, type Tree } from '../../config/tree.ts';
-import { errorFrom, type Problem } from '../../kubernetes/problem.ts';
+import { errorFrom, type ValueProblem } from '../../kubernetes/problem.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { isTrueIn, keysIn, numberIn, textIn } from './parts.ts';
 
@@ -62,11 +62,11 @@ export function lossOf(tree: Tree, kind: string): readonly Diagnostic[] {
 /** Errors for settings of a workload that are impossible for a static pod. */
 export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
   const claims = asList(at(tree, ['spec', 'volumeClaimTemplates'])).map((claim) => textIn(claim, 'metadata', 'name'));
-  const runs = (field: string): Problem => {
+  const runs = (field: string): ValueProblem => {
     const count = numberIn(tree, 'spec', field) ?? 1;
     return count !== 1 && `a static pod runs once on each of its nodes, not ${count} times; remove spec.${field}`;
   };
-  const problems: Readonly<Record<string, Problem>> = {
+  const problems: Readonly<Record<string, ValueProblem>> = {
     replicas:
       numberIn(tree, 'spec', 'replicas') === 0 &&
       'it has no replicas, but a static pod always runs; remove spec.replicas, or do not add this workload',

@@ -3,11 +3,11 @@ import { templates } from '../../generated/templates.ts';
 import { helpersFor } from './helpers.ts';
 import {
   type CompiledTemplate,
-  kindOf,
   makeTemplate,
   TEMPLATE_NAMES,
   type TemplateKind,
   type TemplateSet,
+  templateKindOf,
 } from './template.ts';
 
 /** The type of `handlebars/runtime.js`, which has no useful types itself. */
@@ -38,7 +38,7 @@ export function builtinTemplates(): TemplateSet {
       const { file, spec, flags }: CompiledTemplate = templates[name];
       let run: ((view: object) => string) | undefined;
       const lazily = (view: object) => {
-        run ??= environments[kindOf(name)].template(spec);
+        run ??= environments[templateKindOf(name)].template(spec);
         return run(view);
       };
       return [name, makeTemplate({ name, file, builtin: true, flags }, lazily)];

@@ -43,7 +43,7 @@ export type TemplateName = (typeof TEMPLATE_NAMES)[number];
 /** The format of the result, which determines how values are quoted. */
 export type TemplateKind = 'yaml' | 'systemd' | 'words';
 
-export function kindOf(name: string): TemplateKind {
+export function templateKindOf(name: string): TemplateKind {
   if (name.endsWith('.yaml')) return 'yaml';
   return name.startsWith('kubelet/') ? 'systemd' : 'words';
 }

@@ -1,7 +1,7 @@
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { helpersFor } from './helpers.ts';
-import { kindOf, makeTemplate, TEMPLATE_NAMES, type TemplateSet, templatePlace } from './template.ts';
+import { makeTemplate, TEMPLATE_NAMES, type TemplateSet, templateKindOf, templatePlace } from './template.ts';
 
 /** A template of the user: `name` is its path below the templates directory without `.hbs`. */
 export interface UserTemplate {
@@ -32,7 +32,7 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
       continue;
     }
     try {
-      const kind = kindOf(name);
+      const kind = templateKindOf(name);
       const { ast, flags } = parseTemplate(file, text.replaceAll('\r\n', '\n'), kind);
       const instance = Handlebars.create();
       instance.registerHelper(helpersFor(kind) as unknown as Handlebars.HelperDeclareSpec);

@@ -4,7 +4,7 @@ import { dataDirectory, encryption, etcdMembership, storedData } from './etcd.ts
 import { apiPort, endpoints, heldAddress, networks, ownBalancers } from './network.ts';
 import { containerRuntime, nodeName, serviceTokens } from './node.ts';
 import type { AskingRule, ClusterChange, ProcessChange, Rejection, Rule } from './rejection.ts';
-import { alarms, readableObjects } from './upgrade.ts';
+import { noEtcdAlarms, readableObjects } from './upgrade.ts';
 import { versions } from './versions.ts';
 
 /** Harmful changes of a running cluster that the API shows, except for `versions`. */
@@ -20,7 +20,7 @@ const PROCESS_RULES: readonly (Rule<ProcessChange> | AskingRule<ProcessChange>)[
 ];
 
 /** Rules that need more than the API shows. */
-const RULES = [etcdMembership, encryption, ownBalancers, networks, alarms, readableObjects];
+const RULES = [etcdMembership, encryption, ownBalancers, networks, noEtcdAlarms, readableObjects];
 
 /** Finds all changes that would harm a running cluster. */
 export async function rejectionsOf(change: ClusterChange): Promise<readonly Rejection[]> {

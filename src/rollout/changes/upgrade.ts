@@ -6,7 +6,7 @@ import { minorSteps } from './releases.ts';
 import { targetMinor } from './versions.ts';
 
 /** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
-export const alarms: Rule = (change) => {
+export const noEtcdAlarms: Rule = (change) => {
   if (targetMinor(change) === undefined && !minorSteps(change, 'etcd').length) return [];
   return change.etcd.members
     .filter((member) => member.alarms.length)

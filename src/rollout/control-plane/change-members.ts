@@ -67,7 +67,7 @@ export async function moveMember({ observer }: ApplyContext, node: ManagedNode):
  * If this node's member is the leader, transfers the leadership to another one. Otherwise, stopping it would cause an election,
  * during which etcd is unavailable.
  */
-export async function moveLeader({ observer, onEvent }: ApplyContext, node: string): Promise<void> {
+export async function transferLeadership({ observer, onEvent }: ApplyContext, node: string): Promise<void> {
   const to = await observer.moveLeader(node);
   if (to !== undefined) onEvent({ kind: 'leader-moved', node, to });
 }
@@ -96,7 +96,7 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
     throw new BootstrapError('refused', `the etcd member ${node} is healthy again since this was planned`, {
       hint: 'run the command again: it creates a new plan',
     });
-  await moveLeader(context, node);
+  await transferLeadership(context, node);
   // etcd keeps the alarms of removed members, and would stay read-only
   if (member.alarms.length)
     await observer.changeMembers((etcd) => disarmWhere(etcd, ({ memberId }) => memberId === id));

@@ -9,7 +9,7 @@ import { checkResult, retryable, waitFor } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
-import { type Disruption, disruptNode, type NodeChange, runAction } from '../disrupt-node.ts';
+import { type DisruptiveStep, disruptNode, runAction, type StepActions } from '../disrupt-node.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
@@ -24,12 +24,12 @@ import {
   keepStep,
   lastLogLines,
   type NodeChecks,
+  type RevisionStep,
   rejectChangedNode,
   replacesExistingFiles,
   revisionChange,
   rollBackUnwanted,
   runtimeActions,
-  type Step,
   stageStep,
   unhealthyAfterRollback,
 } from '../step.ts';
@@ -116,7 +116,12 @@ const currentRevisionFiles = async ({ node, plan: { currentRevision } }: Planned
  * Before all control-plane nodes are updated at once, checks again that no member or kube-apiserver has started since the plan
  * was made. The confirmation prompt may have waited for hours, and machines may have been powered on again.
  */
-async function rejectIfRunning(context: ApplyContext, request: RolloutRequest, plan: Plan, steps: readonly Step[]) {
+async function rejectIfRunning(
+  context: ApplyContext,
+  request: RolloutRequest,
+  plan: Plan,
+  steps: readonly RevisionStep[],
+) {
   const { nodes, situation } = await survey(request, context.observer);
   const moved = steps.filter(({ node, plan: { observed } }) => {
     const found = nodes.get(node.name)?.facts;
@@ -214,7 +219,7 @@ async function inspectUnwanted(
  * Finishes and commits the first revision of a node that works, although a different one is desired now: it allows a rollback,
  * and the desired one follows in the normal order. Returns false if it does not work.
  */
-async function commitIfReady(context: ApplyContext, step: Pick<Step, 'node' | 'revision'>): Promise<boolean> {
+async function commitIfReady(context: ApplyContext, step: Pick<RevisionStep, 'node' | 'revision'>): Promise<boolean> {
   const { observer, gateSeconds, signal, onEvent } = context;
   const { node, revision } = step;
   const began = performance.now();
@@ -228,7 +233,10 @@ async function commitIfReady(context: ApplyContext, step: Pick<Step, 'node' | 'r
 }
 
 /** Waits until etcd has stopped on nodes whose etcd manifest was removed: pods terminate later than their files. */
-async function awaitEtcdStop({ observer, signal, readySeconds }: ApplyContext, steps: readonly Pick<Step, 'node'>[]) {
+async function awaitEtcdStop(
+  { observer, signal, readySeconds }: ApplyContext,
+  steps: readonly Pick<RevisionStep, 'node'>[],
+) {
   const etcdOf = ({ fileSet }: ManagedNode) => manifestsOf(fileSet).filter(({ path }) => path === ETCD_MANIFEST);
   const removed = new Map<string, readonly ManifestText[]>();
   for (const { node } of steps)
@@ -242,7 +250,7 @@ async function awaitEtcdStop({ observer, signal, readySeconds }: ApplyContext, s
   await waitFor(look, { seconds: readySeconds, pauseMs: 500, signal });
 }
 
-export interface ControlPlaneStep extends Step {
+export interface ControlPlaneStep extends RevisionStep {
   /** Undefined if the minor version of etcd does not change. */
   readonly minorUpgrade?: EtcdMinorUpgrade | undefined;
   /** Set if the node's member has not joined etcd yet. */
@@ -286,7 +294,7 @@ export function rollingSteps(
     const gates = { controlPlane, nodes, keepsMembers, startedTogether: new Set(begun.map((each) => each.node.name)) };
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
-    const begin = async (): Promise<NodeChange> => {
+    const begin = async (): Promise<StepActions> => {
       if (joining) await addMember(context, joining);
       const moveBack = etcd && (await moveMember(context, node));
       const checks = memberChecks(context, step, async () => {
@@ -298,7 +306,7 @@ export function rollingSteps(
       const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
       return revisionChange({ ...context, confirmSeconds }, checks, { ...step, isLearner: joining !== undefined });
     };
-    const disruption: Disruption = {
+    const disruption: DisruptiveStep = {
       node: node.name,
       controlPlane: {
         ...gates,
@@ -363,7 +371,7 @@ const NOT_HEALTHY = [
  * run resumes from there.
  * @throws BootstrapError `failed` with the failed checks of each node
  */
-export async function startAllAtOnce(context: ApplyContext, steps: readonly Step[], mode: Mode): Promise<void> {
+export async function startAllAtOnce(context: ApplyContext, steps: readonly RevisionStep[], mode: Mode): Promise<void> {
   const began = performance.now();
   const isRenewal = mode === 'renewal';
   const [failure, hint] = isRenewal ? NOT_HEALTHY : NOT_UP;

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { listRevisions } from '../../clients/helm.ts';
-import { type Inventory, readInventory, unlessRejected, unready } from '../../health/addons.ts';
+import { type AddonInventory, readAddonInventory, unlessRejected, unready } from '../../health/addons.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -14,7 +14,7 @@ import { fileWith, rivalsOf } from './chart-definitions.ts';
  * @returns also whether that differs from the stored one
  */
 export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
-  const inventory = await readInventory(api);
+  const inventory = await readAddonInventory(api);
   const { records } = inventory;
   const text = () => JSON.stringify([[...inventory.objects], [...records]]);
   const stored = text();
@@ -32,7 +32,7 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
 }
 
 /** Earlier versions listed what they created from `crds/` with the objects of files, without an owner. */
-function assignDefinitions({ objects, records }: Inventory, desired: DesiredAddons): void {
+function assignDefinitions({ objects, records }: AddonInventory, desired: DesiredAddons): void {
   for (const chart of desired.charts) {
     const record = records.get(releaseName(chart));
     if (!record || record.crds || chart.lacksHelm) continue;

@@ -3,9 +3,9 @@ import type { RetryOptions } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import type { ReleaseRef } from '../../clients/helm.ts';
 import {
+  type AddonInventory,
   type AddonRecord,
   INVENTORY,
-  type Inventory,
   type ObjectRef,
   unready,
   warningEvents,
@@ -25,7 +25,7 @@ import { applyOne, type KeptField } from './server-side-apply.ts';
 /** An API, and what the cluster records about its addons. */
 export interface InstalledAddons<Api = ApiClient> {
   readonly api: Api;
-  readonly inventory: Inventory;
+  readonly inventory: AddonInventory;
 }
 
 /** The files and charts to apply. */
@@ -98,11 +98,11 @@ export async function addToInventory(run: AddonsRun, objects: readonly ObjectRef
   if (lines.length) await writeInventory(run);
 }
 
-export const isInInventory = ({ objects }: Inventory, object: ObjectRef): boolean =>
-  linesOf(object).some((line) => objects.has(line));
+export const isInInventory = ({ objects }: AddonInventory, object: ObjectRef): boolean =>
+  inventoryLinesOf(object).some((line) => objects.has(line));
 
 /** A Job runs only once. It cannot be changed and may already have been deleted automatically. */
-export const isDone = (object: AddonObject, { objects }: Inventory): boolean =>
+export const isDone = (object: AddonObject, { objects }: AddonInventory): boolean =>
   object.kind === 'Job' && objects.has(lineOf(object));
 
 /** The name of the release that an object belongs to, or belonged to, according to Helm's annotations. */
@@ -151,7 +151,7 @@ export const withoutData = ({ data: _, ...ref }: ClusterObject): ObjectRef => re
 export const lineOf = (object: ObjectRef): string => `${object.apiVersion} ${objectName(object)}`;
 
 /** The lines that an object may have in the inventory, whose namespace is that of its file. */
-export const linesOf = (object: ObjectRef): readonly string[] =>
+export const inventoryLinesOf = (object: ObjectRef): readonly string[] =>
   object.namespace === 'default' ? [lineOf(object), lineOf({ ...object, namespace: undefined })] : [lineOf(object)];
 
 export function refIn(line: string): AddonObject {

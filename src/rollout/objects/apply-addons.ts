@@ -12,11 +12,11 @@ import {
   type AddonsRun,
   addToInventory,
   awaitReady,
+  inventoryLinesOf,
   isDone,
   isFromRelease,
   isPlanned,
   keyOf,
-  linesOf,
   refIn,
   withoutData,
   writeInventory,
@@ -89,7 +89,7 @@ async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, obj
   if (!chart) return;
   const { namespace, release } = chart;
   const record = records.get(releaseName(chart));
-  for (const line of objects.flatMap(linesOf)) lines.delete(line);
+  for (const line of objects.flatMap(inventoryLinesOf)) lines.delete(line);
   const crds = [...new Set([...(record?.crds ?? []), ...names])];
   await writeRecord(run, releaseName(chart), { helm: { namespace, release }, ...record, crds });
 }

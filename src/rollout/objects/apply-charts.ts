@@ -1,4 +1,4 @@
-import { hasHelm, listRevisions, type Release } from '../../clients/helm.ts';
+import { type HelmRelease, hasHelm, listRevisions } from '../../clients/helm.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/addons.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
@@ -10,9 +10,9 @@ import {
   type AddonsRun,
   addToInventory,
   awaitReady,
+  inventoryLinesOf,
   isInInventory,
   isPlanned,
-  linesOf,
   owningRelease,
   withoutData,
   writeRecord,
@@ -144,7 +144,7 @@ async function upgrade(current: ChartRun): Promise<void> {
     });
   });
   // objects from addons/ now belong to the release, and must never be pruned
-  for (const line of objects.flatMap(linesOf)) inventory.objects.delete(line);
+  for (const line of objects.flatMap(inventoryLinesOf)) inventory.objects.delete(line);
   await record(current, { isUnfinished: undefined, digest: chart.publicDigest, version: chart.version });
   run.onObject(name, base ? 'changed' : 'created');
 }
@@ -173,7 +173,7 @@ async function rejectBusy({ chart, name, found }: ChartRun): Promise<void> {
 }
 
 /** Takes a chart from a failed upgrade to `rolled-back`. @returns the error of the run */
-async function rollBack(current: ChartRun, target: Release, cause: BootstrapError): Promise<BootstrapError> {
+async function rollBack(current: ChartRun, target: HelmRelease, cause: BootstrapError): Promise<BootstrapError> {
   const { run, chart, name, found, started } = current;
   await record(current, { isUnfinished: true });
   await deleteUnfinishedRevisions(run, chart);

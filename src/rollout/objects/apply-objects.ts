@@ -11,7 +11,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { differingFields, diffObjects } from './diff-objects.ts';
 import { markNode } from './mark-nodes.ts';
-import { applyOne, type KeptField, SUBJECTS } from './server-side-apply.ts';
+import { applyOne, type KeptField, SUBJECTS_FIELD } from './server-side-apply.ts';
 import { subjectChanges } from './subjects.ts';
 
 interface ObjectOutcome {
@@ -125,7 +125,7 @@ export function keptWarning({ object, field, manager, isProtected }: KeptField):
 /** Warnings for the bindings of addons whose subjects are kept: a name that was removed from a file may still have access. */
 export const keptSubjectsWarnings = (kept: readonly KeptField[]): readonly (readonly [what: string, hint: string])[] =>
   kept
-    .filter(({ field }) => field === SUBJECTS)
+    .filter(({ field }) => field === SUBJECTS_FIELD)
     .map(({ object, manager }) => [
       `${object}: "${manager}" has changed its subjects, so names that you add to or remove from your files have no effect`,
       'correct them with `kubectl edit`, or delete the binding and run `bootstrap apply` again',

@@ -1,5 +1,12 @@
 import { deleteObject, readObject, requestWithRetry } from '../../clients/api-retry.ts';
-import { clientSide, listRevisions, type Release, type ReleaseRef, readRelease, runHelm } from '../../clients/helm.ts';
+import {
+  clientSide,
+  type HelmRelease,
+  listRevisions,
+  type ReleaseRef,
+  readRelease,
+  runHelm,
+} from '../../clients/helm.ts';
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
 import { type ApiObject, PATHS } from '../../kubernetes/objects.ts';
 import { isDefinition, isHook } from '../../render/cluster/addons.ts';
@@ -105,7 +112,7 @@ export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart
 export async function runRollback(
   run: AddonsRun,
   chart: LoadedChart,
-  target: Release,
+  target: HelmRelease,
   adopted: readonly ClusterObject[],
   what: string,
 ): Promise<void> {

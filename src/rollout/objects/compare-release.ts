@@ -1,6 +1,6 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
-import { clientSide, listRevisions, type Release, runHelm } from '../../clients/helm.ts';
+import { clientSide, type HelmRelease, listRevisions, runHelm } from '../../clients/helm.ts';
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
 import { type ApiObject, isTerminating } from '../../kubernetes/objects.ts';
 import { type AddonObject, isDefinition, isHook, readAddon } from '../../render/cluster/addons.ts';
@@ -29,7 +29,7 @@ export async function upgradeRelease(
   api: ApiClient,
   chart: LoadedChart,
   { change, signal }: UpgradeOptions = {},
-): Promise<Release> {
+): Promise<HelmRelease> {
   const { release, namespace, archive, values, secrets } = chart;
   const what = releaseName(chart);
   const args = [
@@ -38,7 +38,7 @@ export async function upgradeRelease(
     ...(await clientSide()),
     change?.timeoutOption ?? '--dry-run=server',
   ];
-  return JSON.parse(await runHelm(args, { what, api, guard: change?.guard, values, secrets, signal })) as Release;
+  return JSON.parse(await runHelm(args, { what, api, guard: change?.guard, values, secrets, signal })) as HelmRelease;
 }
 
 /** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
@@ -59,7 +59,7 @@ export interface NextRevision {
 }
 
 /** The next revision according to a dry run. @throws BootstrapError `failed` with Helm's error */
-export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: Release): Promise<NextRevision> {
+export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: HelmRelease): Promise<NextRevision> {
   const { manifest, hooks = [] } = await upgradeRelease(api, chart);
   const running = hooks.filter(({ events = [] }) => runsAt(events, base)).map((each) => each.manifest);
   const objectsIn = (text: string | undefined) => releaseObjects(api, chart.namespace, text);
@@ -67,14 +67,18 @@ export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: 
 }
 
 /** The next revision according to `helm template`. */
-export async function renderedRevision(api: ObjectApi, chart: RenderedChart, base?: Release): Promise<NextRevision> {
+export async function renderedRevision(
+  api: ObjectApi,
+  chart: RenderedChart,
+  base?: HelmRelease,
+): Promise<NextRevision> {
   const all = await releaseObjects(api, chart.namespace, chart.objects);
   const eventsOf = ({ data }: ClusterObject) =>
     textAt(data, 'metadata', 'annotations', 'helm.sh/hook').split(/\s*,\s*/);
   return { objects: all.filter((each) => !isHook(each)), hooks: all.filter((each) => runsAt(eventsOf(each), base)) };
 }
 
-const runsAt = (events: readonly string[], base: Release | undefined): boolean =>
+const runsAt = (events: readonly string[], base: HelmRelease | undefined): boolean =>
   events.some((event) => event.endsWith(base ? 'upgrade' : 'install'));
 
 export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>

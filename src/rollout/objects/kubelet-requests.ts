@@ -4,7 +4,7 @@ import { canonicalAddress } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { type CertificateSigningRequest, decodeBase64, type Node, PATHS } from '../../kubernetes/objects.ts';
 import { compareNames, isNamed } from '../../pki/fit.ts';
-import { type Inventory, leafNode } from '../../pki/inventory.ts';
+import { leafNode, type PkiInventory } from '../../pki/inventory.ts';
 import { PemError } from '../../pki/pem-blocks.ts';
 import { readSigningRequest } from '../../pki/signing-request.ts';
 import { withEntries } from '../../util/json.ts';
@@ -28,7 +28,7 @@ export interface KubeletRequest {
  */
 export async function kubeletRequests(
   api: Pick<ApiClient, 'list'>,
-  inventory: Pick<Inventory, 'leaves'>,
+  inventory: Pick<PkiInventory, 'leaves'>,
 ): Promise<readonly KubeletRequest[]> {
   const query = { fieldSelector: `spec.signerName=${SIGNER}`, limit: 200 };
   const pending = (await api.list(PATHS.csrs.all, { query })).filter(isPending);
@@ -51,7 +51,11 @@ const isPending = ({ spec, status }: CertificateSigningRequest): boolean =>
 /** Usages that the signer accepts (pkg/apis/certificates/helpers.go: ValidateKubeletServingCSR). */
 const USAGES = ['digital signature,server auth', 'digital signature,key encipherment,server auth'];
 
-function problemOf(object: CertificateSigningRequest, nodes: readonly Node[], { leaves }: Pick<Inventory, 'leaves'>) {
+function problemOf(
+  object: CertificateSigningRequest,
+  nodes: readonly Node[],
+  { leaves }: Pick<PkiInventory, 'leaves'>,
+) {
   const user = object.spec?.username ?? '';
   const name = nodeIn(user);
   const node = nodes.find((each) => nameOf(each) === name);

@@ -1,6 +1,6 @@
 import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
-import { type AddonRecord, readInventory, unreadyIn } from '../../health/addons.ts';
+import { type AddonRecord, readAddonInventory, unreadyIn } from '../../health/addons.ts';
 import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
@@ -141,7 +141,7 @@ export async function planAddonsAsReader(
 ): Promise<readonly ObjectChange[]> {
   const locked = lockedFiles(loaded);
   for (const file of locked) onHidden(file);
-  const inventory = await readInventory(api);
+  const inventory = await readAddonInventory(api);
   const planning = { api, inventory, files: loaded.addons() ?? [], charts: [], prunes: loaded.prunes, warn, onHidden };
   const ofFiles = await planFiles(planning);
   const ofCharts = await mapConcurrent(loaded.charts(), async (chart) => {

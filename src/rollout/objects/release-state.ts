@@ -1,6 +1,6 @@
 import compare from 'semver/functions/compare.js';
 import valid from 'semver/functions/valid.js';
-import { listRevisions, type Release, readRelease, type StoredRevision } from '../../clients/helm.ts';
+import { type HelmRelease, listRevisions, readRelease, type StoredRevision } from '../../clients/helm.ts';
 import type { AddonRecord } from '../../health/addons.ts';
 import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
 import { sameJson } from '../../util/json.ts';
@@ -35,11 +35,11 @@ export interface ReleaseState {
   /** Newest first. */
   readonly revisions: readonly StoredRevision[];
   /** The revision that Helm would upgrade from: the deployed one, or a failed one if none is deployed. */
-  readonly base: Release | undefined;
+  readonly base: HelmRelease | undefined;
   /** The chart version of an interrupted upgrade: its objects may be running. */
   readonly attempted: string | undefined;
   /** The deployed revision, if rolling back to it could undo a failed upgrade. */
-  readonly fallback: Release | undefined;
+  readonly fallback: HelmRelease | undefined;
 }
 
 /** Helm stores this with the revision, and replaces it at each upgrade, also at a manual one. */
@@ -59,7 +59,7 @@ export async function releaseState({ api, inventory }: InstalledAddons, chart: L
     api,
     revisions.find(({ status }) => status === 'deployed'),
   );
-  const descriptionIn = async (release: Release): Promise<string | undefined> => {
+  const descriptionIn = async (release: HelmRelease): Promise<string | undefined> => {
     const restored = Number(/^Rollback to (\d+)$/.exec(release.info.description ?? '')?.[1]);
     if (!(restored < release.version)) return release.info.description;
     const original = await readRelease(
@@ -68,7 +68,7 @@ export async function releaseState({ api, inventory }: InstalledAddons, chart: L
     );
     return original && descriptionIn(original);
   };
-  const isDesired = async (release: Release) =>
+  const isDesired = async (release: HelmRelease) =>
     chart.isStored
       ? (await descriptionIn(release)) === descriptionOf(chart)
       : !versionChange(versionOf(release), chart.version) && sameJson(release.config ?? {}, chart.values);
@@ -95,7 +95,7 @@ export async function releaseState({ api, inventory }: InstalledAddons, chart: L
   return { state, record, revisions, base, attempted, fallback: hasWorked && !isDeployed ? deployed : undefined };
 }
 
-export const versionOf = ({ chart }: Release): string => chart.metadata.version;
+export const versionOf = ({ chart }: HelmRelease): string => chart.metadata.version;
 
 /** Undefined for the same version. */
 export function versionChange(from: string, to: string): 'upgrade' | 'downgrade' | undefined {

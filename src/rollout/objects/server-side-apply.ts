@@ -1,6 +1,6 @@
 import { type ApiAnswer, bodyOf, isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, requestWithRetry } from '../../clients/api-retry.ts';
-import type { Status } from '../../kubernetes/objects.ts';
+import type { ApiStatus } from '../../kubernetes/objects.ts';
 import { isProtectedKind } from '../../kubernetes/protected-kinds.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -29,13 +29,13 @@ const INHERITED: ReadonlyMap<string, string> = new Map([
 ]);
 
 /** The users, groups and service accounts of a binding. The list is atomic: any edit takes all of it from its previous manager. */
-export const SUBJECTS = '.subjects';
+export const SUBJECTS_FIELD = '.subjects';
 
 type Conflict = Pick<KeptField, 'field' | 'manager'>;
 
 /** Whether `applyOne` overwrites this field of another manager. */
 export const isOverwritten = (object: ClusterObject, { field, manager }: Conflict): boolean =>
-  (object.hasExactSubjects === true && field === SUBJECTS) ||
+  (object.hasExactSubjects === true && field === SUBJECTS_FIELD) ||
   (manager === 'kubeadm' && field === INHERITED.get(objectName(object)));
 
 /** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
@@ -91,7 +91,7 @@ export async function applyOne(
 
 /** Reads the conflicts of a server-side apply from `details.causes` of a 409 response. */
 function conflictsIn(answer: ApiAnswer): readonly Conflict[] {
-  return (bodyOf<Status>(answer)?.details?.causes ?? [])
+  return (bodyOf<ApiStatus>(answer)?.details?.causes ?? [])
     .filter(({ reason }) => reason === 'FieldManagerConflict')
     .map(({ field = '', message = '' }) => ({ field, manager: CONFLICT.exec(message)?.[1] ?? 'unknown' }));
 }

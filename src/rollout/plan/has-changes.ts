@@ -1,5 +1,5 @@
-import { inOrderOf } from '../../util/order.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
+import { inOrderOf } from '../../util/order.ts';
 import type { NodePlan, Plan } from './types.ts';
 
 /** Whether `apply` would do anything on this node. */

@@ -8,7 +8,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { type Pending, pendingText } from '../../util/failed-check.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_START_ERRORS, readStartErrors } from '../control-plane/observer.ts';
-import { disruptNode, type NodeChange } from '../disrupt-node.ts';
+import { disruptNode, type StepActions } from '../disrupt-node.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
   blamedPods,
@@ -71,7 +71,7 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   return disruptNode(context, { node: due.node.name, begin: () => stageRevision(context, due) });
 }
 
-async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<NodeChange> {
+async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<StepActions> {
   const { node, plan } = due;
   const staged = await stageStep(context, due, context.deliver);
   const hasBefore = await replacesExistingFiles(staged, 'file');

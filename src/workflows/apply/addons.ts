@@ -71,7 +71,7 @@ function checkWithoutApi(desired: DesiredAddons, isNewCluster: boolean): void {
   }
 }
 
-export const addons = apiTask(async (input) => {
+export const installAddons = apiTask(async (input) => {
   if (input.access === 'read-only') {
     const builtin = desiredObjects(input)?.objects ?? [];
     rejectSharedObjects(input.loaded.addons(), [], builtin);
@@ -92,8 +92,8 @@ export const addons = apiTask(async (input) => {
   };
 });
 
-/** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `addons`. */
-export const cilium = apiTask(async (input) => {
+/** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
+export const installCilium = apiTask(async (input) => {
   const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await plannedAddons(input) : undefined;
   if (!planned) return undefined;
   return {
@@ -104,7 +104,7 @@ export const cilium = apiTask(async (input) => {
 });
 
 /** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
-export const skippedCharts = apiTask(async (input) => {
+export const rejectSkippedCharts = apiTask(async (input) => {
   const { skipped } = (await plannedAddons(input)) ?? {};
   const run = async () => {
     if (!skipped?.size) return;

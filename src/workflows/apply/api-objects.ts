@@ -67,7 +67,7 @@ export async function changingApi(input: ApiInput): Promise<LockedApi> {
 }
 
 /** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */
-export const unchangedNetworks = apiTask(async (input) => {
+export const rejectChangedNetworks = apiTask(async (input) => {
   if (input.access === 'ssh') return undefined;
   const { networking, loadBalancer } = input.loaded.cluster;
   // no node gets an HAProxy in this run
@@ -80,7 +80,7 @@ export const unchangedNetworks = apiTask(async (input) => {
 });
 
 /** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
-export const rangesInEffect = apiTask(async ({ access, api, loaded: { cluster }, warn }) => {
+export const warnOfUnadoptedRanges = apiTask(async ({ access, api, loaded: { cluster }, warn }) => {
   if (!api) return undefined;
   // readers may not list ServiceCIDRs
   const checks = [podRangeWarnings, ...(access === 'read-only' ? [] : [serviceRangeWarnings])];
@@ -94,7 +94,7 @@ export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
   objects ? objects.length > 0 : nodes.some(nodeChanges);
 
 /** kube-vip needs these objects before it can take the address of the API. */
-export const kubeVipObjects = apiTask((input) => {
+export const applyKubeVipObjects = apiTask((input) => {
   const desired = hasKubeVip(input.loaded.cluster) ? desiredObjects(input) : undefined;
   return desired && { step: 'API objects for kube-vip', ...delivery(input, kubeVipRights(desired.objects)) };
 });
@@ -103,21 +103,21 @@ export const kubeVipObjects = apiTask((input) => {
  * kube-vip handles Services as soon as it is allowed to. If that fails, it must fail while the first node can still be rolled back,
  * not later on all nodes at once.
  */
-export const kubeVipServices: Task = (input) => {
+export const allowKubeVipServices: Task = (input) => {
   const all = input.api && input.loaded.cluster.loadBalancer.services ? desiredObjects(input)?.objects : undefined;
   const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
   return objects && delivery(input, objects);
 };
 
 /** Everything that the cluster needs in the API. */
-export const apiObjects = apiTask(async (input) => {
+export const applyApiObjects = apiTask(async (input) => {
   const [desired, diff] = [desiredObjects(input), await objectDiff(input)];
   const awaitsNodes = input.access === 'api' && Boolean(diff?.unregistered.length);
   return desired && { ...planObjects(input, desired, diff?.changes), ...(awaitsNodes && { when: always }) };
 });
 
 /** The API objects that publish the trusted CAs and keys. */
-export const trustObjects: Task = async (input) => {
+export const applyTrustObjects: Task = async (input) => {
   const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
   const objects = desiredObjects(input)?.objects.filter(isClusterInfo);
   const desired = objects && { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
@@ -144,7 +144,7 @@ function planObjects(
 }
 
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
-export const formerKubeVip = apiTask(async (input) => {
+export const removeKubeVipObjects = apiTask(async (input) => {
   const {
     api,
     loaded: { cluster },
@@ -173,7 +173,7 @@ async function isNewCluster(input: ApiInput): Promise<boolean> {
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
 }
 
-export const coreDns: Task = (input) => {
+export const applyCoreDns: Task = (input) => {
   const objects = desiredObjects(input)?.objects.filter((each) => waitsForWorkers(input, each)) ?? [];
   return objects.length ? { step: 'CoreDNS', ...delivery(input, objects) } : undefined;
 };

@@ -6,7 +6,7 @@ import {
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { readGenerations, withChange, withCluster } from '../../operation/open-cluster.ts';
+import { compareWithNodeRecords, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
@@ -15,109 +15,116 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import {
-  bucketTest,
-  createdInstance,
-  directoryBeforeChange,
-  earlierCluster,
-  uploadedDirectory,
+  checkForEarlierCluster,
+  recordInstance,
+  testBucket,
+  uploadDirectoryAfterChange,
+  uploadDirectoryBeforeChange,
 } from '../backup/tasks.ts';
-import { mirrorChecks, preflightChecks } from '../preflight.ts';
-import { addons, cilium, skippedCharts } from './addons.ts';
+import { checkMirrors, runPreflightChecks } from '../preflight.ts';
+import { installAddons, installCilium, rejectSkippedCharts } from './addons.ts';
 import {
-  apiObjects,
+  allowKubeVipServices,
+  applyApiObjects,
+  applyCoreDns,
+  applyKubeVipObjects,
   areWorkersFirst,
-  coreDns,
-  formerKubeVip,
-  kubeVipObjects,
-  kubeVipServices,
   lockObjects,
-  rangesInEffect,
-  unchangedNetworks,
+  rejectChangedNetworks,
+  removeKubeVipObjects,
+  warnOfUnadoptedRanges,
 } from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
 import {
+  awaitSharedAddress,
+  checkNewEndpoint,
+  checkNewEndpointFromHere,
   type DesiredState,
-  newEndpoint,
-  newEndpointFromHere,
   resolveEndpoints,
-  sharedAddress,
   withNewerCertificates,
 } from './endpoints.ts';
-import { firewalldRules } from './firewalld.ts';
-import { images } from './images.ts';
-import { issuers } from './issuers.ts';
+import { addFirewalldRules } from './firewalld.ts';
+import { prePullImages } from './images.ts';
+import { checkIssuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
-import { labelsAndTaints } from './node-marks.ts';
-import { controlPlaneNodes, generation, snapshot, snapshotIntoVolume, wholeFirstBoot, workers } from './node-tasks.ts';
-import { oldRevisions } from './old-revisions.ts';
-import { newPackages, upgradedPackages } from './packages.ts';
+import { setLabelsAndTaints } from './node-marks.ts';
+import {
+  recordGeneration,
+  rejectPartialFirstBoot,
+  takeEtcdSnapshot,
+  takeSnapshotIntoVolume,
+  updateControlPlane,
+  updateWorkerNodes,
+} from './node-tasks.ts';
+import { deleteUntrustedRevisions } from './old-revisions.ts';
+import { installNewPackages, upgradeInstalledPackages } from './packages.ts';
 import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
-import { podNetwork } from './pod-network.ts';
-import { providerIds } from './provider-ids.ts';
-import { publishedIntoVolume, publishedPods } from './published-pods.ts';
-import { removedNodes } from './removed-nodes.ts';
+import { awaitFirstPods } from './pod-network.ts';
+import { updateProviderIds } from './provider-ids.ts';
+import { publishPods, publishPodsIntoVolume } from './published-pods.ts';
+import { deleteRemovedNodes } from './removed-nodes.ts';
 import { restartFailing, restartWorking, startRuntimes } from './repairs.ts';
-import { restoredTrust } from './restored-trust.ts';
-import { checkCluster } from './result.ts';
+import { repairRestoredTrust } from './restored-trust.ts';
+import { verifyCluster } from './result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
-import { runtimePlaces } from './runtime-places.ts';
-import { storedDirectory } from './stored-directory.ts';
+import { rejectMovedRuntime } from './runtime-places.ts';
+import { storeDirectoryInApi } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
-import { upgradeChecks } from './upgrade-checks.ts';
+import { checkUpgrade } from './upgrade-checks.ts';
 
 const API_OBJECTS = [
-  kubeVipObjects,
-  restoredTrust,
-  newEndpoint,
-  newEndpointFromHere,
-  apiObjects,
-  formerKubeVip,
-  sharedAddress,
-  cilium,
+  applyKubeVipObjects,
+  repairRestoredTrust,
+  checkNewEndpoint,
+  checkNewEndpointFromHere,
+  applyApiObjects,
+  removeKubeVipObjects,
+  awaitSharedAddress,
+  installCilium,
 ];
 
 /** What `apply` does, in this order. */
 export const APPLY: TasksFor = (cluster) => [
   lockObjects,
-  unchangedNetworks,
-  rangesInEffect,
-  wholeFirstBoot,
-  earlierCluster,
-  preflightChecks,
-  upgradeChecks,
+  rejectChangedNetworks,
+  warnOfUnadoptedRanges,
+  rejectPartialFirstBoot,
+  checkForEarlierCluster,
+  runPreflightChecks,
+  checkUpgrade,
   startRuntimes,
-  mirrorChecks,
-  runtimePlaces,
-  issuers,
-  bucketTest,
-  newPackages,
-  images,
-  createdInstance,
-  directoryBeforeChange,
-  generation,
-  firewalldRules,
+  checkMirrors,
+  rejectMovedRuntime,
+  checkIssuers,
+  testBucket,
+  installNewPackages,
+  prePullImages,
+  recordInstance,
+  uploadDirectoryBeforeChange,
+  recordGeneration,
+  addFirewalldRules,
   restartFailing,
-  snapshot,
-  providerIds,
-  kubeVipServices,
-  controlPlaneNodes,
+  takeEtcdSnapshot,
+  updateProviderIds,
+  allowKubeVipServices,
+  updateControlPlane,
   restartWorking,
-  ...(areWorkersFirst(cluster) ? [workers, ...API_OBJECTS] : [...API_OBJECTS, workers]),
-  labelsAndTaints,
-  coreDns,
-  upgradedPackages,
-  removedNodes,
-  oldRevisions,
-  publishedPods,
-  storedDirectory,
-  uploadedDirectory,
+  ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
+  setLabelsAndTaints,
+  applyCoreDns,
+  upgradeInstalledPackages,
+  deleteRemovedNodes,
+  deleteUntrustedRevisions,
+  publishPods,
+  storeDirectoryInApi,
+  uploadDirectoryAfterChange,
   // late: a problem with them must not prevent the tasks above
-  addons,
+  installAddons,
   approveKubelets,
   verifyKubelets,
-  skippedCharts,
-  podNetwork,
-  checkCluster,
+  rejectSkippedCharts,
+  awaitFirstPods,
+  verifyCluster,
 ];
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
@@ -125,21 +132,21 @@ export function frozenTasks(allowsOlder: boolean): TasksFor {
   const [commitBefore, commitAfter] = gitCommitTasks(allowsOlder);
   return replaceTasks(
     APPLY,
-    [images, images, commitBefore],
-    [snapshot, snapshotIntoVolume],
-    [publishedPods, publishedIntoVolume, commitAfter],
+    [prePullImages, prePullImages, commitBefore],
+    [takeEtcdSnapshot, takeSnapshotIntoVolume],
+    [publishPods, publishPodsIntoVolume, commitAfter],
   );
 }
 
 /** With an outdated cluster directory, `plan` shows the differences of the nodes and of these tasks. */
 export const DIFFERENCES: TaskList = [
-  apiObjects,
-  labelsAndTaints,
-  formerKubeVip,
-  addons,
+  applyApiObjects,
+  setLabelsAndTaints,
+  removeKubeVipObjects,
+  installAddons,
   approveKubelets,
-  publishedPods,
-  publishedIntoVolume,
+  publishPods,
+  publishPodsIntoVolume,
 ];
 
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
@@ -191,7 +198,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
   const rendering = { dryRun: true, renewal: request.renewal };
   return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
     const { cluster, rendered, connections } = opened;
-    const generations = await readGenerations([...connections.controlPlane, ...connections.workers], rendered);
+    const generations = await compareWithNodeRecords([...connections.controlPlane, ...connections.workers], rendered);
     const { outdated } = generations;
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }

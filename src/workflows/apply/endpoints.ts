@@ -37,7 +37,7 @@ import { apiTask, type Task } from './task.ts';
 const ADDRESS_SECONDS = scaled(60);
 
 /** Checks the new endpoint before clients are configured to use it. */
-export const newEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) =>
+export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) =>
   hasClientsToMove(endpoints)
     ? {
         step: 'connecting to the new endpoint',
@@ -52,14 +52,14 @@ export const newEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, co
 /** Milliseconds for a control-plane node to take over the virtual IP address after kube-vip has got its permissions. */
 const HOLD_MS = 15_000;
 
-/** Like `newEndpoint` without SSH: checks it from this machine. */
-export const newEndpointFromHere = apiTask(async (input) => {
+/** Like `checkNewEndpoint` without SSH: checks it from this machine. */
+export const checkNewEndpointFromHere = apiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { cluster } = input.loaded;
   const isMoving = ({ kind, object, fields }: ObjectChange) =>
     kind === 'change' &&
     (object === CLUSTER_INFO ||
-      // a change to the node's own HAProxy is checked by `unchangedNetworks`
+      // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
       (object === PROXY_CONFIG &&
         cluster.loadBalancer.type !== 'local' &&
         fields.some((field) => field.includes('kubeconfig.conf'))));
@@ -72,7 +72,7 @@ export const newEndpointFromHere = apiTask(async (input) => {
 });
 
 /** Waits until a control-plane node holds the virtual IP address: kube-vip needs its API objects first, keepalived a few seconds. */
-export const sharedAddress: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>
+export const awaitSharedAddress: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>
   holdsAddress(cluster)
     ? {
         step: 'waiting for the address of the API',

@@ -24,7 +24,7 @@ export const closedFirewalls = shared(async ({ machines, loaded: { cluster } }) 
 });
 
 /** Adds the missing rules on all nodes, before any node needs them. None is removed: the user's own services may use it. */
-export const firewalldRules: Task = async (input) => {
+export const addFirewalldRules: Task = async (input) => {
   const closed = await closedFirewalls(input);
   if (!closed.length) return undefined;
   return {

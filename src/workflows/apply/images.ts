@@ -15,7 +15,7 @@ import { bytesInWords, count, textsByName } from '../../util/text.ts';
 import type { ChangingNode, PlannedTask, Task, TaskInput } from './task.ts';
 
 /** Copies the images of a bundle to the nodes, and pulls those of all pods that will start, before any old pod stops. */
-export const images: Task = async (input, earlier) => {
+export const prePullImages: Task = async (input, earlier) => {
   const { cluster, context } = input.loaded;
   const addons = await addonsOnNodes(input.loaded);
   const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
@@ -27,7 +27,7 @@ export const images: Task = async (input, earlier) => {
 };
 
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
-export const podImages: Task = (input) => {
+export const prePullPodImages: Task = (input) => {
   const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
   return planImages(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
 };

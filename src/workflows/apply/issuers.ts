@@ -14,7 +14,7 @@ import type { Task } from './task.ts';
  * Checks that each control-plane node can reach the OIDC issuers. A running kube-apiserver ignores a changed authentication file while
  * one of its issuers does not respond. On a new node, it starts anyway: the issuer may run in this cluster.
  */
-export const issuers: Task = async ({ loaded: { cluster }, connections, changing, surveyed, force, signal }) => {
+export const checkIssuers: Task = async ({ loaded: { cluster }, connections, changing, surveyed, force, signal }) => {
   const checks = [...connections.nodeClients].flatMap(([node, client]) =>
     cluster.access.oidc.map(async (issuer) => {
       const why = await discoveryFailure(client, issuer, signal);

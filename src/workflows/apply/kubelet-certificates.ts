@@ -1,4 +1,3 @@
-import { inOrderOf } from '../../util/order.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { openHttp } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
@@ -23,11 +22,12 @@ import { planChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { inOrderOf } from '../../util/order.ts';
 import { scaled, withSlowHint } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import type { DesiredState } from './endpoints.ts';
-import { podImages } from './images.ts';
-import { controlPlaneNodes } from './node-tasks.ts';
+import { prePullPodImages } from './images.ts';
+import { updateControlPlane } from './node-tasks.ts';
 import { always, type PlannedTask, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** By node: why a kube-apiserver that verifies kubelet certificates could not connect to its kubelet. */
@@ -133,7 +133,7 @@ export const verifyKubelets: Task = (input) => {
         ? await run.step('checking the certificates of kubelets', wait)
         : unverified.uncertified;
       warnOfUncertified(run, results.uncertified);
-      if (!results.uncertified.size) await runMore(unverified.later, [podImages, controlPlaneNodes]);
+      if (!results.uncertified.size) await runMore(unverified.later, [prePullPodImages, updateControlPlane]);
     },
   };
 };
@@ -151,8 +151,16 @@ export function warnOfUncertified({ warn }: Pick<Run, 'warn'>, uncertified: Miss
 }
 
 /** The serving certificates that kubelets have requested. Workers with `serverTLSBootstrap` do so regardless of the cluster file. */
-export async function awaitedCertificates(api: ApiClient, cluster: Cluster, pki: Pki): Promise<readonly KubeletRequest[]> {
-  return inOrderOf(nodeNames(cluster), await kubeletRequests(api, pkiInventory(cluster, pki.endpoints)), ({ node }) => node);
+export async function awaitedCertificates(
+  api: ApiClient,
+  cluster: Cluster,
+  pki: Pki,
+): Promise<readonly KubeletRequest[]> {
+  return inOrderOf(
+    nodeNames(cluster),
+    await kubeletRequests(api, pkiInventory(cluster, pki.endpoints)),
+    ({ node }) => node,
+  );
 }
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */

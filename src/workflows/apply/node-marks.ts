@@ -20,7 +20,7 @@ const hasAny = ({ labels, taints }: Marks): boolean => Object.keys(labels).lengt
  * Sets and removes the labels and taints of workers: a kubelet sets them only when it registers. Those of control-plane nodes are
  * among the API objects; this task only adds their record if it is missing, which plans do not show.
  */
-export const labelsAndTaints = apiTask(async (input) => {
+export const setLabelsAndTaints = apiTask(async (input) => {
   const {
     loaded: { cluster },
     workers = [],

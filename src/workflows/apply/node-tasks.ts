@@ -1,4 +1,3 @@
-import { mapInOrderOf } from '../../util/order.ts';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { servedLeaf } from '../../clients/https-client.ts';
@@ -16,12 +15,13 @@ import { planWorkers } from '../../rollout/workers/plan.ts';
 import { rollOutWorkers } from '../../rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
+import { mapInOrderOf } from '../../util/order.ts';
 import { stillStored } from '../encryption-status.ts';
 import { SNAPSHOT_FOLDERS, takeSnapshot } from '../etcd/snapshot.ts';
 import { always, type ClusterInput, type NodesTask, type PlannedTask, type Task, type TaskInput } from './task.ts';
 
 /** The initial etcd members need each other: a single one would wait for the others until the timeout. */
-export const wholeFirstBoot: Task = ({ loaded, chosen }) => ({
+export const rejectPartialFirstBoot: Task = ({ loaded, chosen }) => ({
   check: ({ mode, nodes, expired }) => {
     const all = loaded.cluster.controlPlaneNodes;
     if (mode === 'rolling' || all.every(({ name }) => chosen.has(name)) || !nodes.some(nodeChanges)) return;
@@ -37,7 +37,7 @@ export const wholeFirstBoot: Task = ({ loaded, chosen }) => ({
 });
 
 /** Records the cluster's generation on the control-plane nodes: afterwards, older copies of the cluster directory are rejected. */
-export const generation: Task = ({ connections, rendered: { trust }, generations: { records } }) => {
+export const recordGeneration: Task = ({ connections, rendered: { trust }, generations: { records } }) => {
   const behind = connections.controlPlane.filter(({ agent }) => {
     const record = records.get(agent);
     return record && !isUpToDate(trust, record);
@@ -50,15 +50,15 @@ export const generation: Task = ({ connections, rendered: { trust }, generations
 };
 
 /** Takes an etcd snapshot, if the change could damage the data. */
-export function snapshot(input: TaskInput): PlannedTask | undefined {
+export function takeEtcdSnapshot(input: TaskInput): PlannedTask | undefined {
   if (!input.controlPlane?.endangersData) return undefined;
   return { run: ({ run }) => takeSnapshot(run, input) };
 }
 
-/** Like `snapshot`, but does not create the folder. */
-export const snapshotIntoVolume: Task = (input) => {
+/** Like `takeEtcdSnapshot`, but does not create the folder. */
+export const takeSnapshotIntoVolume: Task = (input) => {
   const folder = join(input.space.dir, SNAPSHOT_FOLDERS[0]);
-  const planned = snapshot(input);
+  const planned = takeEtcdSnapshot(input);
   if (!planned || existsSync(folder)) return planned;
   const how = 'mount a volume there, or run `bootstrap etcd snapshot` before';
   return { warnings: [`no etcd snapshot is taken, because ${input.space.show(folder)} does not exist: ${how}`] };
@@ -85,12 +85,12 @@ export function controlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
   };
 }
 
-export const controlPlaneNodes = controlPlaneTask({});
+export const updateControlPlane = controlPlaneTask({});
 
 /** For changes that take their files from the nodes: the etcd members and the network stay as they are. */
 export const ONLY_FILES: Partial<RolloutRequest> = { keepsMembers: true, networking: undefined };
 
-export const controlPlaneFiles = controlPlaneTask(ONLY_FILES);
+export const updateControlPlaneFiles = controlPlaneTask(ONLY_FILES);
 
 const hasChosenControlPlane = ({ loaded, chosen }: ClusterInput): boolean =>
   loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
@@ -170,4 +170,4 @@ export function workersTask(deliver?: (node: ManagedNode) => Promise<number>): N
   };
 }
 
-export const workers = workersTask();
+export const updateWorkerNodes = workersTask();

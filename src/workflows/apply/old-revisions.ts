@@ -5,7 +5,7 @@ import { count, groupByKey } from '../../util/text.ts';
 import type { Task } from './task.ts';
 
 /** Deletes revisions that contain a CA or key that is no longer trusted. */
-export const oldRevisions: Task = ({ rendered, surveyed, changing, connections }) => {
+export const deleteUntrustedRevisions: Task = ({ rendered, surveyed, changing, connections }) => {
   const replaced = new Set(changing.map(({ node }) => node.name));
   const due = new Map(
     [...surveyed].flatMap(([name, { facts, contents }]) => {

@@ -15,7 +15,7 @@ import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap, usesContainerd } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/releases.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
-import { type Action, disruptNode, type NodeChange, NotReady, runAction } from '../../rollout/disrupt-node.ts';
+import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../rollout/disrupt-node.ts';
 import { drainObstacles, nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
 import { lastLogLines, type NodeChecks, SETTLE_MS } from '../../rollout/step.ts';
 import { takeSteps } from '../../rollout/take-steps.ts';
@@ -28,17 +28,17 @@ import { jsonText } from '../../util/json.ts';
 import { bytesInWords, count, groupByKey, listed, secondsText, textsByName } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult } from '../../util/wait.ts';
-import { drain } from './removed-nodes.ts';
+import { drainAndReport } from './removed-nodes.ts';
 import { type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 
 /** Downloads kubelets and container runtimes (spec.packages), and installs them on machines that lack one of the two. */
-export const newPackages: Task = (input) => planDownloads(input, () => true);
+export const installNewPackages: Task = (input) => planDownloads(input, () => true);
 
-/** Like `newPackages`, but only for machines that lack one of the two. */
-export const missingPackages: Task = (input) => planDownloads(input, lacksKubeletOrRuntime);
+/** Like `installNewPackages`, but only for machines that lack one of the two. */
+export const installMissingPackages: Task = (input) => planDownloads(input, lacksKubeletOrRuntime);
 
-/** Upgrades the packages that `newPackages` has downloaded. */
-export const upgradedPackages: Task = async (input) => {
+/** Upgrades the packages that `installNewPackages` has downloaded. */
+export const upgradeInstalledPackages: Task = async (input) => {
   const changes = (await packageChanges(input))?.changes.filter((change) => !lacksKubeletOrRuntime(change));
   if (!changes?.length) return undefined;
   return {
@@ -275,14 +275,14 @@ interface NodeUpgrade {
 }
 
 /** Drains the node if necessary, installs one program after the other, and uncordons it. */
-function packageChange(run: Run, upgrade: NodeUpgrade): NodeChange {
+function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
   const { node, change, connections, seconds, force } = upgrade;
   const { name, packages } = node;
   const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
   const versionOf = async ({ program, to }: ProgramChange) => (await packages?.installed())?.versions[program] ?? to;
   const draining: Action = {
     run: async () => {
-      await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+      await drainAndReport(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
       run.note('is drained', name);
     },
     isReady: async () => checkResult([]),

@@ -1,6 +1,4 @@
-import { mapInOrderOf, inOrderOf } from '../../util/order.ts';
 import { createHash } from 'node:crypto';
-
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { rejectUnreachable } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -9,7 +7,8 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
-import { afterRejectedWrites, checkCluster } from './result.ts';
+import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
+import { afterRejectedWrites, verifyCluster } from './result.ts';
 import {
   type ApiContext,
   type ApiInput,
@@ -61,7 +60,7 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
     try {
       return await task(input, tasks);
     } catch (error) {
-      if (!list.includes(checkCluster)) throw error;
+      if (!list.includes(verifyCluster)) throw error;
       return afterRejectedWrites(input, task, error);
     }
   };

@@ -34,7 +34,7 @@ async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boo
 }
 
 /** Waits until the pods of a new cluster can run, and finds out whether there is a node for them. */
-export const podNetwork: Task = (input) => ({
+export const awaitFirstPods: Task = (input) => ({
   when: always,
   run: async (context) => {
     context.results.lacksPodNetwork = await awaitPodNetwork(context, input);

@@ -16,7 +16,14 @@ import type { Task } from './task.ts';
  * replaced machine is deleted first. The kubelet sets its own ID only when it creates the Node (pkg/kubelet/kubelet_node_status.go,
  * initialNode), so an existing Node without one gets it through the API.
  */
-export const providerIds: Task = async ({ loaded: { cluster }, api, machines, surveyed, connections, signal }) => {
+export const updateProviderIds: Task = async ({
+  loaded: { cluster },
+  api,
+  machines,
+  surveyed,
+  connections,
+  signal,
+}) => {
   if (!cluster.controlPlaneNodes.length || (!cluster.hasCloudProvider && !machines.some(({ node }) => node.providerID)))
     return undefined;
   const client = api ?? (await readyApi(connections, 0).catch(() => undefined));

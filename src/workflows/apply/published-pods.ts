@@ -10,13 +10,13 @@ import { count, textsByName } from '../../util/text.ts';
 import { always, type PlannedTask, type Task, type TaskInput } from './task.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
-export const publishedPods: Task = (found) => publish(found, found.chosen);
+export const publishPods: Task = (found) => publish(found, found.chosen);
 
 /** Only renews the certificate of `bootstrap serve`. */
-export const serverCertificate: Task = (found) => publish(found, new Set());
+export const renewServerCertificate: Task = (found) => publish(found, new Set());
 
-/** Like `publishedPods`, but does not create the folder. */
-export const publishedIntoVolume: Task = (input) => {
+/** Like `publishPods`, but does not create the folder. */
+export const publishPodsIntoVolume: Task = (input) => {
   const { space, loaded, rendered } = input;
   const root = join(space.dir, 'serve');
   if (!wantedServed(loaded.cluster, rendered) || existsSync(root)) return publish(input, input.chosen);

@@ -41,7 +41,7 @@ export const removalTask =
     };
   };
 
-export const removedNodes = removalTask({ removed: [], willReset: false });
+export const deleteRemovedNodes = removalTask({ removed: [], willReset: false });
 
 const REMOVAL = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
 
@@ -69,7 +69,7 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
   const { signal } = run;
   const api = await readyApi(connections);
   for (const node of nodes) {
-    const unended = await drain(run, api, node, { seconds: times.readySeconds, force });
+    const unended = await drainAndReport(run, api, node, { seconds: times.readySeconds, force });
     if (unended.length) run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
   }
   for (const member of controlPlane?.members.leaving ?? []) await removeMember(context, input, member);
@@ -126,7 +126,7 @@ async function runsMember(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promi
 }
 
 /** Evicts the pods of a node and reports progress. @returns pods that may still run, because the kubelet does not respond */
-export function drain(
+export function drainAndReport(
   { signal, waiting, warn }: Run,
   api: ApiClient,
   node: string,

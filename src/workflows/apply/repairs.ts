@@ -1,8 +1,8 @@
-import type { Action } from '../../health/causes/cause.ts';
+import type { RepairAction } from '../../health/causes/cause.ts';
 import { isInBackOff, type Problem } from '../../health/causes/diagnose.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { POD_COMPONENTS } from '../../render/layout.ts';
-import { type Disruption, disruptNode } from '../../rollout/disrupt-node.ts';
+import { type DisruptiveStep, disruptNode } from '../../rollout/disrupt-node.ts';
 import type { NodePlan, PlanPart } from '../../rollout/plan/types.ts';
 import { type NodeStep, takeSteps } from '../../rollout/take-steps.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -17,7 +17,7 @@ import { shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 /** What `apply` does on a node in addition to installing files. None of it deletes data. */
 export interface Repair {
   readonly node: ManagedNode;
-  readonly action: Exclude<Action, 'plan'>;
+  readonly action: Exclude<RepairAction, 'plan'>;
   readonly problem: Problem;
 }
 
@@ -252,7 +252,7 @@ async function restartAll(input: TaskInput, context: TaskContext, all: readonly 
       stopsEtcd: planned.pods.includes('etcd'),
       isStuck: controlPlane?.survey.stuck.has(node.name),
     };
-    const disruption: Disruption = {
+    const disruption: DisruptiveStep = {
       node: node.name,
       controlPlane: hasChecks && connections.nodeClients.has(node.name) ? gates : undefined,
       begin: async () => ({

@@ -12,7 +12,7 @@ import type { Task, TaskContext } from './task.ts';
  * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
  * most never read it again. This runs before cluster-info is updated, which is how it knows.
  */
-export const restoredTrust: Task = async (input) => {
+export const repairRestoredTrust: Task = async (input) => {
   const { api, changing, rendered, connections } = input;
   if (
     !api ||

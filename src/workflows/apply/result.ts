@@ -24,7 +24,7 @@ const keyOf = ({ cause, node, component }: Problem): string => [cause, node, com
  * The last task: waits until what was repaired works, and reports what still fails. Only a control plane that is down is an error, so that
  * one failed machine does not fail every run.
  */
-export const checkCluster: Task = async (input) => {
+export const verifyCluster: Task = async (input) => {
   const before = await problemsBefore(input);
   const isRepaired = ({ action, node }: Problem) =>
     action !== undefined && (node === undefined || input.chosen.has(node));

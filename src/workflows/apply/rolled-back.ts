@@ -19,7 +19,7 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
   code ? INTERRUPTIONS.has(code) : isInterruptionInOldRecord(why);
 
 /** A pipeline that retries would otherwise break the same node again each time. */
-export const notRolledBack: Task = ({ changing, surveyed }) => ({
+export const rejectRolledBack: Task = ({ changing, surveyed }) => ({
   check: () => {
     for (const { node } of changing) {
       const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};

@@ -1,11 +1,11 @@
-import { mapInOrderOf } from '../../util/order.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import type { Change } from '../../operation/open-cluster.ts';
+import type { OpenedChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from './endpoints.ts';
 import { type PlannedTasks, planTasks, problemsOf } from './plan.ts';
 import type { ApiContext, NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
@@ -37,7 +37,7 @@ export interface Applied extends Readonly<TaskResults>, Pick<NodePlans, 'unreach
 export async function runTasks(
   run: Run,
   request: ApplyRequest,
-  change: Change,
+  change: OpenedChange,
   desired: DesiredState,
   list: TaskList,
 ): Promise<Applied> {

@@ -17,7 +17,7 @@ const PLACES = {
 } as const;
 
 /** Rejects settings with which containerd would forget its containers. They would keep running next to new ones, also after a rollback. */
-export const runtimePlaces: Task = async ({ changing }) => {
+export const rejectMovedRuntime: Task = async ({ changing }) => {
   const restarting = changing.filter(({ plan }) => restartsRuntime(plan));
   rejectAll((await mapConcurrent(restarting, ({ node }) => movedPlaces(node))).flat());
   return undefined;

@@ -25,7 +25,7 @@ const KEY = 'directory.tar.gz';
 const MOST_BYTES = 1024 * 1024;
 
 /** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
-export const storedDirectory: Task = ({ space, loaded: { cluster }, connections }) => {
+export const storeDirectoryInApi: Task = ({ space, loaded: { cluster }, connections }) => {
   if (!cluster.controlPlaneNodes.length) return undefined;
   const run = async () => {
     const files = ownFiles(space, cluster, MOST_BYTES);

@@ -11,7 +11,7 @@ import type { PlannedTask, Task, TaskInput } from './task.ts';
  * Checks the machines for a new minor version. Their kubelets get it only after `upgrade --finish`, when it cannot be undone.
  * @param later the last version of an upgrade in several steps, if this is an earlier step
  */
-export const upgradeChecksFor =
+export const checkUpgradeTo =
   (later?: Cluster['version']): Task =>
   (input, earlier) => {
     const { cluster } = input.loaded;
@@ -24,7 +24,7 @@ export const upgradeChecksFor =
     return checkMachines(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
   };
 
-export const upgradeChecks = upgradeChecksFor();
+export const checkUpgrade = checkUpgradeTo();
 
 async function checkMachines(cluster: Cluster, { machines, signal, force }: TaskInput): Promise<PlannedTask> {
   const { failed, reports } = await inspectAll(machines, onlyItself, signal);

@@ -8,7 +8,7 @@ import { SNAPSHOT_FOLDERS, snapshotEnding, writeSnapshot } from '../etcd/snapsho
 import { downloadSnapshot, isS3Url } from './bucket.ts';
 
 /** Splits `NODE:/PATH`; undefined for a file or a URL. */
-export function onNode(source: string): { readonly node: string; readonly path: string } | undefined {
+export function parseNodePath(source: string): { readonly node: string; readonly path: string } | undefined {
   const [, node, path] = /^([^/:]+):(\/[^/].*)$/.exec(source) ?? [];
   return node === undefined || path === undefined ? undefined : { node, path };
 }
@@ -16,7 +16,7 @@ export function onNode(source: string): { readonly node: string; readonly path: 
 /** Copies a snapshot from a bucket or a node to the cluster directory. @param source as in `etcd snapshots`. @returns its path */
 export async function fetchSnapshot(run: Run, { space, loaded }: ClusterDirectory, source: string): Promise<string> {
   if (isS3Url(source)) return downloadSnapshot(run, { space, loaded }, source);
-  const place = onNode(source);
+  const place = parseNodePath(source);
   if (!place) return resolve(source);
   const machines = new Set([nodeNamed(loaded.cluster, place.node).name]);
   const name = basename(place.path).replace(/\.db$/, '') + snapshotEnding(space.dir);

@@ -15,7 +15,7 @@ import { listOwnSnapshots } from './list-snapshots.ts';
 import { recordsOn, upload, uploadDirectory } from './upload-directory.ts';
 
 /** Before nodes get new settings for the bucket, each one uploads a test file with them. */
-export const bucketTest: Task = (input) => planBucketTest(input, input.force === true);
+export const testBucket: Task = (input) => planBucketTest(input, input.force === true);
 
 /** @param isAdvice a failure is only a warning */
 export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promise<PlannedTask | undefined> {
@@ -103,13 +103,13 @@ export const instanceTask =
     return { when: always, run };
   };
 
-export const createdInstance = instanceTask('created');
+export const recordInstance = instanceTask('created');
 
 /** Seconds for listing the bucket, which may be reachable only from the nodes. */
 const LISTING_SECONDS = 10;
 
 /** Empty machines may replace a cluster whose data the user wants back. */
-export const earlierCluster: Task = async (input) => {
+export const checkForEarlierCluster: Task = async (input) => {
   if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
   const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
   const quiet = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
@@ -138,10 +138,10 @@ const uploadOnce = shared((input): PlannedTask | undefined => {
 });
 
 /** Runs after the nodes have accepted the cluster file, so that one that does not work stays out of the bucket. */
-export const uploadedDirectory: Task = (input) => uploadOnce(input);
+export const uploadDirectoryAfterChange: Task = (input) => uploadOnce(input);
 
 /** Runs before the nodes change, if the copy in the bucket would not restore the snapshots from then on. */
-export const directoryBeforeChange: Task = async (input) => {
+export const uploadDirectoryBeforeChange: Task = async (input) => {
   const planned = uploadOnce(input);
   if (!planned) return undefined;
   const generation = input.rendered.trust.generations.at(-1)?.id;

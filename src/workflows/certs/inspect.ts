@@ -3,7 +3,7 @@ import type { LiveInput } from '../../health/certificates/live.ts';
 import { allServed } from '../../health/certificates/served.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { NodeClient } from '../../health/node-client.ts';
-import { type NodeState, readNode, readNodes } from '../../health/node-state.ts';
+import { type NodeState, readNodeState, readNodeStates } from '../../health/node-state.ts';
 import { fileTexts } from '../../health/process.ts';
 import { nodeThroughApi, servedThroughApi } from '../../health/through-api.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
@@ -28,7 +28,7 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
     async (connections, fileSets) => {
       const { controlPlane, workers, nodeClients, unreachable } = connections;
       const reached = [...controlPlane, ...workers];
-      const nodes = await readNodes(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
+      const nodes = await readNodeStates(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
         readCertificatesOn(node, nodeClients.get(node.name), request),
       );
       return { nodes, digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])) };
@@ -71,7 +71,7 @@ async function readCertificatesOn(
   // kubeconfigs also contain keys: only their digest is read
   const paths = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
   const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
-  const state = await readNode(node, { paths, contents: () => [...open, ...manifests], identity: true });
+  const state = await readNodeState(node, { paths, contents: () => [...open, ...manifests], identity: true });
   if (!nodeClient) return state;
   nodeClient.learn(fileTexts(manifests, state.contents));
   const plan = plans.find(({ input }) => input.node.name === node.name);

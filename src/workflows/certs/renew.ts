@@ -16,11 +16,17 @@ import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
-import { podImages } from '../apply/images.ts';
+import { prePullPodImages } from '../apply/images.ts';
 import { approveRenewals } from '../apply/kubelet-certificates.ts';
-import { controlPlaneFiles, generation, snapshot, wholeFirstBoot, workers } from '../apply/node-tasks.ts';
-import { oldRevisions } from '../apply/old-revisions.ts';
-import { serverCertificate } from '../apply/published-pods.ts';
+import {
+  recordGeneration,
+  rejectPartialFirstBoot,
+  takeEtcdSnapshot,
+  updateControlPlaneFiles,
+  updateWorkerNodes,
+} from '../apply/node-tasks.ts';
+import { deleteUntrustedRevisions } from '../apply/old-revisions.ts';
+import { renewServerCertificate } from '../apply/published-pods.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
 import type { TaskList } from '../apply/task.ts';
 
@@ -51,14 +57,14 @@ export interface AppliedRenewal extends Applied {
 /** What `certs renew --apply` does, in this order. */
 const RENEW: TaskList = [
   () => ({ check: rejectOtherChanges }),
-  wholeFirstBoot,
-  podImages,
-  generation,
-  snapshot,
-  controlPlaneFiles,
-  workers,
-  oldRevisions,
-  serverCertificate,
+  rejectPartialFirstBoot,
+  prePullPodImages,
+  recordGeneration,
+  takeEtcdSnapshot,
+  updateControlPlaneFiles,
+  updateWorkerNodes,
+  deleteUntrustedRevisions,
+  renewServerCertificate,
   approveRenewals,
 ];
 

@@ -38,7 +38,7 @@ const LARGE_DATABASE_BYTES = 64 * 2 ** 20;
  * meantime.
  * @throws BootstrapError `refused` if the other members would have no quorum
  */
-export async function defragment(
+export async function defragmentMembers(
   run: Run,
   etcd: OpenedEtcd,
   chosen: ReadonlySet<string>,
@@ -150,7 +150,7 @@ export type Alarm = {
 };
 
 /** The active alarms and their causes. @param isDisarmed clears alarms whose cause is resolved */
-export async function alarms(
+export async function checkAlarms(
   run: Run,
   { connections, look }: OpenedEtcd,
   isDisarmed: boolean,

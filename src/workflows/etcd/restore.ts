@@ -21,7 +21,7 @@ import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
-import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
+import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
 import { unhealthyComponents } from '../repaired.ts';
 import { noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
 import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
@@ -192,7 +192,7 @@ async function prepare(
     unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
   );
   const store = openPkiStore(space.dir);
-  await rejectUnread(store, 'the snapshot', unreadBy(unread, present), present);
+  await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
   const { revision, keys } = tried;
   await confirm({ time: note?.time ?? (takenAt(file) || undefined), revision, keys, living });
   // kube-apiservers have its key now, but would lose it with the next `apply`

@@ -15,7 +15,7 @@ import type { Pki } from '../../pki/pki.ts';
 import { mountsOf } from '../../render/check/mounts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import type { PlannedPod } from '../../render/context.ts';
-import { planCluster } from '../../render/draft-node.ts';
+import { draftCluster } from '../../render/draft-node.ts';
 import { authorityOf, keyPairOf, personKubeconfig, serverIn } from '../../render/kubeconfig.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
@@ -24,9 +24,9 @@ import { below, isMap, type Json, type JsonMap, listAt, textAt, withEntries } fr
 import { emitYaml } from '../../util/yaml-emit.ts';
 import { changingApi, deliverObjects, objectsOf } from '../apply/api-objects.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
-import { podImages } from '../apply/images.ts';
+import { prePullPodImages } from '../apply/images.ts';
 import { approveRenewals, withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
-import { controlPlaneFiles, wholeFirstBoot, workers } from '../apply/node-tasks.ts';
+import { rejectPartialFirstBoot, updateControlPlaneFiles, updateWorkerNodes } from '../apply/node-tasks.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
 import { always, type PlannedTask, type TaskContext, type TaskInput, type TaskList } from '../apply/task.ts';
 
@@ -52,7 +52,14 @@ export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Appli
 }
 
 /** What `export kubeadm` does, in this order. */
-const EXPORT: TaskList = [wholeFirstBoot, podImages, controlPlaneFiles, workers, approveRenewals, kubeadmObjects];
+const EXPORT: TaskList = [
+  rejectPartialFirstBoot,
+  prePullPodImages,
+  updateControlPlaneFiles,
+  updateWorkerNodes,
+  approveRenewals,
+  kubeadmObjects,
+];
 
 /** What kubeadm reads in the API. */
 function kubeadmObjects(input: TaskInput): PlannedTask {
@@ -142,7 +149,7 @@ export function completeConfig(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
 ): ClusterObject {
   const config = readManifest(textAt(object.data, 'data', 'ClusterConfiguration')) ?? {};
-  const [first] = planCluster(cluster, context, true);
+  const [first] = draftCluster(cluster, context, true);
   const entries = (first?.pods ?? []).flatMap((pod): readonly (readonly [string, Json])[] => {
     if (pod.component === 'etcd') return [];
     const block = BLOCK_OF[pod.component];

@@ -19,7 +19,7 @@ import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { PkiFile } from '../../pki/store.ts';
 import { mountFor, mountsOf, onHost } from '../../render/check/mounts.ts';
 import type { PlannedPod } from '../../render/context.ts';
-import { manifestPath, type NodeDraft, planCluster } from '../../render/draft-node.ts';
+import { draftCluster, manifestPath, type NodeDraft } from '../../render/draft-node.ts';
 import { ONLY_AT_FIRST } from '../../render/initial-cluster.ts';
 import {
   BLOCK_OF,
@@ -57,7 +57,7 @@ export function readControlPlane(
       const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
       const managed = await readPkiOnNodes(cluster, [...agents.values()]);
       const nodes = await Promise.all(
-        planCluster(cluster, context, true).flatMap((draft) => {
+        draftCluster(cluster, context, true).flatMap((draft) => {
           const agent = agents.get(draft.input.node.name);
           return agent ? [readNode(agent, draft, parseManifest(kubelet), managed !== undefined)] : [];
         }),

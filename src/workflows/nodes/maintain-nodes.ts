@@ -4,9 +4,9 @@ import { beginApiChange, NO_LOCKS, type RecordChange, withApi, withChange } from
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
-import { type Disruption, disruptNode } from '../../rollout/disrupt-node.ts';
+import { type DisruptiveStep, disruptNode } from '../../rollout/disrupt-node.ts';
 import { rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
-import { drain } from '../apply/removed-nodes.ts';
+import { drainAndReport } from '../apply/removed-nodes.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
   readonly nodes: readonly string[];
@@ -32,7 +32,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
     const unended: string[] = [];
     const drainOne = (node: string): Change => ({
       drain: async () => {
-        unended.push(...(await drain(run, api, node, { seconds, force })));
+        unended.push(...(await drainAndReport(run, api, node, { seconds, force })));
         run.note('is drained', node);
       },
       begin: async () => ({
@@ -59,7 +59,7 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
   });
 }
 
-type Change = Pick<Disruption, 'drain' | 'begin'>;
+type Change = Pick<DisruptiveStep, 'drain' | 'begin'>;
 
 /** A cluster that is opened for the maintenance of machines. */
 export interface Maintenance {

@@ -15,7 +15,7 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, type Connections, refreshAll } from '../../operation/connections.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
-import { NO_LOCKS, readGenerations, withChange } from '../../operation/open-cluster.ts';
+import { compareWithNodeRecords, NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { MANIFESTS } from '../../render/layout.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -182,7 +182,7 @@ export async function resetTarget(
 
 /** Why a machine does not belong to this cluster, according to its records; undefined if it does. */
 async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
-  const { outdated, unreachable } = await readGenerations([{ agent }], { trust });
+  const { outdated, unreachable } = await compareWithNodeRecords([{ agent }], { trust });
   for (const error of unreachable.values()) throw error;
   return outdated && outdatedDirectoryLines(outdated).join('; ');
 }

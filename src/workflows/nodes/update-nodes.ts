@@ -6,7 +6,7 @@ import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
-import { type Disruption, type NodeChange, NotReady } from '../../rollout/disrupt-node.ts';
+import { type DisruptiveStep, NotReady, type StepActions } from '../../rollout/disrupt-node.ts';
 import { nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
 import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
@@ -16,7 +16,7 @@ import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
-import { drain } from '../apply/removed-nodes.ts';
+import { drainAndReport } from '../apply/removed-nodes.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 
 export interface UpdateRequest extends MaintenanceRequest {
@@ -161,7 +161,7 @@ async function drainFor(
   update: NodeUpdate,
   what: 'updates' | 'restart',
   change: () => Promise<void>,
-): Promise<Pick<Disruption, 'drain' | 'begin'>> {
+): Promise<Pick<DisruptiveStep, 'drain' | 'begin'>> {
   const { run, request, maintenance, node } = update;
   const { seconds, force } = request;
   const { connections } = maintenance;
@@ -169,10 +169,10 @@ async function drainFor(
   const before = await node.agent.facts(factsRequest(node));
   rejectUnsettled(name, before);
   const evict = async () => {
-    await drain(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+    await drainAndReport(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
     run.note('is drained', name);
   };
-  const begin = async (): Promise<NodeChange> => ({
+  const begin = async (): Promise<StepActions> => ({
     actions: [
       {
         run: change,

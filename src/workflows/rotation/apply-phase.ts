@@ -3,24 +3,30 @@ import type { Connections } from '../../operation/connections.ts';
 import {
   beginChange,
   type ConnectedCluster,
+  compareWithNodeRecords,
   NO_LOCKS,
   type OpenRequest,
-  readGenerations,
   withChange,
 } from '../../operation/open-cluster.ts';
-import { plansInFileOrder, nodeChanges } from '../../rollout/plan/has-changes.ts';
+import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { trustObjects } from '../apply/api-objects.ts';
-import { podImages } from '../apply/images.ts';
+import { applyTrustObjects } from '../apply/api-objects.ts';
+import { prePullPodImages } from '../apply/images.ts';
 import { withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
-import { controlPlaneFiles, controlPlaneNodes, generation, snapshot, workers } from '../apply/node-tasks.ts';
-import { oldRevisions } from '../apply/old-revisions.ts';
+import {
+  recordGeneration,
+  takeEtcdSnapshot,
+  updateControlPlane,
+  updateControlPlaneFiles,
+  updateWorkerNodes,
+} from '../apply/node-tasks.ts';
+import { deleteUntrustedRevisions } from '../apply/old-revisions.ts';
 import { planTasks } from '../apply/plan.ts';
-import { serverCertificate } from '../apply/published-pods.ts';
+import { renewServerCertificate } from '../apply/published-pods.ts';
 import { runTasks } from '../apply/run-tasks.ts';
-import { storedDirectory } from '../apply/stored-directory.ts';
+import { storeDirectoryInApi } from '../apply/stored-directory.ts';
 import type { Task, TaskList } from '../apply/task.ts';
-import { uploadedDirectory } from '../backup/tasks.ts';
+import { uploadDirectoryAfterChange } from '../backup/tasks.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 import { pollingNodes } from './pod-server.ts';
@@ -39,7 +45,7 @@ export function withControlPlane<T>(
   return withChange(run, { space, loaded, ...rendering, needed, machines, locks: NO_LOCKS }, work);
 }
 
-const runningControlPlane: Task = () => ({
+const rejectDownControlPlane: Task = () => ({
   check: ({ mode }) => {
     if (mode === 'rolling') return;
     throw new BootstrapError('refused', 'the control plane is down: a rotation needs a healthy one', {
@@ -50,18 +56,18 @@ const runningControlPlane: Task = () => ({
 
 /** What each phase does, in this order. */
 const PHASE: TaskList = [
-  runningControlPlane,
-  podImages,
+  rejectDownControlPlane,
+  prePullPodImages,
   // before the nodes take snapshots that need the new keys
-  uploadedDirectory,
-  generation,
-  snapshot,
-  controlPlaneFiles,
-  trustObjects,
-  workers,
-  oldRevisions,
-  serverCertificate,
-  storedDirectory,
+  uploadDirectoryAfterChange,
+  recordGeneration,
+  takeEtcdSnapshot,
+  updateControlPlaneFiles,
+  applyTrustObjects,
+  updateWorkerNodes,
+  deleteUntrustedRevisions,
+  renewServerCertificate,
+  storeDirectoryInApi,
 ];
 
 /**
@@ -96,8 +102,8 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
   const chosen = new Set(nodes.map(({ name }) => name));
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
   const desired = await desiredState(context, connections);
-  const generations = await readGenerations(connections.controlPlane, rendered);
-  const tasks = [onlyFiles ? controlPlaneFiles : controlPlaneNodes, workers];
+  const generations = await compareWithNodeRecords(connections.controlPlane, rendered);
+  const tasks = [onlyFiles ? updateControlPlaneFiles : updateControlPlane, updateWorkerNodes];
   return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
 }
 
@@ -140,6 +146,8 @@ export async function rejectOtherChanges(context: RotationContext): Promise<void
   if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
   await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
   const { plan } = await planPhase(context, cluster.controlPlaneNodes);
-  const changing = plansInFileOrder(plan).filter(nodeChanges).map(({ node }) => node);
+  const changing = plansInFileOrder(plan)
+    .filter(nodeChanges)
+    .map(({ node }) => node);
   if (changing.length) throw otherChanges(changing);
 }

@@ -5,7 +5,7 @@ import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations
 import { rosterOf } from '../../operation/cluster-directory.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { settingsOf } from '../../pki/encryption.ts';
+import { encryptionSettingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { generateKey } from '../../pki/keys.ts';
@@ -45,7 +45,7 @@ export async function beginRotation(
 /** Whether the cluster file has changed before any file of this rotation was applied. */
 function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
   const { to } = journal.encryption ?? {};
-  const isSame = isDeepStrictEqual(to && settingsOf(to), wanted && { kms: undefined, ...wanted });
+  const isSame = isDeepStrictEqual(to && encryptionSettingsOf(to), wanted && { kms: undefined, ...wanted });
   return journal.encryption !== undefined && isNotDeployed(journal) && !isSame;
 }
 

@@ -10,7 +10,7 @@ import type { Pem } from '../../util/secret.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
 import { type RotationContext, workersBehind } from './context.ts';
-import { findingText, isBlocking, type RotationFinding, rejectBlocking, resolveFindings } from './findings.ts';
+import { findingText, isBlocking, type RotationFinding, rejectBlocking, restartWorkloadsOrReject } from './findings.ts';
 import { POD_UPDATE_MS } from './pod-findings.ts';
 import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
 import type { CaPair } from './trust-findings.ts';
@@ -59,7 +59,7 @@ async function checkClients(context: RotationContext, survey: Survey): Promise<v
   const trustedSince = bothTrustedSince(journal);
   const look = () => surveyUntilStable(context, survey);
   // report blockers before the wait, not after it
-  const accepted = await resolveFindings(context, look, trustedSince + POD_UPDATE_MS);
+  const accepted = await restartWorkloadsOrReject(context, look, trustedSince + POD_UPDATE_MS);
   await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
   if (accepted.some(({ kind }) => kind === 'pods'))
     await waitUntil(run, trustedSince + POD_RELOAD_MS, 'pods reload the CA if they can');

@@ -3,7 +3,7 @@ import { bodyOf } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer, leasePath } from '../../health/node-client.ts';
-import { PATHS, type Status } from '../../kubernetes/objects.ts';
+import { type ApiStatus, PATHS } from '../../kubernetes/objects.ts';
 import { readCertificate } from '../../pki/certificate.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
@@ -104,7 +104,7 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
       const path = `${PATHS.nodes.named(node.toLowerCase())}/proxy/healthz`;
       const answer = await (await api()).request('GET', path, { ...options, fresh: true });
       if (answer.status === 200 && answer.text.trim() === 'ok') return;
-      const message = bodyOf<Status>(answer)?.message ?? '';
+      const message = bodyOf<ApiStatus>(answer)?.message ?? '';
       throw new ConnectivityError(`gets ${answer.status}${message && `: ${message}`}`);
     };
     // a single object is always read from etcd, with quorum; /readyz of 1.36 does not check etcd

@@ -10,7 +10,7 @@ import type { ApiObject } from '../../kubernetes/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import {
-  alsoRead,
+  decryptOnlyEncryptions,
   IDENTITY,
   makeKey,
   type ProviderLists,
@@ -32,7 +32,14 @@ import { BootstrapError, isTimeout } from '../../util/errors.ts';
 import type { Pending } from '../../util/failed-check.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { count, listed } from '../../util/text.ts';
-import { encryptsItself, keepReading, providersOn, rejectUnread, storedIn, unreadBy } from '../encryption-status.ts';
+import {
+  encryptsItself,
+  keepReading,
+  providersOn,
+  rejectUnread,
+  storedIn,
+  undecryptableWith,
+} from '../encryption-status.ts';
 import { withControlPlane } from './apply-phase.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { awaitPhaseChecks, poll } from './wait.ts';
@@ -67,7 +74,7 @@ export async function encryptionBetween(
   store: PkiStore,
 ): Promise<NonNullable<Journal['encryption']>> {
   // data from a restored snapshot may still be encrypted with an old key
-  if (!from && !settings && !alsoRead(store).length)
+  if (!from && !settings && !decryptOnlyEncryptions(store).length)
     throw new BootstrapError('usage', 'nothing is encrypted, and the cluster file does not configure encryption', {
       hint: 'set spec.encryption, for example {provider: secretbox}, and run this again',
     });
@@ -99,7 +106,7 @@ async function readEncryption(run: RotationRun, connections: Connections): Promi
   const written = [...lists].filter(([, [writer]]) => writer !== IDENTITY);
   const [[, [provider = IDENTITY] = []] = []] = written;
   const writing = written.length ? { provider, resources: written.map(([resource]) => resource) } : undefined;
-  const wanted = providerLists([writing], alsoRead(run.store));
+  const wanted = providerLists([writing], decryptOnlyEncryptions(run.store));
   await rejectUnreadable(run, connections, wanted);
   if (present.every((each) => isDeepStrictEqual(each, wanted))) return writing;
   const message = `the control-plane nodes use different encryption keys (${ENCRYPTION_PROVIDERS})`;
@@ -124,7 +131,7 @@ async function rejectUnreadable(
   const present = await providersOn(connections.controlPlane);
   const unread: ResourceEncryption[] = [];
   for (const { provider, resource, objects } of await storedIn(connections, cluster, lists, signal)) {
-    const found = unreadBy([{ provider, resources: [resource] }], [lists, ...present]);
+    const found = undecryptableWith([{ provider, resources: [resource] }], [lists, ...present]);
     try {
       await keepReading(store, found, present);
     } catch (error) {
@@ -196,7 +203,7 @@ export function retireOldKeys({ run, journal }: RotationContext): Promise<void> 
 
 /** A snapshot that was restored in the last phase may contain data that was encrypted with other keys. */
 export async function verifyOldKeysUnused(context: RotationContext): Promise<void> {
-  if (!alsoRead(context.run.store).length) return awaitKeysLoaded(context);
+  if (!decryptOnlyEncryptions(context.run.store).length) return awaitKeysLoaded(context);
   await reencrypt(context);
   await retireOldKeys(context);
   context.run.note('`bootstrap apply` removes the old keys from the nodes');

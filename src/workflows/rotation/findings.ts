@@ -43,7 +43,7 @@ export interface ApiReader {
 }
 
 /** @param limit page size */
-export function list<T extends JsonMap>(
+export function listForRotation<T extends JsonMap>(
   { api, signal }: ApiReader,
   path: ApiPath<T>,
   limit: number,
@@ -73,7 +73,7 @@ export function workloadsOf(findings: readonly RotationFinding[]): readonly Work
  * @param since pods that start after this time are up to date (milliseconds since 1970): restarting them earlier does not help
  * @returns blocking findings that the user has accepted
  */
-export async function resolveFindings(
+export async function restartWorkloadsOrReject(
   context: RotationContext,
   look: () => Promise<readonly RotationFinding[]>,
   since: number,

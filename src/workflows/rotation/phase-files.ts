@@ -1,4 +1,3 @@
-import { mapInOrderOf } from '../../util/order.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { mapValues, type Tree, toJson } from '../../config/tree.ts';
 import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
@@ -11,6 +10,7 @@ import { currentFiles, userPaths } from '../../rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../rollout/rotated-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
+import { mapInOrderOf } from '../../util/order.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 /** Earlier versions recorded a digest of the rendered files, which changes with every version. It has no prefix. */

@@ -3,16 +3,16 @@ import { fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/objects.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { count, listed } from '../../util/text.ts';
-import { type ApiReader, list, type RotationFinding } from './findings.ts';
+import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
 import { workloadLabel } from './restart-workloads.ts';
 import { ROOT_CA } from './trust-findings.ts';
 
 /** The objects that may have a token or the CA of the API, and the ReplicaSets between pods and their Deployments. */
 export async function listApiClients(reader: ApiReader) {
   const [tokenSecrets, pods, replicaSets] = await Promise.all([
-    list(reader, PATHS.secrets.all, 200, 'type=kubernetes.io/service-account-token'),
-    list(reader, PATHS.pods.all, 100),
-    list(reader, PATHS.replicaSets.all, 200),
+    listForRotation(reader, PATHS.secrets.all, 200, 'type=kubernetes.io/service-account-token'),
+    listForRotation(reader, PATHS.pods.all, 100),
+    listForRotation(reader, PATHS.replicaSets.all, 200),
   ]);
   return { tokenSecrets, pods, replicaSets };
 }

@@ -17,7 +17,7 @@ import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { caPair } from './cas.ts';
 import type { RotationContext } from './context.ts';
-import { findingText, type RotationFinding, resolveFindings } from './findings.ts';
+import { findingText, type RotationFinding, restartWorkloadsOrReject } from './findings.ts';
 import { comesFrom } from './trust-findings.ts';
 
 /** The nodes whose kubelets verify `bootstrap serve` with a CA that is rotated. */
@@ -42,7 +42,7 @@ export async function checkPodServer(context: RotationContext): Promise<void> {
     return checkResult(findings.map(findingText));
   };
   await waitFor(look, { seconds: RELOAD_SECONDS, signal });
-  await resolveFindings(context, async () => findings, 0);
+  await restartWorkloadsOrReject(context, async () => findings, 0);
 }
 
 async function podServerFindings(context: RotationContext): Promise<readonly RotationFinding[]> {

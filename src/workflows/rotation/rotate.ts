@@ -1,4 +1,3 @@
-import { mapInOrderOf } from '../../util/order.ts';
 import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { rollBackEncryption, takeUp } from '../../pki/encryption.ts';
@@ -25,6 +24,7 @@ import {
   errorTextOn,
   uniqueDiagnostics,
 } from '../../util/errors.ts';
+import { mapInOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { takeSnapshot } from '../etcd/snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';

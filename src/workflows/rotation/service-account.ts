@@ -6,7 +6,7 @@ import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
 import type { RotationContext } from './context.ts';
-import { resolveFindings } from './findings.ts';
+import { restartWorkloadsOrReject } from './findings.ts';
 import { isTokenAccepted, mintToken, resignToken, surveyTokens } from './tokens.ts';
 
 const REPEAT = { hint: 'run the same command again: it repeats this check' };
@@ -36,7 +36,7 @@ export async function checkOldTokens(context: RotationContext): Promise<void> {
   if (!oldKey) return;
   const api = await readyApi(connections);
   const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
-  await resolveFindings(context, look, since);
+  await restartWorkloadsOrReject(context, look, since);
 }
 
 /** Verifies that every kube-apiserver accepts new tokens of all others. */

@@ -5,7 +5,7 @@ import { commonNameOf } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
-import { type ApiReader, list, type RotationFinding, sortFindings } from './findings.ts';
+import { type ApiReader, listForRotation, type RotationFinding, sortFindings } from './findings.ts';
 import { listApiClients, POD_UPDATE_MS, podFindings } from './pod-findings.ts';
 import { type CaPair, certificatesOf, comesFrom, surveyAuthentication, surveyClusterCa } from './trust-findings.ts';
 
@@ -43,7 +43,7 @@ export async function surveyBeforeDistrust(
   const { kubernetes, signing, kubeletIdentities, now } = input;
   const { findings, foreign } = await surveyTrust(input);
   if (!kubernetes) return sortFindings(findings);
-  const issued = lastIssued(await list(input, PATHS.csrs.all, 200), kubernetes, now);
+  const issued = lastIssued(await listForRotation(input, PATHS.csrs.all, 200), kubernetes, now);
   return sortFindings([
     ...findings,
     ...kubeletCertificateFindings(foreign, signing, renewedNodes(issued), now),
@@ -57,7 +57,7 @@ async function surveyTrust(input: SurveyInput) {
   const { api, signal, kubernetes, frontProxy, trustedSince, updatedNodes, workersBehind, now } = input;
   const ofAggregation = await surveyAuthentication(input, kubernetes, frontProxy);
   if (!kubernetes) return { findings: ofAggregation, foreign: [] };
-  const [nodes, clients] = await Promise.all([list(input, PATHS.nodes.all, 100), listApiClients(input)]);
+  const [nodes, clients] = await Promise.all([listForRotation(input, PATHS.nodes.all, 100), listApiClients(input)]);
   const { tokenSecrets, pods, replicaSets } = clients;
   const names = nodes.map(nameOf).filter((name) => !updatedNodes.includes(name));
   const others = names.filter((name) => !workersBehind.includes(name));

@@ -13,7 +13,7 @@ import { pemBlocks, unlessDamaged } from '../../pki/pem-blocks.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import type { Pem } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
-import { type ApiReader, list, type RotationFinding } from './findings.ts';
+import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
 
 export const ROOT_CA = 'kube-root-ca.crt';
 export const AUTHENTICATION = 'extension-apiserver-authentication';
@@ -66,13 +66,13 @@ export async function surveyClusterCa(
 ): Promise<readonly RotationFinding[]> {
   const [clusterInfo, namespaces, rootCas, validating, mutating, apiServices, crds] = await Promise.all([
     reader.api.get(PATHS.configMaps.named('kube-public', 'cluster-info'), { signal: reader.signal }),
-    list(reader, PATHS.namespaces.all, 500),
-    list(reader, PATHS.configMaps.all, 500, `metadata.name=${ROOT_CA}`),
-    list(reader, PATHS.validatingWebhooks.all, 50),
-    list(reader, PATHS.mutatingWebhooks.all, 50),
-    list(reader, PATHS.apiServices.all, 200),
+    listForRotation(reader, PATHS.namespaces.all, 500),
+    listForRotation(reader, PATHS.configMaps.all, 500, `metadata.name=${ROOT_CA}`),
+    listForRotation(reader, PATHS.validatingWebhooks.all, 50),
+    listForRotation(reader, PATHS.mutatingWebhooks.all, 50),
+    listForRotation(reader, PATHS.apiServices.all, 200),
     // a single one may have a megabyte: keep the pages small
-    list(reader, PATHS.crds.all, 5),
+    listForRotation(reader, PATHS.crds.all, 5),
   ]);
   const places = [
     clusterInfoPlace(clusterInfo),

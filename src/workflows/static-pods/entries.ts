@@ -34,7 +34,7 @@ export interface Entry {
 }
 
 /** The entries of a valid cluster file. @throws BootstrapError if they are not defined in the cluster file itself */
-export function entriesOf({ clusterFile, show }: Workspace, cluster: Cluster): readonly Entry[] {
+export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster): readonly Entry[] {
   const items = itemsInFile('staticPods', cluster.spec, show(clusterFile));
   const names = allNodes(cluster).map(({ name }) => name);
   const sources = allNodes(cluster).flatMap(({ staticPods }) => staticPods.map(({ source }) => source));

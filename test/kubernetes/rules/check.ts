@@ -1,11 +1,11 @@
 import type { Component } from '../../../src/kubernetes/component.ts';
 import { FLAG_RULES } from '../../../src/kubernetes/rules/index.ts';
 import { checkFlagRules } from '../../../src/kubernetes/rules/rule.ts';
-import { type Known, type KnownFile, settingsOf } from '../../../src/kubernetes/rules/settings.ts';
+import { type Known, type KnownFile, ruleSettingsOf } from '../../../src/kubernetes/rules/settings.ts';
 
 /** Settings of a process of which little else is known. */
 export const settingsWith = (known: Partial<Known> & Pick<Known, 'minor' | 'flags'>) =>
-  settingsOf({
+  ruleSettingsOf({
     file: () => undefined,
     isMissing: () => false,
     gate: () => false,

@@ -9,7 +9,7 @@ import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
-import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
+import { withoutSecretFiles } from '../../../src/publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
@@ -320,7 +320,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
     expect(errors).toEqual([]);
     expect(output).toContain('bootstrap: the kubelet waits for the secrets: run `bootstrap apply`\n');
     expect(systemctl).toEqual(['stop kubelet.service', 'disable kubelet.service']);
-    expect(placed(machine)).toEqual(filesOf(withoutSecrets(fileSet)));
+    expect(placed(machine)).toEqual(filesOf(withoutSecretFiles(fileSet)));
     expect(machine.has('etc/bootstrap')).toBe(false);
     const everything = readdirSync(machine.dir, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, test } from 'vitest';
 import { encode, fits } from '../../../src/publish/user-data/encode.ts';
-import { PROVIDERS, type Provider, type ProviderName } from '../../../src/publish/user-data/providers.ts';
+import { type CloudProvider, PROVIDERS, type ProviderName } from '../../../src/publish/user-data/providers.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 
 /** A cloud-config with this number of bytes, which gzip compresses to a little more than half. */
@@ -12,7 +12,7 @@ function document(length: number): Buffer {
   return Buffer.concat([head, Buffer.from(noise)]).subarray(0, length);
 }
 
-const limited = (Object.entries(PROVIDERS) as [ProviderName, Provider][]).flatMap(([name, provider]) =>
+const limited = (Object.entries(PROVIDERS) as [ProviderName, CloudProvider][]).flatMap(([name, provider]) =>
   provider.limit === undefined ? [] : [{ name, provider, limit: provider.limit }],
 );
 const inBase64 = (bytes: number) => 4 * Math.ceil(bytes / 3);

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
-import { type Sealed, seal } from '../../../src/publish/user-data/seal.ts';
+import { type SealedPayload, sealPayload } from '../../../src/publish/user-data/seal.ts';
 import { bootFiles, type Ended, machineOf, scratchBoot } from '../../support/user-data-machine.ts';
 
 /** The programs that install.sh and fetch.sh call. */
@@ -39,7 +39,7 @@ function file(path: string, mode: number, text: string, effect: FileEffect = { k
 }
 
 /** A machine in a local directory, whose user-data contains a URL to download its files. */
-export function fetchBox(fileSet: NodeFiles, url: string, sealed: Sealed = sealedOf(fileSet)) {
+export function fetchBox(fileSet: NodeFiles, url: string, sealed: SealedPayload = sealedOf(fileSet)) {
   const boot = scratchBoot();
   const bin = join(boot.beside, 'bin');
   const calls = join(boot.beside, 'calls');
@@ -118,8 +118,8 @@ exec "\${0##*/}" "$@"
 
 export type FetchBox = ReturnType<typeof fetchBox>;
 
-export function sealedOf(fileSet: NodeFiles): Sealed {
-  return seal(packPayload(fileSet).content);
+export function sealedOf(fileSet: NodeFiles): SealedPayload {
+  return sealPayload(packPayload(fileSet).content);
 }
 
 /** A CA and its certificate for loopback addresses; `later`: one that is not valid yet. */

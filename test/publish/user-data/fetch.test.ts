@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
-import { seal, sealedName, urlFor } from '../../../src/publish/user-data/seal.ts';
+import { sealedName, sealPayload, urlFor } from '../../../src/publish/user-data/seal.ts';
 import { needTool } from '../../support/tools.ts';
 import { filesOf, realBundles, SINGLE } from '../../support/user-data-machine.ts';
 import { FEW, type FetchBox, fetchBox, makeCertificates, sealedOf, type Tried } from './fetch-box.ts';
@@ -233,14 +233,14 @@ tools('so is one that is not valid yet', async () => {
 tools('a wrong key does not change the machine', async () => {
   const source = await server(well);
   const made = box(source.origin);
-  made.write('/etc/bootstrap/key', `${seal(Buffer.from('another')).key.reveal()}\n`, 0o600);
+  made.write('/etc/bootstrap/key', `${sealPayload(Buffer.from('another')).key.reveal()}\n`, 0o600);
   await expectUntouched(made, /cannot be decrypted with the key in this user-data: /);
   made.write('/etc/bootstrap/key', `${sealed.key.reveal()}\n`, 0o600);
   expectInPlace(made, await made.run());
 });
 
 tools('neither does one that openssl accepts, like 1 of 256 wrong keys', async () => {
-  const noise = seal(randomBytes(4000));
+  const noise = sealPayload(randomBytes(4000));
   const source = await server(whole(noise.content));
   await expectUntouched(box(source.origin, FEW, noise), /cannot be decrypted with the key in this user-data: gzip: /);
 });

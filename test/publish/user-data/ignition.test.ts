@@ -6,8 +6,8 @@ import { beforeAll, describe, expect, test } from 'vitest';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { firstBootFiles } from '../../../src/publish/user-data/first-boot.ts';
 import { ignitionConfig } from '../../../src/publish/user-data/ignition.ts';
-import { packPayload, revisionFiles } from '../../../src/publish/user-data/payload.ts';
-import { type Machine, type Secrets, withoutSecrets } from '../../../src/publish/user-data/seal.ts';
+import { packPayload, revisionRecordFiles } from '../../../src/publish/user-data/payload.ts';
+import { type Secrets, type UserDataMachine, withoutSecretFiles } from '../../../src/publish/user-data/seal.ts';
 import { Secret } from '../../../src/util/secret.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { machineOf, realBundles, SCRIPTS, scratchBoot, treeOf } from '../../support/user-data-machine.ts';
@@ -27,8 +27,8 @@ nodes:
 const META = '/var/lib/bootstrap/revisions/1/meta';
 const SERVICE = '/etc/systemd/system/bootstrap-user-data.service';
 
-const machines = new Map<string, Machine>();
-const machine = (name = 'single, ECDSA'): Machine => {
+const machines = new Map<string, UserDataMachine>();
+const machine = (name = 'single, ECDSA'): UserDataMachine => {
   const found = machines.get(name);
   if (!found) throw new Error(name);
   return found;
@@ -64,8 +64,12 @@ const SECRETS: Readonly<Record<Secrets['kind'], Secrets>> = {
   fetch: { kind: 'fetch', url: 'https://files.example.com/boot/cp1', sealed: SEALED },
 };
 
-function config(of: Machine, kind: Secrets['kind'] = 'inline', { compress = false, packed = false } = {}): Buffer {
-  const payload = packPayload(kind === 'none' ? withoutSecrets(of.fileSet) : of.fileSet);
+function config(
+  of: UserDataMachine,
+  kind: Secrets['kind'] = 'inline',
+  { compress = false, packed = false } = {},
+): Buffer {
+  const payload = packPayload(kind === 'none' ? withoutSecretFiles(of.fileSet) : of.fileSet);
   return ignitionConfig({ machine: of, secrets: SECRETS[kind], scripts: SCRIPTS, payload, compress, packed });
 }
 
@@ -248,7 +252,7 @@ test('a copy directly follows its original, so that it compresses to almost noth
       expect(paths[paths.indexOf(path) + 1]).toBe(`/var/lib/bootstrap/revisions/1/files${path}`);
   }
   expect(paths.filter((path) => path.startsWith('/var/lib/bootstrap')).sort()).toEqual(
-    revisionFiles(of)
+    revisionRecordFiles(of)
       .map(({ path }) => path)
       .sort(),
   );

@@ -4,7 +4,7 @@ import { afterEach, describe, expect, test } from 'vitest';
 import { loadUnifiedDiff } from '../../../src/config/unified-diff.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
-import { withoutSecrets } from '../../../src/publish/user-data/seal.ts';
+import { withoutSecretFiles } from '../../../src/publish/user-data/seal.ts';
 import { nodeChanges } from '../../../src/rollout/plan/has-changes.ts';
 import { planNode } from '../../../src/rollout/plan/make-plan.ts';
 import { showUnit } from '../../recorded/recorded.ts';
@@ -370,7 +370,7 @@ describe('user-data without secrets', () => {
       stdout: '',
       stderr: 'bootstrap: the kubelet waits for the secrets: run `bootstrap apply`\n',
     });
-    expect(files(rest(boot))).toEqual(filesOf(withoutSecrets(SMALL)));
+    expect(files(rest(boot))).toEqual(filesOf(withoutSecretFiles(SMALL)));
     expect(Object.keys(boot.tree(MANIFESTS))).toEqual([]);
     expect(files(boot.tree('/var/lib/bootstrap'))).toEqual({});
     expect(JSON.stringify(boot.tree())).not.toContain(SECRET);

@@ -1,6 +1,6 @@
 import { expect } from 'vitest';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-files/node-files.ts';
-import type { Machine, Secrets } from '../../../src/publish/user-data/seal.ts';
+import type { Secrets, UserDataMachine } from '../../../src/publish/user-data/seal.ts';
 import { bootFiles, machineOf, scratchBoot } from '../../support/user-data-machine.ts';
 
 type Tree = Readonly<Record<string, string>>;
@@ -8,7 +8,7 @@ type Tree = Readonly<Record<string, string>>;
 const META = '/var/lib/bootstrap/revisions/1/meta';
 
 /** The files that templates/user-data/install.sh creates on a machine in the format of `treeOf`, without the time. */
-export function leftByInstall(machine: Machine, secrets: Secrets = { kind: 'inline' }): Tree {
+export function leftByInstall(machine: UserDataMachine, secrets: Secrets = { kind: 'inline' }): Tree {
   const boot = scratchBoot();
   try {
     boot.deliver(bootFiles(machine, secrets));
@@ -58,7 +58,7 @@ export function secretsIn({ files }: NodeFiles): readonly string[] {
 }
 
 /** The first machine of a cluster, with unusual files. */
-export function cp1([fileSet]: readonly NodeFiles[]): Machine {
+export function cp1([fileSet]: readonly NodeFiles[]): UserDataMachine {
   if (!fileSet) throw new Error('no node was rendered');
   return machineOf(withUsers(fileSet));
 }

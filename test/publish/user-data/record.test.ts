@@ -1,14 +1,14 @@
 import { afterEach, beforeAll, expect, test } from 'vitest';
 import { ignitionConfig } from '../../../src/publish/user-data/ignition.ts';
-import { packPayload, revisionDirectories, revisionFiles } from '../../../src/publish/user-data/payload.ts';
-import type { Machine } from '../../../src/publish/user-data/seal.ts';
+import { packPayload, revisionDirectories, revisionRecordFiles } from '../../../src/publish/user-data/payload.ts';
+import type { UserDataMachine } from '../../../src/publish/user-data/seal.ts';
 import { apply, type Box, facts, makeBox } from '../../support/node-box.ts';
 import { filesOf, realBundles, realCluster, SCRIPTS, SINGLE, treeOf } from '../../support/user-data-machine.ts';
 import { bootIgnition } from './ignition-machine.ts';
 import { cp1, leftByInstall } from './left-by-install.ts';
 
-let machine: Machine;
-let other: Machine;
+let machine: UserDataMachine;
+let other: UserDataMachine;
 const boxes: Box[] = [];
 beforeAll(async () => {
   [machine, other] = [cp1(await realBundles(SINGLE)), cp1((await realCluster(SINGLE)).fileSets)];
@@ -31,7 +31,7 @@ function bootedNode(): Box {
 
 test('the record is the same as that of the first-boot script, except for the time', () => {
   const left = Object.entries(leftByInstall(machine)).filter(([path]) => path.startsWith('/var/lib/bootstrap'));
-  const files = revisionFiles(machine).map(({ path, mode, content }) => [
+  const files = revisionRecordFiles(machine).map(({ path, mode, content }) => [
     path,
     `file ${mode.toString(8)} ${content.toString('latin1')}`,
   ]);

@@ -5,12 +5,12 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { inspect } from 'node:util';
 import { expect, test } from 'vitest';
-import { checkUrl, type Sealed, seal, sealedName, urlFor } from '../../../src/publish/user-data/seal.ts';
+import { checkUrl, type SealedPayload, sealedName, sealPayload, urlFor } from '../../../src/publish/user-data/seal.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { needTool } from '../../support/tools.ts';
 
 /** Decrypts a payload like templates/user-data/fetch.sh. */
-function opened({ content, key }: Sealed): Buffer {
+function opened({ content, key }: SealedPayload): Buffer {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-seal-'));
   try {
     writeFileSync(join(dir, 'key'), `${key.reveal()}\n`);
@@ -26,28 +26,28 @@ const PAYLOAD = Buffer.from('a payload that never changes');
 test.runIf(needTool('openssl'))('openssl can decrypt a sealed payload of any length', () => {
   for (const length of [0, 1, 15, 16, 17, 9000, 300_000]) {
     const payload = randomBytes(length);
-    const sealed = seal(payload);
+    const sealed = sealPayload(payload);
     expect(opened(sealed).equals(payload)).toBe(true);
     expect(sealed.sha256).toBe(createHash('sha256').update(sealed.content).digest('hex'));
   }
 });
 
 test('the same payload results in the same bytes, in every version of bootstrap', () => {
-  const { content, sha256, key } = seal(PAYLOAD);
+  const { content, sha256, key } = sealPayload(PAYLOAD);
   expect({ sha256, key: key.reveal() }).toEqual({
     sha256: '21b60e33d48e513a61f02a13c94a65818165addc9ce1c9df6d64db0ee04bd75b',
     key: 'OCN1DW7x0K7EDQMcMGWq4YRX4V-2cNx5_57q0WojVpY',
   });
-  expect(seal(Buffer.from(PAYLOAD)).content.equals(content)).toBe(true);
+  expect(sealPayload(Buffer.from(PAYLOAD)).content.equals(content)).toBe(true);
 });
 
 test('payloads that differ in a single bit have a different key, salt and blocks', () => {
   const payload = randomBytes(4096);
   const other = Buffer.from(payload);
   other[4095] = (other[4095] ?? 0) ^ 1;
-  const [a, b] = [seal(payload), seal(other)];
+  const [a, b] = [sealPayload(payload), sealPayload(other)];
   expect(a.key.reveal()).not.toBe(b.key.reveal());
-  const blocks = ({ content }: Sealed) =>
+  const blocks = ({ content }: SealedPayload) =>
     content
       .toString('hex')
       .slice(16)
@@ -57,16 +57,16 @@ test('payloads that differ in a single bit have a different key, salt and blocks
 });
 
 test('the key has 256 bits in one line, and is never printed', () => {
-  const sealed = seal(PAYLOAD);
+  const sealed = sealPayload(PAYLOAD);
   const key = sealed.key.reveal();
   expect(key).toMatch(/^[A-Za-z0-9_-]{43}$/);
   expect(`${JSON.stringify(sealed)} ${inspect(sealed, { depth: 5 })} ${sealed.key}`).not.toContain(key);
 });
 
 test('the name of a sealed file contains its node and depends on its content', () => {
-  const sealed = seal(PAYLOAD);
+  const sealed = sealPayload(PAYLOAD);
   expect(sealedName('cp1', sealed)).toBe(`cp1-${sealed.sha256.slice(0, 16)}.bundle`);
-  expect(sealedName('cp1', seal(randomBytes(9)))).not.toBe(sealedName('cp1', sealed));
+  expect(sealedName('cp1', sealPayload(randomBytes(9)))).not.toBe(sealedName('cp1', sealed));
 });
 
 const NAME = 'cp1-0123456789abcdef.bundle';

@@ -3,14 +3,14 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeAll, expect, test, vi } from 'vitest';
 import { tarOf } from '../../../src/publish/user-data/payload.ts';
-import type { Machine } from '../../../src/publish/user-data/seal.ts';
+import type { UserDataMachine } from '../../../src/publish/user-data/seal.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { Secret } from '../../../src/util/secret.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { realBundles, SINGLE, treeOf } from '../../support/user-data-machine.ts';
 import { cp1, leftByInstall, secretsIn, without } from './left-by-install.ts';
 
-let machine: Machine;
+let machine: UserDataMachine;
 beforeAll(async () => {
   machine = cp1(await realBundles(SINGLE));
 });

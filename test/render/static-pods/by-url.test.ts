@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import { planCluster } from '../../../src/render/draft-node.ts';
+import { draftCluster } from '../../../src/render/draft-node.ts';
 import { explainKubeletField } from '../../../src/render/explain.ts';
 import { checkCluster, renderCluster } from '../../../src/render/render.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
@@ -119,7 +119,9 @@ Environment=SSL_CERT_DIR=/etc/ssl/certs:/etc/pki/tls/certs:/etc/kubernetes/stati
     const cluster = clusterOf(spec([byUrl(pod('web'))]));
     const context = await contextFor(cluster);
     renderCluster(cluster, fakePki(cluster), context);
-    expect(JSON.stringify(planCluster(cluster, context, true).map(({ kubelet }) => kubelet))).not.toContain('token-of');
+    expect(JSON.stringify(draftCluster(cluster, context, true).map(({ kubelet }) => kubelet))).not.toContain(
+      'token-of',
+    );
     const [node] = cluster.workers;
     expect(node && explainKubeletField(cluster, node, context, ['staticPodURLHeader', 'Authorization', 0])).toEqual({
       value: 'Bearer [secret]',

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
 import { parseTemplate } from '../../../src/render/template/compile.ts';
-import { kindOf, TEMPLATE_NAMES, type TemplateKind } from '../../../src/render/template/template.ts';
+import { TEMPLATE_NAMES, type TemplateKind, templateKindOf } from '../../../src/render/template/template.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 
 /** `line:column message` of everything that is wrong. */
@@ -17,7 +17,7 @@ function problems(source: string, kind: TemplateKind = 'yaml'): readonly string[
 
 describe('a template', () => {
   it.each(TEMPLATE_NAMES)('the built-in template %s passes all lint rules', (name) => {
-    expect(problems(readFileSync(`templates/${name}.hbs`, 'utf8'), kindOf(name))).toEqual([]);
+    expect(problems(readFileSync(`templates/${name}.hbs`, 'utf8'), templateKindOf(name))).toEqual([]);
   });
 
   it.each([

@@ -7,7 +7,7 @@ import { readYaml } from '../../../src/config/read-yaml.ts';
 import { applySet } from '../../../src/config/set-option.ts';
 import { fromJson, type Tree, toJson } from '../../../src/config/tree.ts';
 import { loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
-import { planCluster } from '../../../src/render/draft-node.ts';
+import { draftCluster } from '../../../src/render/draft-node.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../../src/render/layout.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
 import {
@@ -34,7 +34,7 @@ async function compared(
 ): Promise<readonly Differences[]> {
   const cluster = clusterOf(text);
   const context = { catalogue: await loadCatalogue(cluster.version.minor), templates: builtinTemplates() };
-  const [plan] = planCluster(cluster, context, true);
+  const [plan] = draftCluster(cluster, context, true);
   return (plan?.pods ?? []).map((pod) => {
     const manifest = readFileSync(join(KUBEADM, `${pod.component}.yaml`), 'utf8');
     const found = (edits[pod.component] ?? []).reduce((all, [old, next]) => {

@@ -7,7 +7,7 @@ import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../../src/operation/connections.ts';
 import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
-import { trustObjects } from '../../../src/workflows/apply/api-objects.ts';
+import { applyTrustObjects } from '../../../src/workflows/apply/api-objects.ts';
 import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';
@@ -58,7 +58,11 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
     controlPlane: { plan: { mode: 'rolling' } },
   } as unknown as TaskInput;
   const run = startRun('bootstrap apply', { signal, onEvent: () => {} });
-  await (await trustObjects(input, []))?.run?.({ run, signal, results: { objects: [] } } as unknown as TaskContext);
+  await (await applyTrustObjects(input, []))?.run?.({
+    run,
+    signal,
+    results: { objects: [] },
+  } as unknown as TaskContext);
   return mark !== '';
 }
 

@@ -2,7 +2,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { openApi } from '../../../src/clients/api-client.ts';
 import type { EncryptionSettings } from '../../../src/config/cluster.ts';
 import {
-  alsoRead,
+  decryptOnlyEncryptions,
   ensureEncryption,
   makeKey,
   readAlso,
@@ -91,17 +91,17 @@ test('the providers that encrypt are not recorded as decrypt-only, because apply
   await expect(rejectUnread(store, 'etcd', [own], [writes, new Map()])).rejects.toThrow(
     'etcd contains data that is encrypted with a key that not all API servers have',
   );
-  expect(alsoRead(store)).toEqual([]);
+  expect(decryptOnlyEncryptions(store)).toEqual([]);
   const others = readProviders(`secrets aescbc:51e40c77 ${own.provider} identity`);
   expect(await keepReading(store, [own], [others])).toEqual([own]);
-  expect(alsoRead(store)).toEqual([own]);
+  expect(decryptOnlyEncryptions(store)).toEqual([own]);
 });
 
 test('a key that is about to be removed is recorded even if a node that was rolled back encrypts with it again', async () => {
   const { store, from, journal } = await rotating('encrypt');
   await retireOthers(store, journal);
   await keepReading(store, [from], [readProviders(`secrets ${from.provider} identity`)]);
-  expect(alsoRead(store)).toEqual([from]);
+  expect(decryptOnlyEncryptions(store)).toEqual([from]);
 });
 
 test('the file of an API server never contains a KMS plugin twice, whatever changes', async () => {

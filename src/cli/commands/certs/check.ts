@@ -1,6 +1,6 @@
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { CertificateFacts } from '../../../pki/facts.ts';
-import { day, days, endsWithIssuer, lifeInWords } from '../../../pki/life.ts';
+import { day, days, expiresWithCa, lifeInWords } from '../../../pki/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey } from '../../../util/text.ts';
@@ -141,7 +141,7 @@ function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }
     }
     return counts && !row.hasKey ? csr : rotate;
   }
-  if (row.facts && issuer?.facts && endsWithIssuer(row.facts, issuer.facts)) {
+  if (row.facts && issuer?.facts && expiresWithCa(row.facts, issuer.facts)) {
     return issuer.hasKey ? { ...rotate, advice: 'it expires with its CA' } : csr;
   }
   if (issuer && !issuer.hasKey) return csr;

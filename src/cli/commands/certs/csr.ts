@@ -3,7 +3,7 @@ import { countedKeys, guardPki, inventoryOf } from '../../../operation/cluster-d
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { subjectText } from '../../../pki/certificate.ts';
 import { type LeafRequest, makeRequests, type Requests } from '../../../pki/external/requests.ts';
-import { type Inventory, leafName, leafNode } from '../../../pki/inventory.ts';
+import { leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import { daysLeft } from '../../../pki/life.ts';
 import { openPkiStore, readStored } from '../../../pki/store.ts';
 import { makeDirectory, writeFilesAtomic } from '../../../util/atomic-file.ts';
@@ -86,7 +86,7 @@ interface ToSign extends Pick<LeafRequest, 'issuer'> {
   readonly days: number;
 }
 
-function groupByIssuer(requests: readonly LeafRequest[], inventory: Inventory, pki: string): readonly ToSign[] {
+function groupByIssuer(requests: readonly LeafRequest[], inventory: PkiInventory, pki: string): readonly ToSign[] {
   return inventory.authorities.flatMap(({ name, path }) => {
     const own = requests.filter(({ entry }) => entry.authority === name);
     const [first] = own;

@@ -4,7 +4,7 @@ import { keepOutOfGit } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { isEncrypted } from '../../../pki/age/keys.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
-import type { Inventory } from '../../../pki/inventory.ts';
+import type { PkiInventory } from '../../../pki/inventory.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore } from '../../../pki/store.ts';
@@ -68,7 +68,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   return 0;
 }
 
-function authorityNames({ authorities }: Inventory, names: readonly string[]): readonly AuthorityName[] {
+function authorityNames({ authorities }: PkiInventory, names: readonly string[]): readonly AuthorityName[] {
   const all = authorities.map(({ name }) => name);
   if (names.includes('all')) return all;
   const unknown = names.find((name) => !all.some((each) => each === name));

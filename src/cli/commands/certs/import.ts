@@ -3,7 +3,7 @@ import { basename, join, relative, resolve } from 'node:path';
 import { inventoryOf } from '../../../operation/cluster-directory.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
-import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
+import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
@@ -69,7 +69,7 @@ export async function certsImport(options: CommonOptions, ...paths: readonly str
 const CERTIFICATE_FILE = /\.(crt|cer|pem|cert)$/;
 
 /** The file itself; or all certificates in a directory, and CA keys in the layout of `certs export`. */
-function givenFiles(path: string, { authorities }: Inventory): readonly GivenFile[] {
+function givenFiles(path: string, { authorities }: PkiInventory): readonly GivenFile[] {
   if (!isDirectory(path)) return [given(path, true)];
   const root = resolve(path);
   const keys = new Set(authorities.map((entry) => `${entry.path}.key`));

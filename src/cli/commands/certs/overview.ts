@@ -6,7 +6,7 @@ import { inventoryOf } from '../../../operation/cluster-directory.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { factsIn } from '../../../pki/facts.ts';
-import { type Inventory, type LeafEntry, leafName, leafNode, selectLeaves } from '../../../pki/inventory.ts';
+import { type LeafEntry, leafName, leafNode, type PkiInventory, selectLeaves } from '../../../pki/inventory.ts';
 import { day, renewalWindow } from '../../../pki/life.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
 import { openPkiStore, readStored, withoutKeys } from '../../../pki/store.ts';
@@ -119,7 +119,7 @@ function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster,
 /** The certificates selected by names and `--node`. @throws BootstrapError `usage` if a name is unknown */
 export function chosenLeaves(
   cluster: Cluster,
-  inventory: Inventory,
+  inventory: PkiInventory,
   names: readonly string[],
   nodes?: readonly string[],
 ) {
@@ -133,7 +133,7 @@ function timeOption(ms: number): string {
 }
 
 /** `--expires-within` in milliseconds. @throws BootstrapError `usage` if new certificates would expire within it too */
-export function expiresWithin(text: string | undefined, { certValidity }: Pick<Inventory, 'certValidity'>) {
+export function expiresWithin(text: string | undefined, { certValidity }: Pick<PkiInventory, 'certValidity'>) {
   if (text === undefined) return undefined;
   const within = parseTime('--expires-within', text);
   if (within < certValidity) return within;

@@ -3,7 +3,7 @@ import { inventoryOf, type RenderedDirectory } from '../../../operation/cluster-
 import type { Renewal } from '../../../pki/assess.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import type { PkiChange } from '../../../pki/ensure.ts';
-import { type Inventory, type LeafEntry, leafName, leafNode } from '../../../pki/inventory.ts';
+import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import { day, days } from '../../../pki/life.ts';
 import type { Pki } from '../../../pki/pki.ts';
 import { groupByKey, listed } from '../../../util/text.ts';
@@ -91,7 +91,7 @@ interface RenewalResult {
 
 function renewalResult(
   rendered: RenderedDirectory,
-  { leaves }: Inventory,
+  { leaves }: PkiInventory,
   renewal: Renewal,
   dryRun: boolean,
 ): RenewalResult {

@@ -1,7 +1,7 @@
 import { IDENTITY } from '../../../pki/encryption.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import { openPlainStore } from '../../../pki/store.ts';
-import { encryptsItself, type Stored, storedIn } from '../../../workflows/encryption-status.ts';
+import { encryptsItself, type ObjectsByProvider, storedIn } from '../../../workflows/encryption-status.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
 import { rotationText } from '../certs/rotate.ts';
@@ -29,7 +29,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
   });
 }
 
-type Row = Omit<Stored, 'isPresent'> & { readonly isPresent: boolean | null };
+type Row = Omit<ObjectsByProvider, 'isPresent'> & { readonly isPresent: boolean | null };
 
 function row({ resource, objects, provider, isPresent }: Row): readonly string[] {
   const how = provider === IDENTITY ? 'not encrypted' : provider.replace(':', ', key ');

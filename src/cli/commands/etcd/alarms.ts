@@ -1,11 +1,11 @@
-import { type Alarm, alarms } from '../../../workflows/etcd/defragment.ts';
+import { type Alarm, checkAlarms } from '../../../workflows/etcd/defragment.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { onEtcd } from './connect.ts';
 
 export function etcdAlarms(options: CommonOptions & { readonly disarm?: boolean }): Promise<number> {
   const { disarm = false } = options;
   return onEtcd(options, 'etcd alarms', disarm, async (run, etcd, { io }) => {
-    const found = await alarms(run, etcd, disarm);
+    const found = await checkAlarms(run, etcd, disarm);
     io.result(found, () => found.map(alarmText).join('\n') || 'no member has raised an alarm');
     if (!disarm && found.some(({ cause }) => cause === undefined))
       io.note('`bootstrap etcd alarms --disarm` clears alarms whose cause is fixed');

@@ -7,7 +7,7 @@ import { personKubeconfig } from '../../../render/kubeconfig.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { downloadSnapshot, isS3Url } from '../../../workflows/backup/bucket.ts';
-import { onNode } from '../../../workflows/backup/fetch-snapshot.ts';
+import { parseNodePath } from '../../../workflows/backup/fetch-snapshot.ts';
 import { readSnapshotFile } from '../../../workflows/etcd/check-snapshot.ts';
 import {
   type OpenedSnapshot,
@@ -23,7 +23,7 @@ import { openCluster } from '../../workspace.ts';
 export async function etcdOpen(options: CommonOptions, snapshot = ''): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, space, loaded, cluster } = opened;
-  const { node: holder, path } = onNode(snapshot) ?? {};
+  const { node: holder, path } = parseNodePath(snapshot) ?? {};
   const [name, second] = new Set([...(holder ? [holder] : []), ...(options.node ?? [])]);
   if (second !== undefined)
     throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${name} and ${second}`);

@@ -4,7 +4,7 @@ import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
-import { removalTask, removedNodes } from '../../../workflows/apply/removed-nodes.ts';
+import { deleteRemovedNodes, removalTask } from '../../../workflows/apply/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
 import { applyChange, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
@@ -85,7 +85,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   let targets: readonly ClusterNode[] = [];
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
-    const tasks = replaceTasks(request.tasks, [removedNodes, removalTask({ removed: targets, willReset })]);
+    const tasks = replaceTasks(request.tasks, [deleteRemovedNodes, removalTask({ removed: targets, willReset })]);
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
     const consent = consentFor(space, { ...loaded.cluster, workers: targets }, new Set(names), options.yes);

@@ -1,7 +1,7 @@
-import { inOrderOf } from '../../../util/order.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { chosenNodes, nodeNamed } from '../../../operation/nodes.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { drainNodes, type MaintenanceRequest, uncordonNodes } from '../../../workflows/nodes/maintain-nodes.ts';
