@@ -151,7 +151,7 @@ registerWithTaints:
 
   it('never gets a CA key, the service account key or admin credentials', async () => {
     const worker = (await render(joined())).fileSets.find(({ node }) => node === 'w1');
-    expect(worker?.files.map(({ path }) => path)).toContain('/etc/kubernetes/pki/ca.crt');
+    expect(worker?.files.map(({ path }) => path)).toContain('/etc/kubernetes/pki/kubelet/client.key');
     for (const { path, content } of worker?.files ?? []) {
       expect(path).not.toMatch(/ca\.key|sa\.|admin\.conf|controller-manager|scheduler|etcd/);
       for (const key of ['key of ca', 'key of sa', 'key of admin', 'key of front-proxy-ca', 'key of etcd-ca'])
