@@ -11,6 +11,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { mapInOrderOf } from '../util/order.ts';
 import type { Health } from './component-health.ts';
 
 /** A node that is checked or changed: its desired files and the connections to it. */
@@ -64,7 +65,8 @@ export async function readReachable<N extends Pick<ManagedNode, 'agent'>, T>(
     }
   };
   const found = (await mapConcurrent(nodes, one, MACHINES_AT_ONCE)).flat(1) as readonly T[];
-  return { found, unreachable };
+  const names = nodes.map(({ agent }) => agent.node);
+  return { found, unreachable: mapInOrderOf(names, unreachable) };
 }
 
 export const ETCD_MANIFEST = `${MANIFESTS}/etcd.yaml`;

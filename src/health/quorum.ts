@@ -1,5 +1,6 @@
 import type { EtcdAlarm, EtcdMember } from '../clients/etcd-client.ts';
 import { minorsBetween, type Release, releaseOf } from '../kubernetes/version.ts';
+import { inOrderOf } from '../util/order.ts';
 import type { MemberReport } from './etcd-report.ts';
 
 /** An etcd member according to the cluster and to its own status. */
@@ -53,20 +54,22 @@ export function quorumOf(members: number): number {
   return Math.floor(members / 2) + 1;
 }
 
-export function etcdView(unsorted: readonly MemberReport[]): EtcdView {
-  const reports = [...unsorted].sort((a, b) => (a.node < b.node ? -1 : 1));
+/** @param reports in the order of the cluster file. The members get the same order; those without a report come last. */
+export function etcdView(reports: readonly MemberReport[]): EtcdView {
   const best = mostReliableReport(reports);
   const list = best?.members ?? [];
-  const views = list.map((member) => memberView(member, reports));
+  const views = inOrderOf(
+    reports.map(({ node }) => node),
+    list.map((member) => memberView(member, reports)),
+    ({ endpointNode, name }) => endpointNode ?? name,
+  );
   const voters = views.filter(({ voter }) => voter);
   const needed = list.length ? quorumOf(voters.length) : 0;
   const healthyVoters = voters.filter(({ healthy }) => healthy).length;
   const hasQuorum = needed > 0 && healthyVoters >= needed;
   const leader = hasQuorum ? list.find(({ id }) => id === best?.status?.leaderId)?.name : undefined;
   return {
-    members: views
-      .map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter }))
-      .sort((a, b) => (a.name < b.name ? -1 : 1)),
+    members: views.map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter })),
     needed,
     healthyVoters,
     leader,
@@ -128,9 +131,12 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
   const names = new Map(list.map(({ id, name }) => [id, name]));
   const leaderName = (id: string) => (id === '0' ? 'none' : (names.get(id) ?? `the unknown member ${id}`));
   const membersText = (members: readonly EtcdMember[]) =>
-    members
+    inOrderOf(
+      reports.map(({ member }) => member),
+      members.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
+      ({ name }) => name,
+    )
       .map(({ id, name, isLearner }) => `${name || id}${isLearner ? ' (learner)' : ''}`)
-      .sort()
       .join(' ');
   const answering = reports.flatMap(({ node, status, members }) => (status ? [{ node, status, members }] : []));
   const differ = (what: string, textOf: (report: (typeof answering)[number]) => string | undefined) => {

@@ -28,6 +28,7 @@ import { managesContainerd, prepareArguments } from '../render/machine-options.t
 import { isWithin } from '../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
+import { inOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
 import { closedFirewalls } from './apply/firewalld.ts';
 import type { PlannedTask, Task, TaskInput } from './apply/task.ts';
@@ -70,7 +71,8 @@ export async function inspectAll(
     }
   };
   const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
-  return { failed, reports: seen.flat() };
+  const names = machines.map(({ node }) => node.name);
+  return { failed: inOrderOf(names, failed, ({ node }) => node), reports: seen.flat() };
 }
 
 /** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
@@ -94,10 +96,10 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
   };
 }
 
-export const preflightChecks: Task = (input) => preflightTask(input, input.force === true);
+export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
 
 /** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
-export const mirrorChecks: Task = async ({ loaded: { cluster }, changing, signal }, earlier) => {
+export const checkMirrors: Task = async ({ loaded: { cluster }, changing, signal }, earlier) => {
   const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
   const machines = changing
     .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))

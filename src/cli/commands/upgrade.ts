@@ -9,9 +9,11 @@ import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import { readHistory } from '../../workflows/read-history.ts';
 import {
   applyFinish,
+  applyKeepingEmulation,
   applyUndo,
   FINISH,
   finishUpgrade,
+  isLastCommandUnfinished,
   renewalOnUpgrade,
   resumeUpgrade,
   stepTasks,
@@ -20,7 +22,6 @@ import {
   upgradeTo,
   versionsAhead,
   WITHOUT_PACKAGES,
-  wasInterrupted,
   wayTo,
 } from '../../workflows/upgrade.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -31,7 +32,6 @@ import { table } from '../output/format.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
-import { applyKeepingEmulation } from './apply.ts';
 
 type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 
@@ -147,7 +147,7 @@ async function isResumed(cluster: Cluster, options: UpgradeOptions, command: str
   const history = withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
   // without the history, the error names `apply`, which resumes too
   return history.then(
-    ({ entries }) => wasInterrupted(entries, command),
+    ({ entries }) => isLastCommandUnfinished(entries, command),
     (error: unknown) =>
       error instanceof BootstrapError && error.code === 'unreachable' ? false : Promise.reject(error),
   );

@@ -13,7 +13,7 @@ import { type Addition, unsupportedSettings } from '../../publish/user-data/addi
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
 import { type Own, readOwn } from '../../publish/user-data/merge.ts';
-import { type Handed, KEPT_ON_THE_MACHINE, PROVIDERS, type Provider } from '../../publish/user-data/providers.ts';
+import { type Handed, KEPT_ON_THE_MACHINE, PROVIDERS, type CloudProvider } from '../../publish/user-data/providers.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../publish/user-data/user-data.ts';
 import { groupEntry, secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
@@ -390,7 +390,7 @@ function lastStep({ secrets }: UserDataSettings, { controlPlane, token }: Conten
 }
 
 /** A tar file is not passed to the provider, but unpacked in an image or by an installer. */
-function handOver(handed: Handed, provider: Provider): string {
+function handOver(handed: Handed, provider: CloudProvider): string {
   if (handed.format !== 'tar') return provider.handOver(handed);
   return `tar -xpf ${shellQuoted(handed.file)} -C / on the machine, as root, then systemctl enable --now kubelet`;
 }

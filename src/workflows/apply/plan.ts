@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto';
-
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { rejectUnreachable } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -8,7 +7,8 @@ import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
-import { afterRejectedWrites, checkCluster } from './result.ts';
+import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
+import { afterRejectedWrites, verifyCluster } from './result.ts';
 import {
   type ApiContext,
   type ApiInput,
@@ -60,7 +60,7 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
     try {
       return await task(input, tasks);
     } catch (error) {
-      if (!list.includes(checkCluster)) throw error;
+      if (!list.includes(verifyCluster)) throw error;
       return afterRejectedWrites(input, task, error);
     }
   };
@@ -69,12 +69,14 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
     if (planned) tasks.push(planned);
   }
   const own = controlPlane?.plan ?? emptyPlan(cluster.loaded.cluster.name);
+  const fileOrder = cluster.connections.names;
   const plan: Plan = {
     ...withTasks(own, tasks),
     workers: workers.map((each) => each.plan),
+    fileOrder,
     outdated: cluster.generations.outdated,
     endpoints: cluster.endpoints,
-    expired: new Map([
+    expired: mapInOrderOf(fileOrder, [
       ...own.expired,
       ...expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired }))),
     ]),
@@ -110,7 +112,7 @@ function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
 
 function taskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
-  const planned = [...(controlPlane?.nodes ?? []), ...workers];
+  const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];
   return {
     ...cluster,

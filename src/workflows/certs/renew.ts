@@ -10,17 +10,23 @@ import type { NodeSelection } from '../../operation/nodes.ts';
 import { beginChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
-import { allPlans } from '../../rollout/plan/has-changes.ts';
+import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import type { FileChange, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
-import { podImages } from '../apply/images.ts';
+import { prePullPodImages } from '../apply/images.ts';
 import { approveRenewals } from '../apply/kubelet-certificates.ts';
-import { controlPlaneFiles, generation, snapshot, wholeFirstBoot, workers } from '../apply/node-tasks.ts';
-import { oldRevisions } from '../apply/old-revisions.ts';
-import { serverCertificate } from '../apply/published-pods.ts';
+import {
+  recordGeneration,
+  rejectPartialFirstBoot,
+  takeEtcdSnapshot,
+  updateControlPlaneFiles,
+  updateWorkerNodes,
+} from '../apply/node-tasks.ts';
+import { deleteUntrustedRevisions } from '../apply/old-revisions.ts';
+import { renewServerCertificate } from '../apply/published-pods.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
 import type { TaskList } from '../apply/task.ts';
 
@@ -51,14 +57,14 @@ export interface AppliedRenewal extends Applied {
 /** What `certs renew --apply` does, in this order. */
 const RENEW: TaskList = [
   () => ({ check: rejectOtherChanges }),
-  wholeFirstBoot,
-  podImages,
-  generation,
-  snapshot,
-  controlPlaneFiles,
-  workers,
-  oldRevisions,
-  serverCertificate,
+  rejectPartialFirstBoot,
+  prePullPodImages,
+  recordGeneration,
+  takeEtcdSnapshot,
+  updateControlPlaneFiles,
+  updateWorkerNodes,
+  deleteUntrustedRevisions,
+  renewServerCertificate,
   approveRenewals,
 ];
 
@@ -91,7 +97,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
       });
       const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
       const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
-      return { ...applied, renewed, pending: [...pending].sort() };
+      return { ...applied, renewed, pending: connections.names.filter((name) => pending.has(name)) };
     });
   });
 }
@@ -107,7 +113,7 @@ const notDeployed = () =>
 /** @throws BootstrapError `refused` if a node would get more than certificates: missing files, or its first revision */
 function rejectOtherChanges(plan: Plan): void {
   if (plan.mode === 'first-boot') throw notDeployed();
-  const others = allPlans(plan).flatMap(({ node, changes }) =>
+  const others = plansInFileOrder(plan).flatMap(({ node, changes }) =>
     changes.filter((change) => !isRenewal(change)).map(({ path }) => `  ${node}: ${path}`),
   );
   if (!others.length) return;

@@ -21,7 +21,7 @@ import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
-import { keepReading, providersOn, rejectUnread, unreadable, unreadBy } from '../encryption-status.ts';
+import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
 import { unhealthyComponents } from '../repaired.ts';
 import { noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
 import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
@@ -114,12 +114,11 @@ async function replaceData(
 ): Promise<ReadonlyMap<string, string>> {
   const agents = connections.controlPlane.map(({ agent }) => agent);
   await run.step('stopping the control plane', () => stopAll(run, connections.controlPlane));
-  const kept = new Map<string, string>();
   const install = async (agent: NodeAgent) => {
     const place = await agent.placeRestored();
-    if (place !== undefined) kept.set(agent.node, place);
+    return place === undefined ? [] : [[agent.node, place] as const];
   };
-  await run.step('installing the restored data', () => Promise.all(agents.map(install)));
+  const kept = new Map((await run.step('installing the restored data', () => Promise.all(agents.map(install)))).flat());
   // the initial members need each other
   await start(run, connections, ['etcd']);
   await checkMembers(connections, replaced);
@@ -193,7 +192,7 @@ async function prepare(
     unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
   );
   const store = openPkiStore(space.dir);
-  await rejectUnread(store, 'the snapshot', unreadBy(unread, present), present);
+  await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
   const { revision, keys } = tried;
   await confirm({ time: note?.time ?? (takenAt(file) || undefined), revision, keys, living });
   // kube-apiservers have its key now, but would lose it with the next `apply`

@@ -10,6 +10,7 @@ import { currentFiles, userPaths } from '../../rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../rollout/rotated-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
+import { mapInOrderOf } from '../../util/order.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 /** Earlier versions recorded a digest of the rendered files, which changes with every version. It has no prefix. */
@@ -61,7 +62,7 @@ export async function withPhaseFiles(
   const reachable = {
     ...connections,
     workers: workers.filter(({ name }) => !unreachable.has(name)),
-    unreachable: new Map([...connections.unreachable, ...unreachable]),
+    unreachable: mapInOrderOf(connections.names, [...connections.unreachable, ...unreachable]),
   };
   return withDesiredFiles(reachable, found);
 }

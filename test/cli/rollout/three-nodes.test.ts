@@ -204,7 +204,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(planned.stdout).toMatch(/^(cp\d: would release about .*\n){3}$/);
       const { stdout, stderr } = run(world.dir, ['etcd', 'defrag', '--yes'], { status: 0 });
       expect(stdout).toMatch(new RegExp(`^cp\\d, cp\\d, ${textAt(leader, 'name')}: .* released\n$`));
-      expect(stderr).toMatch(new RegExp(`^${textAt(leader, 'name')} +cp\\d leads etcd now$`, 'm'));
+      expect(stderr).toMatch(new RegExp(`^${textAt(leader, 'name')} +etcd leadership transferred to cp\\d$`, 'm'));
       expect(members().map((member) => at(member, 'healthy'))).toEqual([true, true, true]);
       expect(run(world.dir, ['etcd', 'alarms'], { status: 0 }).stdout).toBe('no member has raised an alarm\n');
     });
@@ -232,9 +232,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(ended.stderr).toContain('3 members, 2 needed, 3 healthy, none restarts');
       const order = /^One at a time: (.*)$/m.exec(ended.stderr)?.[1]?.split(', ') ?? [];
       expect([...order].sort()).toEqual(NODES);
-      expect(ended.stdout).toBe(
-        `${order.slice(0, 2).join(', ')} and ${order[2]} are at revision 2; 1 API object applied\n`,
-      );
+      expect(ended.stdout).toBe('cp1, cp2 and cp3 are at revision 2; 1 API object applied\n');
       expect(changed).toEqual(order);
       expect(fewest).toBeGreaterThanOrEqual(2);
       for (const [i, node] of NODES.entries()) {

@@ -1,6 +1,6 @@
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { bytesInWords } from '../../../util/text.ts';
-import { defragment } from '../../../workflows/etcd/defragment.ts';
+import { defragmentMembers } from '../../../workflows/etcd/defragment.ts';
 import type { NodeOptions, OptionsOf } from '../../command-parts.ts';
 import type { ETCD_DEFRAG_OPTIONS } from '../../definitions/etcd.ts';
 import { onEtcd } from './connect.ts';
@@ -8,7 +8,7 @@ import { onEtcd } from './connect.ts';
 export function etcdDefrag(options: OptionsOf<typeof ETCD_DEFRAG_OPTIONS>): Promise<number> {
   if (options.dryRun) return showFreeSpace(options);
   return onEtcd(options, 'etcd defrag', true, async (run, etcd, { io, cluster }) => {
-    const gains = await defragment(run, etcd, chosenNodes(cluster, options.node));
+    const gains = await defragmentMembers(run, etcd, chosenNodes(cluster, options.node));
     const released = gains.reduce((sum, { before, after }) => sum + Math.max(0, before - after), 0);
     io.result(gains, () => `${gains.map(({ member }) => member).join(', ')}: ${bytesInWords(released)} released`);
     return 0;
