@@ -194,6 +194,8 @@ describe('init --nodes', () => {
 
   test.each([
     ['commas', 'name,address,role\ncp1,10.0.0.11,control-plane\nw1,10.0.0.21,worker\n', []],
+    ['roles in the column Type', 'Hostname,IP Address,Type\ncp1,10.0.0.11,master\nw1,10.0.0.21,worker\n', []],
+    ['the column K8s Role', 'name,ip,Type,K8s Role\ncp1,10.0.0.11,vm,server\nw1,10.0.0.21,vm,agent\n', ['Type']],
     ['no titles', 'cp1,10.0.0.11,control-plane\r\nw1,10.0.0.21,worker', []],
     [
       'a separator line',
@@ -238,7 +240,31 @@ describe('init --nodes', () => {
     [JSON.stringify(inventory({ cp1: { ansible_host: 'cp1.example.com' } })), 'set ip of this host'],
     ['{"other": {"value": "hush"}}', '--nodes in: contains no machines'],
     ['', '--nodes in: contains no machines'],
-    ['cp1 10.0.0.11 etcd\n', '"cp1 10.0.0.11 etcd" is not a machine'],
+    ['cp1 10.0.0.11 etcd\n', 'line 1 is not a machine'],
+    ['# mine\nPASSWORD=hush\n', 'line 2 is not a machine'],
+    ['cp1 10.0.0.11\nworker-1 10.0.0.21\n', 'line 2: worker-1 looks like a worker'],
+    ['a 10.0.0.11\nb 10.0.0.21 # worker\n', 'line 2: b looks like a worker'],
+    ['a 10.0.0.11\n\n# Workers:\nb 10.0.0.21\n', 'line 4: b looks like a worker'],
+    ['name,ip,Purpose\na,10.0.0.11,master\nb,10.0.0.21,compute\n', 'in another column (Purpose), rename it'],
+    ['name,ip,role\ncp1,10.0.0.11,\nw1,10.0.0.21,\n', 'all machines would be control-plane nodes'],
+    ['name,ip,Role,K8s Role\na,10.0.0.11,server,master\nb,10.0.0.21,server,worker\n', 'columns Role and K8s Role'],
+    ['name,ip,role\na,10.0.0.11,Server\nb,10.0.0.21,Server\n', '"Server" could be the control-plane nodes, or all'],
+    [
+      JSON.stringify({ server_ips: output(['10.0.0.11', '10.0.0.21']), worker_ips: output(['10.0.0.21']) }),
+      '"server" could be the control-plane nodes, or all machines',
+    ],
+    [
+      JSON.stringify({ controller_ip: output('10.0.0.9'), master_ips: output(['10.0.0.11']) }),
+      '"controller" or "master" could be the control-plane nodes',
+    ],
+    [
+      JSON.stringify({ _meta: {}, master: { hosts: ['a'] }, servers: { hosts: ['a', 'b'] } }),
+      '"master" or "servers" could be the control-plane nodes',
+    ],
+    [
+      JSON.stringify({ _meta: {}, servers: { hosts: ['a'], children: ['workers'] }, workers: { hosts: ['b'] } }),
+      '"servers" could be the control-plane nodes, or all machines',
+    ],
     ['{"control_plane": {"value": {"cp1": "web.example.com"}}}', '"web.example.com" is not an IP address'],
     ['{"password": "hush"', '--nodes in: is not valid JSON'],
   ])('rejects %s', (text, message) => {

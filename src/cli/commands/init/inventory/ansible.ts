@@ -12,6 +12,7 @@ import {
   LIKELY_WORKERS,
   type Machine,
   portOf,
+  rejectGuess,
   WORKERS,
 } from './inventory.ts';
 
@@ -37,7 +38,17 @@ export function readAnsible(inventory: Json | undefined): Inventory {
   const controlPlane = orLikely(inGroups(CONTROL_PLANE), LIKELY_CONTROL_PLANE);
   // a group such as `nodes` may contain all machines, which says nothing about their taints
   const runPods = inGroups(WORKERS);
-  const used = new Set([...controlPlane, ...orLikely(runPods, LIKELY_WORKERS)]);
+  const workers = orLikely(runPods, LIKELY_WORKERS);
+  if (!inGroups(CONTROL_PLANE).size) {
+    const candidates = groups.filter((group) => LIKELY_CONTROL_PLANE.test(group));
+    const hint = 'put the control-plane nodes into a group control_plane';
+    rejectGuess(
+      candidates.map((group) => [group, hostsIn(group)]),
+      [...workers],
+      hint,
+    );
+  }
+  const used = new Set([...controlPlane, ...workers]);
   const all = new Set(groups.flatMap((group) => hostsIn(group)));
   const hosts = new Map([...used].map((name) => [name, new Host(inventory, name)]));
   const bastion = all.has(BASTION) && !used.has(BASTION) ? new Host(inventory, BASTION) : undefined;

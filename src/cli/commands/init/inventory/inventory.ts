@@ -1,3 +1,4 @@
+import { oneOf } from '../../../../util/text.ts';
 import type { NewNode } from '../new-node.ts';
 
 export type Machine = Omit<NewNode, 'source'>;
@@ -28,6 +29,28 @@ export const WORKERS = /^(?:kube[_-]node|workers)$/;
 export const LIKELY_CONTROL_PLANE =
   /^(?:(?:k8s|kube)[_-])?(?:control[ _-]?plane|master|controller|server|cp)s?(?:[_-]nodes?)?$/i;
 export const LIKELY_WORKERS = /^(?:(?:k8s|kube)[_-])?(?:worker|node|agent)s?(?:[_-]nodes?)?$/i;
+
+/** In k3s, servers are the control plane; in most other files, they are all machines. */
+const SERVERS = /^servers?$/i;
+
+/**
+ * Rejects a guess about the control-plane nodes, which get the key of the CA.
+ * @param candidates the machines of each group, output or role that matches `LIKELY_CONTROL_PLANE`
+ * @param hint how to state it in this format
+ */
+export function rejectGuess(
+  candidates: readonly (readonly [name: string, machines: readonly string[]])[],
+  workers: readonly string[],
+  hint: string,
+): void {
+  const filled = candidates.filter(([, machines]) => machines.length);
+  const [name = '', machines = []] = filled[0] ?? [];
+  if (new Set(filled.map(([, each]) => [...new Set(each)].sort().join())).size > 1)
+    throw new InventoryError(`${oneOf(filled.map(([each]) => `"${each}"`))} could be the control-plane nodes`, hint);
+  const areOthers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
+  if (machines.length > 1 && !areOthers && filled.every(([each]) => SERVERS.test(each)))
+    throw new InventoryError(`"${name}" could be the control-plane nodes, or all machines`, hint);
+}
 
 /** Ports are often text. Other text is kept for the error message. */
 export const portOf = (text: string | undefined) => (text !== undefined && /^\d+$/.test(text) ? Number(text) : text);

@@ -1,4 +1,5 @@
 import { errorText } from '../../../../util/errors.ts';
+import { listed } from '../../../../util/text.ts';
 import { readAddresses } from '../new-node.ts';
 import {
   type Inventory,
@@ -7,19 +8,32 @@ import {
   LIKELY_WORKERS,
   type Machine,
   portOf,
+  rejectGuess,
 } from './inventory.ts';
+
+/** A name or a comment that suggests a worker. Without a role, such a machine must not get the keys of a control-plane node. */
+const SUGGESTS_WORKER = /worker|(?<![a-z])(?:agents?(?![a-z])|w-?\d)/i;
 
 /** Reads lines such as `cp1=10.0.0.11`, `cp1 ubuntu@10.0.0.11` or `node01 10.0.0.21 worker`; `#` starts a comment. */
 export function readList(text: string): Inventory {
-  const lines = text.split('\n').map((line) => line.replace(/#.*/, '').trim());
-  const machines = lines.filter(Boolean).map((line): Machine => {
-    const [name = '', addresses = '', role = 'control-plane', ...more] = line.split(/\s*=\s*|\s+/);
-    if (more.length || !addresses || !/^(?:control-plane|worker)$/.test(role))
+  let heading = '';
+  const machines = text.split('\n').flatMap((whole, i): Machine[] => {
+    const line = whole.replace(/#.*/, '').trim();
+    if (/^\s*#/.test(whole)) heading = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i.test(whole) ? whole : '';
+    if (!line) return [];
+    const [name = '', addresses = '', role, ...more] = line.split(/\s*=\s*|\s+/);
+    // the line is not quoted, because this may be a different file with secrets
+    if (more.length || !/\d\.\d|:.*:/.test(addresses) || !/^(?:control-plane|worker)?$/.test(role ?? ''))
       throw new InventoryError(
-        `${JSON.stringify(line.slice(0, 80))} is not a machine`,
-        'use the form NAME=ADDRESS or NAME ADDRESS, for workers with " worker" at the end',
+        `line ${i + 1} is not a machine`,
+        'use the form NAME=ADDRESS or NAME ADDRESS with an IP address, for workers with " worker" at the end',
       );
-    return { name, ...readAddresses(addresses), ...(role === 'worker' && { role }) };
+    if (!role && SUGGESTS_WORKER.test(`${heading} ${name} ${whole.replace(/[^#]*/, '')}`))
+      throw new InventoryError(
+        `line ${i + 1}: ${name} looks like a worker, but has no role`,
+        'add " worker" or " control-plane" after its address',
+      );
+    return [{ name, ...readAddresses(addresses), ...(role === 'worker' && { role }) }];
   });
   return { machines, unused: [] };
 }
@@ -28,7 +42,7 @@ export function readList(text: string): Inventory {
 const COLUMNS = {
   name: /^(?:(?:node|host|machine|server|vm)?name|node|host|machine|server)$/,
   address: /^(?:private|internal)?(?:ip(?:v4)?|(?:ip(?:v4)?)?address(?:es)?)$/,
-  role: /^(?:node)?roles?$/,
+  role: /roles?$/,
   ipv6: /^ipv?6(?:address)?$/,
   user: /^(?:ssh)?user(?:name)?$/,
   port: /^(?:ssh)?port$/,
@@ -45,16 +59,30 @@ export async function readCsv(text: string): Promise<Inventory> {
   const titles = hasTitles ? first : ['name', 'address', 'role'];
   const rows = hasTitles ? rest : [first, ...rest];
   const keys = titles.map((title) => title.toLowerCase().replace(/[^a-z\d]/g, ''));
-  const indexOf = (column: Column) => keys.findIndex((key) => COLUMNS[column].test(key));
+  const cellsOf = (i: number) => rows.map((row) => row[i] ?? '');
+  const titled = (column: Column) => keys.flatMap((key, i) => (COLUMNS[column].test(key) ? [i] : []));
+  const filled = [...new Set(rows.flatMap((row) => row.flatMap((cell, i) => (cell ? [i] : []))))].sort((a, b) => a - b);
+  const titleOf = (i: number) => titles[i] || `column ${i + 1}`;
   for (const column of ['name', 'address'] as const)
-    if (indexOf(column) < 0) throw new InventoryError(`has no column "${column}"`, CSV_FORM);
+    if (!titled(column).length) throw new InventoryError(`has no column "${column}"`, CSV_FORM);
+  const named = titled('role').filter((i) => filled.includes(i));
+  const known = (Object.keys(COLUMNS) as Column[]).map((column) => titled(column)[0]);
+  const roles = named.length ? named : filled.filter((i) => !known.includes(i) && areRoles(cellsOf(i)));
+  if (roles.length > 1)
+    throw new InventoryError(`has roles in the columns ${listed(roles.map(titleOf))}`, 'keep only one of them');
+  const names = filled.filter((i) => !known.includes(i) && !roles.includes(i)).map(titleOf);
+  const indexOf = (column: Column) => (column === 'role' ? roles : titled(column))[0] ?? -1;
+  if (!roles.length && ((names.length && rows.length > 1) || SUGGESTS_WORKER.test(text))) {
+    const rename = names.length ? `if the roles are in another column (${listed(names)}), rename it; ` : '';
+    throw new InventoryError('has no column "role", so all machines would be control-plane nodes', rename + CSV_FORM);
+  }
   const machines = rows.map((row): Machine => {
     const cell = (column: Column) => row[indexOf(column)] || undefined;
-    const [name = '', role] = [cell('name'), cell('role')];
-    const isWorker = LIKELY_WORKERS.test(role ?? '');
+    const [name = '', role = roles.length ? '' : 'control-plane'] = [cell('name'), cell('role')];
+    const isWorker = LIKELY_WORKERS.test(role);
     // an empty cell must not give a worker the keys of a control-plane node
-    if (!isWorker && !LIKELY_CONTROL_PLANE.test(role ?? (rows.some((each) => each[indexOf('role')]) ? '' : 'cp')))
-      throw new InventoryError(`${name}: the role ${JSON.stringify(role ?? '')} is not known`, CSV_FORM);
+    if (!isWorker && !LIKELY_CONTROL_PLANE.test(role))
+      throw new InventoryError(`${name}: the role ${JSON.stringify(role)} is not known`, CSV_FORM);
     const { addresses, ssh } = readAddresses([cell('address'), cell('ipv6')].join().replace(/[\s,;]+/g, ','));
     return {
       name,
@@ -63,10 +91,15 @@ export async function readCsv(text: string): Promise<Inventory> {
       ...(isWorker && { role: 'worker' }),
     };
   });
-  const used = new Set((Object.keys(COLUMNS) as Column[]).map(indexOf));
-  const filled = new Set(rows.flatMap((row) => row.flatMap((cell, i) => (cell && !used.has(i) ? [i] : []))));
-  const names = [...filled].sort((a, b) => a - b).map((i) => titles[i] || `column ${i + 1}`);
+  const [role = ''] = cellsOf(indexOf('role'));
+  if (machines.every((machine) => !machine.role)) rejectGuess([[role, machines.map(({ name }) => name)]], [], CSV_FORM);
   return { machines, unused: [{ names, why: 'columns other than name, address, role, ipv6, user and port' }] };
+}
+
+/** Whether a column with another title, such as `Type`, leaves no doubt: it has both roles, and nothing else. */
+function areRoles(cells: readonly string[]): boolean {
+  const others = cells.filter((cell) => !LIKELY_WORKERS.test(cell));
+  return others.length > 0 && others.length < cells.length && others.every((cell) => LIKELY_CONTROL_PLANE.test(cell));
 }
 
 async function rowsOf(text: string): Promise<readonly (readonly string[])[]> {

@@ -8,6 +8,7 @@ import {
   LIKELY_WORKERS,
   type Machine,
   portOf,
+  rejectGuess,
   WORKERS,
 } from './inventory.ts';
 
@@ -39,9 +40,12 @@ export function readTerraform(outputs: Json): Inventory {
   };
   const named = (exact: RegExp, prefix: string) =>
     names.filter((name) => exact.test(name)).flatMap((name) => group(name, value(name), prefix));
+  const stemOf = (name: string) => name.replace(ADDRESSES, '');
+  const stemsOf = (pattern: RegExp) =>
+    [...new Set(names.filter((name) => ADDRESSES.test(name)).map(stemOf))].filter((stem) => pattern.test(stem));
   /** Of two such outputs, the one with private addresses has the nodes, and the public ones are for ssh. */
-  const likely = (pattern: RegExp, prefix: string): readonly Machine[] => {
-    const found = names.filter((name) => ADDRESSES.test(name) && pattern.test(name.replace(ADDRESSES, '')));
+  const likely = (stem: string | undefined, prefix: string): readonly Machine[] => {
+    const found = names.filter((name) => ADDRESSES.test(name) && stemOf(name) === stem);
     const inside = found.find((name) => /private|internal/.test(name)) ?? found[0];
     if (inside === undefined) return [];
     const outside = found.find((name) => name !== inside && name.includes('public'));
@@ -62,10 +66,22 @@ export function readTerraform(outputs: Json): Inventory {
       group(`kubeone_static_workers.${name}`, each, `${name}-`),
     ),
   ];
-  const first = controlPlane.length ? controlPlane : likely(LIKELY_CONTROL_PLANE, 'cp');
+  const candidates = (controlPlane.length ? [] : stemsOf(LIKELY_CONTROL_PLANE)).map(
+    (stem) => [stem, likely(stem, 'cp')] as const,
+  );
+  const first = candidates.find(([, machines]) => machines.length)?.[1] ?? controlPlane;
+  const stems = stemsOf(LIKELY_WORKERS);
+  const stem = stems.find((each) => /worker|agent/i.test(each)) ?? stems[0];
+  const listed = workers.length ? workers : likely(stem, 'worker');
+  const addressesOf = (machines: readonly Machine[]) => machines.flatMap(({ addresses }) => addresses.slice(0, 1));
+  rejectGuess(
+    candidates.map(([name, machines]) => [name, addressesOf(machines)]),
+    addressesOf(listed),
+    'add an output control_plane with the addresses of the control-plane nodes',
+  );
   // `node_ips` may list all machines
   const isOther = ({ addresses }: Machine) => !first.some((each) => each.addresses[0] === addresses[0]);
-  const others = workers.length ? workers : likely(LIKELY_WORKERS, 'worker').filter(isOther);
+  const others = workers.length ? workers : listed.filter(isOther);
   const endpoint = textAt(value('endpoint')) || textAt(api, 'endpoint') || undefined;
   unusedFields.push(
     ...unusedOf('kubeone_hosts', hosts, /^control_plane$/),
