@@ -40,9 +40,8 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
     // on workers that join with kubeadm, the kubelet itself must set the kernel parameters
     return withEntries(merged, { protectKernelDefaults: undefined });
   };
-  const nodes = cluster.controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) }));
   const kubeVip = (services: boolean) =>
-    hasKubeVip(cluster) ? withExactSubjects(make('cluster/kube-vip.yaml', { nodes, services })) : [];
+    hasKubeVip(cluster) ? withExactSubjects(make('cluster/kube-vip.yaml', kubeVipView(cluster, services))) : [];
   const { users, groups } = cluster.access.admins;
   const subjects = [
     ...users.map((name) => ({ kind: 'User', name })),
@@ -69,6 +68,20 @@ export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContex
     ...[...kubeVip(true), ...READER_BINDINGS].filter((each) => !objects.map(objectName).includes(objectName(each))),
   ].filter((each) => !isProtectedKind(each));
   return { objects: [...objects].sort((a, b) => applyRank(a) - applyRank(b)), nodes: nodeMarks(cluster), unused };
+}
+
+const kubeVipView = ({ controlPlaneNodes }: Cluster, services: boolean) => ({
+  nodes: controlPlaneNodes.map((node) => ({ user: kubeVipUser(node) })),
+  services,
+});
+
+/** Fills the templates of the objects that depend on settings and need no keys. */
+export function fillObjectTemplates(cluster: Cluster, context: RenderContext): void {
+  const make = objectsOf(context);
+  if (hasKubeVip(cluster)) make('cluster/kube-vip.yaml', kubeVipView(cluster, cluster.loadBalancer.services === true));
+  make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster));
+  make('cluster/kubelet-config.yaml', workerKubeletView(cluster));
+  workloads(cluster, context);
 }
 
 /** CoreDNS, flannel, kube-proxy and the objects for monitoring, unless they are disabled. */

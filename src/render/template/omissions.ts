@@ -1,7 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { workloads } from '../cluster/cluster-objects.ts';
+import { fillObjectTemplates } from '../cluster/cluster-objects.ts';
 import type { RenderContext } from '../context.ts';
 import { draftNode } from '../draft-node.ts';
 import { hasApi } from '../view/common.ts';
@@ -29,7 +29,7 @@ export function checkUserTemplates(cluster: Cluster, context: RenderContext): re
   });
 }
 
-/** The values with which these templates are filled successfully for the control-plane nodes, one worker and the workloads. */
+/** The values with which these templates are filled successfully for the control-plane nodes, one worker and the API objects. */
 function viewsOf(own: readonly Template[], cluster: Cluster, context: RenderContext): Map<Template, object[]> {
   const views = new Map<Template, object[]>();
   const templates = new Map(context.templates);
@@ -45,19 +45,19 @@ function viewsOf(own: readonly Template[], cluster: Cluster, context: RenderCont
   for (const node of [...cluster.controlPlaneNodes, ...cluster.workers.slice(0, 1)])
     draftNode({ ...recording, cluster, node }, true);
   // commands that use these objects report their errors
-  if (hasApi(cluster)) unlessInvalid(() => workloads(cluster, recording));
+  if (hasApi(cluster)) unlessInvalid(() => fillObjectTemplates(cluster, recording));
   return views;
 }
 
 function omittedBy(template: Template, original: Template, view: object): Omissions {
-  const present = new Set(linesOf(template.fill(view)));
-  const missing = linesOf(original.fill(view)).filter((line) => !present.has(line));
+  const all = linesOf(original.fill(view));
+  const missing = without(all, linesOf(template.fill(view)));
   const isIgnored = (name: string) => !new RegExp(`\\b${name}\\b`).test(template.text ?? '');
   const omissions: Omissions = new Map();
   for (const [name, value] of Object.entries(view).filter(([name]) => isIgnored(name))) {
     const anyway = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }));
-    const unaffected = new Set(anyway === undefined ? missing : linesOf(anyway));
-    const lines = missing.filter((line) => !unaffected.has(line));
+    const affected = new Set(anyway === undefined ? [] : without(all, linesOf(anyway)));
+    const lines = missing.filter((line) => affected.has(line));
     if (lines.length) omissions.set(name, lines);
   }
   for (const [flag, { uses }] of Object.entries(original.flags)) {
@@ -65,6 +65,16 @@ function omittedBy(template: Template, original: Template, view: object): Omissi
     if (lines.length && !uses.length && isIgnored(flag)) omissions.set(flag, lines);
   }
   return omissions;
+}
+
+/** Each of the others removes only one equal line: `- get` in one rule does not replace it in another. */
+function without(lines: readonly string[], others: readonly string[]): readonly string[] {
+  const left = [...others];
+  return lines.filter((line) => {
+    const index = left.indexOf(line);
+    if (index >= 0) left.splice(index, 1);
+    return index < 0;
+  });
 }
 
 /** A value that disables the blocks which depend on this one, or changes the lines that contain it. */
@@ -82,9 +92,10 @@ function unlessInvalid<T>(make: () => T): T | undefined {
   }
 }
 
-/** Without indentation, list markers and comments. */
+/** Without indentation, list markers and comments. An environment variable is one line, because many have the same value. */
 const linesOf = (text: string): readonly string[] =>
   text
+    .replace(/- name: (\S+)\n +value: /g, '$1: ')
     .split('\n')
     .map((line) => line.replace(/^[\s]*(?:- )?|[\s\\]*$/g, ''))
     .filter((line) => line !== '' && !line.startsWith('#'));

@@ -39,6 +39,20 @@ test('an old copy of the kubelet drop-in is reported if kube-vip needs the file 
   expect(await warnings(specOf(3), old)).toEqual([]);
 });
 
+test('old copies of the kube-vip templates are reported if they disable the load balancer for Services', async () => {
+  const [pod, rights] = ['manifests/kube-vip.yaml', 'cluster/kube-vip.yaml'];
+  const old = {
+    [pod]: builtin(pod).replace('{{yaml services}}', '"false"'),
+    [rights]: builtin(rights).replace(/\{\{#if services\}\}.*?\{\{\/if\}\}\n/gs, ''),
+  };
+  const loadBalancer = { type: 'kube-vip', interface: 'eth0', services: true };
+  expect([...(await warnings(specOf(3, { ...KUBE_VIP, loadBalancer }), old))].sort()).toEqual([
+    expect.stringMatching(/cluster\/kube-vip.*plndr-svcs-lock/),
+    expect.stringMatching(/manifests\/kube-vip.*: `svc_enable: "true"`;/),
+  ]);
+  expect(await warnings(specOf(3, KUBE_VIP), old)).toEqual([]);
+});
+
 test('a missing flag is reported, but not one with a different value', async () => {
   const changed = (to: string) => ({
     [API_SERVER]: builtin(API_SERVER).replace('    - --allow-privileged=true\n', to),
