@@ -87,3 +87,26 @@ test.runIf(terraform)(
     expect(() => run('apply', '-auto-approve')).toThrow(/has the addresses\s.*10\.0\.0\.21, not/s);
   },
 );
+
+test.runIf(terraform)('the Terraform module escapes % in its cron line, and removes only that line', () => {
+  const dir = emptyDir();
+  const programs = {
+    // there are no machines
+    bootstrap: `[ "$1" = apply ] || exec '${process.execPath}' '${BOOTSTRAP}' "$@"`,
+    crontab: `cd '${dir}'; if [ "$1" = -l ]; then cat table; else cat >new && mv new table; fi`,
+  };
+  for (const [name, text] of Object.entries(programs))
+    writeFileSync(join(dir, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
+  writeFileSync(join(dir, 'table'), '# mine\n');
+  const cluster = { source: MODULE, dir: '100%', name: 'prod', endpoint: 'api.example.com' };
+  const machines = { control_plane: { cp1: '10.0.0.11' }, accept_new_host_keys: false };
+  writeFileSync(join(dir, 'main.tf.json'), JSON.stringify({ module: { cluster: { ...cluster, ...machines } } }));
+  const env = { ...process.env, PATH: `${dir}:${process.env['PATH']}`, CHECKPOINT_DISABLE: '1' };
+  const tableAfter = (...args: readonly string[]) => {
+    execFileSync(terraform ?? '', args, { cwd: dir, env, stdio: 'pipe' });
+    return readFileSync(join(dir, 'table'), 'utf8');
+  };
+  tableAfter('init');
+  expect(tableAfter('apply', '-auto-approve')).toMatch(/^# mine\n[^%]*\\%[^%]* # bootstrap [^%]*100\\%;\n$/);
+  expect(tableAfter('destroy', '-auto-approve')).toBe('# mine\n');
+});

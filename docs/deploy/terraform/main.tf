@@ -80,19 +80,23 @@ resource "terraform_data" "renewal" {
   input      = abspath(var.dir)
   depends_on = [terraform_data.cluster]
 
-  # cron mails the errors
+  # cron mails the errors. It ends a command at a % without a backslash, also in a comment
   provisioner "local-exec" {
     interpreter = ["sh", "-ec"]
     command     = <<-END
       line=$(bootstrap certs schedule --cron --quiet --dir "$DIR")
-      { crontab -l | grep -vF "# bootstrap $DIR;" || :; echo "$line --quiet >/dev/null # bootstrap $DIR;"; } | crontab -
+      mark=$(printf '# bootstrap %s;' "$DIR" | sed 's/%/\\%/g')
+      { crontab -l | grep -vF -e "$mark" -e "# bootstrap $DIR;" || :; printf '%s\n' "$line --quiet >/dev/null $mark"; } | crontab -
     END
     environment = { DIR = self.input }
   }
 
   provisioner "local-exec" {
     when        = destroy
-    command     = "crontab -l | grep -vF \"# bootstrap $DIR;\" | crontab -"
+    command     = <<-END
+      mark=$(printf '# bootstrap %s;' "$DIR" | sed 's/%/\\%/g')
+      crontab -l | grep -vF -e "$mark" -e "# bootstrap $DIR;" | crontab -
+    END
     environment = { DIR = self.input }
   }
 }
