@@ -36,6 +36,7 @@ import {
 } from './cluster.ts';
 import { parseJumpHost } from './formats.ts';
 import { groupOf } from './node-groups.ts';
+import { sysctlText } from './numbers.ts';
 import { buildRegistries } from './registries.ts';
 import {
   asBoolean,
@@ -45,6 +46,7 @@ import {
   asStrings,
   asText,
   at,
+  entriesOf,
   fromJson,
   type MapTree,
   mergeTrees,
@@ -168,7 +170,8 @@ function checked<T>(tree: Tree | undefined): T {
 
 /** Everything that a node connects to directly. */
 function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: readonly ClusterNode[]): string[] {
-  const own = asStrings(at(spec, ['httpProxy', 'noProxy']));
+  // curl does not know `*.example.com`
+  const own = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
   const networking = (field: string) => asText(at(spec, ['networking', field]));
   // a new node in one of the user's subnets restarts nothing on the others
   const isCovered = (address: string) => own.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
@@ -185,7 +188,8 @@ function buildEtcd(etcd: Tree | undefined, name: string, { cas }: SpecContents):
   const [external, backup] = [at(etcd, ['external']), at(etcd, ['backup'])];
   const bucket = at(backup, ['s3']);
   const s3 = bucket && {
-    ...{ region: 'us-east-1', prefix: name, ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket) },
+    ...{ region: 'us-east-1', ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket) },
+    prefix: asText(at(bucket, ['prefix']))?.replace(/^\/|\/$/g, '') ?? name,
     ca: cas.get(asText(at(bucket, ['caFile'])) ?? ''),
     recipients: asStrings(at(backup, ['recipients'])),
   };
@@ -258,7 +262,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     labels: checked<Record<string, string>>(at(node, ['labels'])),
     taints: asList(at(node, ['taints'])).map(checked<Taint>),
     ...settingsOf(blocks),
-    sysctls: checked<ClusterNode['sysctls']>(at(group, ['sysctls'])),
+    sysctls: Object.fromEntries(entriesOf(at(group, ['sysctls'])).map(([key, value]) => [key, sysctlText(value)])),
     kernelModules: asStrings(at(group, ['kernelModules'])),
     containerdConfigs: [spec, group].flatMap(
       (owner) => contents.containerdConfigs.get(asText(at(owner, ['containerd', 'config'])) ?? '') ?? [],

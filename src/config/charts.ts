@@ -3,6 +3,7 @@ import { VERSIONS } from '../kubernetes/default-versions.ts';
 import { isDnsLabel } from '../kubernetes/names.ts';
 import { type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
+import { isRounded } from './numbers.ts';
 import {
   asBoolean,
   asList,
@@ -96,7 +97,9 @@ const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
 /** Numbers are not quoted in the message, because they may be passwords. */
 function* checkValues(tree: Tree): Generator<Diagnostic> {
   for (const item of itemsOf(tree)) yield* checkValues(item);
-  if (tree.kind !== 'scalar' || tree.inYaml11 === undefined) return;
+  if (tree.kind !== 'scalar') return;
+  if (isRounded(tree)) yield warningAt(tree, 'Helm rounds a number of this size', 'put it in quotes');
+  if (tree.inYaml11 === undefined) return;
   const { source, inYaml11: value } = tree;
   const number = /^[-+]?0\d/.test(source) ? 'an octal number' : 'a number';
   yield typeof value === 'boolean'

@@ -253,7 +253,7 @@ export interface ClusterNode extends NodeSettings {
   readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly Taint[];
   /** The kernel parameters and modules of the node's group. */
-  readonly sysctls: Readonly<Record<string, string | number>>;
+  readonly sysctls: Readonly<Record<string, string>>;
   readonly kernelModules: readonly string[];
   /** The user's settings for containerd, as TOML: those for all nodes, then those of its group. */
   readonly containerdConfigs: readonly string[];

@@ -6,6 +6,7 @@ import { controlPlaneTrees, type PatchTarget } from './cluster.ts';
 import { FORMATS } from './formats.ts';
 import { isSensitiveFile } from './masked.ts';
 import { groupOf } from './node-groups.ts';
+import { checkNumbers, withFileModes } from './numbers.ts';
 import { asUtf8, readBytes, readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
 import { readCaFile, readContainerdConfig } from './registries.ts';
@@ -80,6 +81,7 @@ export function readContents(
   const patches = readEntries(at(spec, ['patches']), 'patch', (patch, content, source) => {
     const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
     const tree = source === undefined ? content : readPatch(placeOf(content), source);
+    if (source !== undefined) diagnostics.push(...checkNumbers(tree, true));
     const expected = type === 'json' ? 'a JSON patch is a list of operations' : 'a merge patch is a map';
     if ((type === 'json') !== (tree.kind === 'list')) throw placedError(content, expected, 'see "type"');
     const target = asText(at(patch, ['target'])) as PatchTarget;
@@ -204,7 +206,7 @@ function readPatch(path: string, shown: string): Tree {
   const [tree, second] = read.documents;
   if (second) throw placedError(second, 'contains more than one document');
   if (!tree) throw placedError({ path: '', origin: { kind: 'option', text: shown } }, 'is empty');
-  return tree;
+  return withFileModes(tree);
 }
 
 /** For things that a shared cluster file must not decide on its own. */

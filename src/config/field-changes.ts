@@ -80,7 +80,7 @@ export const FIELD_CHANGES = {
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
     only: 'kubelets of workers, and every kube-proxy',
-    note: 'the certificates include the old endpoint until no client uses it; `bootstrap plan` lists the clients that do',
+    note: 'the certificates include the old endpoint until no client uses it; `bootstrap plan` lists the clients that do. If kube-vip or keepalived holds the address, a new one is rejected like a change of `spec.loadBalancer`',
   },
 
   'spec.nodes[]': {

@@ -95,7 +95,10 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   calendar: matching(CALENDAR, 'a systemd calendar event such as daily, Mon..Fri 03:00 or *-*-* 00/6:00'),
   'cri-socket': matching(/^(unix:\/\/)?\/[^\p{Cc}\s"]+$/u, 'a socket such as unix:///run/containerd/containerd.sock'),
   'dns-name': fitting(isDnsName, 'a DNS name'),
-  'env-name': matching(/^[A-Za-z_.-][A-Za-z0-9_.-]*$/, 'the name of an environment variable'),
+  'env-name': (text) =>
+    text.includes('=')
+      ? 'contains "="; write {name: NAME, value: VALUE}'
+      : matching(/^[A-Za-z_.-][A-Za-z0-9_.-]*$/, 'the name of an environment variable')(text),
   'etcd-url': checkEtcdUrl,
   'image-repository': matching(
     /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?(:[0-9]{1,5})?(\/[a-z0-9]+([._-]+[a-z0-9]+)*)*$/,
@@ -113,16 +116,23 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     /^https?:\/\/(?:[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)
       ? undefined
       : 'is not a URL such as http://proxy.example.com:3128; a proxy with a login is not supported',
-  'no-proxy': fitting((text) => !('error' in parseCidr(text)) || /^[\w.:-]+$/.test(text), 'a host, domain or subnet'),
-  'login-name': matching(/^[a-z0-9][a-z0-9.-]{0,99}$/, 'the name of a login (lowercase letters, digits, "-" and ".")'),
-  'login-user': matching(/^[^\s:]+$/, 'a user name'),
+  'no-proxy': fitting(
+    (text) => !('error' in parseCidr(text)) || /^(?:\*\.)?[\w.:-]+$/.test(text),
+    'a host, a domain such as .example.com, or a subnet such as 10.0.0.0/8',
+  ),
+  // these two are not quoted, because they are often mistaken for user:password
+  'login-name': (text) =>
+    /^[a-z0-9][a-z0-9.-]{0,99}$/.test(text)
+      ? undefined
+      : 'is not the name of a login (lowercase letters, digits, "-" and "."); `bootstrap images login NAME --username USER` stores one',
+  'login-user': (text) => (/^[^\s:]+$/.test(text) ? undefined : 'is not a user name without spaces and colons'),
   's3-endpoint': (text) =>
     /^https?:\/\/(?:(?:\{bucket\}\.)?[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)
       ? undefined
       : 'is not a URL such as https://s3.example.com, without a login or a path',
   's3-region': matching(/^[A-Za-z0-9][\w.-]{0,62}$/, 'a region such as eu-west-1 or RegionOne'),
   bucket: matching(/^[A-Za-z0-9][\w.-]{1,254}$/, 'the name of a bucket'),
-  'bucket-prefix': matching(/^\w[\w.-]*(?:\/\w[\w.-]*)*$/, 'a prefix such as clusters/prod'),
+  'bucket-prefix': matching(/^\/?\w[\w.-]*(?:\/\w[\w.-]*)*\/?$/, 'a prefix such as clusters/prod'),
   'age-recipient': (text) => (/^age1[0-9a-z]{58}$/.test(text) ? undefined : 'is not an age recipient: age1…'),
   'issuer-url': (text) =>
     /^https:\/\/[^\s/?#@]+(?:\/[^\s?#]*)?$/.test(text) && URL.canParse(text)

@@ -18,6 +18,7 @@ import { type GivenSources, readContents } from './contents.ts';
 import { withDefaults, withName } from './defaults.ts';
 import { wrongFileKind } from './mistaken-file.ts';
 import { checkGroups, withGroups } from './node-groups.ts';
+import { checkNumbers, withFileModes } from './numbers.ts';
 import { checkRequires, type Profile, type ProfileFolder, resolveProfiles } from './profiles.ts';
 import { checkNewClusterFile, readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
@@ -107,6 +108,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkRegistries(sound),
     ...checkGroups(spec),
     ...checkCharts(spec),
+    ...checkNumbers(spec),
     ...checkRequires(spec, profiles),
     ...checkCertificateLinks(sound, contents),
     ...contents.diagnostics,
@@ -189,5 +191,5 @@ function mergedSpec(profiles: readonly Profile[], document: Tree): MapTree {
   const empty = fromJson({}, 'spec', document.origin);
   const layers = [...profiles.map((p) => p.spec), own ?? empty];
   const merged = pruneNulls(layers.reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty));
-  return merged.kind === 'map' ? withGroups(withHelmValues(merged)) : (empty as MapTree);
+  return merged.kind === 'map' ? withGroups(withHelmValues(withFileModes(merged) as MapTree)) : (empty as MapTree);
 }

@@ -20,12 +20,25 @@ export function isEnvValue({ path }: Pick<Located, 'path'>): boolean {
   return /(?:^|\.)(?:env|extraEnvs)\[\d+\]\.value$/.test(path);
 }
 
+/** Whether a message must not quote this value: also `NAME=value` instead of a variable, or a login instead of a registry. */
+export function mayBeSecret(value: Pick<Located, 'path'>): boolean {
+  return isEnvValue(value) || SECRET_PLACE.test(value.path);
+}
+
+const SECRET_PLACE =
+  /(?:\.(?:env|extraEnvs|content|credentials|values)(?:\[\d+\])?|^spec\.registries(?:\["[^"]*"\]|\.[\w-]+)?)$/;
+
+/** Hides the password in `user:password@host` and in URLs, but not the tag in `image:tag@sha256:…`. */
+export function withoutLogin(text: string): string {
+  return text.replace(/(?<=(?:^|\/\/|["' ])[^\s:/@"']{1,100}:)(?!\/\/)\S{1,500}(?=@(?!sha\d))/g, HIDDEN);
+}
+
 /** Formats a value for messages, without possible secrets. */
 export function show(value: Tree | undefined): string {
   if (!value || (value.kind === 'scalar' && value.value === null)) return 'empty';
   if (value.kind !== 'scalar') return `a ${value.kind}`;
-  if (isEnvValue(value)) return `a ${typeof value.value}`;
-  return typeof value.value === 'string' ? quote(value.value) : value.source.slice(0, 80);
+  if (mayBeSecret(value)) return `a ${typeof value.value === 'string' ? 'text' : typeof value.value}`;
+  return typeof value.value === 'string' ? quote(withoutLogin(value.value)) : value.source.slice(0, 80);
 }
 
 /** Replaces secrets by `[secret]`. */

@@ -43,7 +43,9 @@ export function checkNewClusterFile(text: string, shown: string): void {
 }
 
 function checkSize(bytes: number, shown: string, limit: number): void {
-  if (bytes > limit) throw invalid(shown, `is ${bytesInWords(bytes)}, larger than ${bytesInWords(limit)}`);
+  if (bytes <= limit) return;
+  const [size, most] = [bytesInWords(bytes), bytesInWords(limit)];
+  throw invalid(shown, `is ${size === most ? `${bytes} bytes` : size}, larger than ${most}`);
 }
 
 function invalid(shown: string, problem: string, hint?: string): BootstrapError {

@@ -10,12 +10,13 @@ import {
   parseAllDocuments,
   type Scalar,
   visit,
+  type YAMLError,
   type YAMLMap,
   YAMLParseError,
 } from 'yaml';
 import { parseYamlScalar } from '../kubernetes/go-values.ts';
 import { linesOf } from '../kubernetes/yaml/data.ts';
-import { parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
+import { NO_ANCHOR, parseKubernetesYaml } from '../kubernetes/yaml/parser.ts';
 import {
   BootstrapError,
   type Diagnostic,
@@ -99,7 +100,8 @@ function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult):
 function ownTrees(text: string, at: At): YamlResult {
   // the library's check of keys takes quadratic time
   const documents: readonly Document.Parsed[] = parseAllDocuments(text, { prettyErrors: false, uniqueKeys: false });
-  const errors = documents.flatMap((document) => document.errors);
+  // the library would drop an unknown tag, and so the beginning of `!password`
+  const errors = documents.flatMap(({ errors, warnings }) => [...errors, ...warnings.filter(isLocalTag)]);
   if (errors.length) return withSyntaxErrors(errors, text, at);
   const roots = documents.map(({ contents }) => contents);
   const { trees, duplicates } = treesOf(roots, new Map(documents.flatMap(aliasTargets)), at);
@@ -108,6 +110,8 @@ function ownTrees(text: string, at: At): YamlResult {
     .map(({ key, offset }) => errorAt(at(offset), `duplicate key ${quote(key)}`, 'remove one of them'));
   return { documents: diagnostics.length ? [] : trees, diagnostics };
 }
+
+const isLocalTag = ({ code, message }: YAMLError) => code === 'TAG_RESOLVE_FAILED' && message.includes(': !');
 
 function kubernetesTrees(text: string, at: At): YamlResult {
   const documents = [...parseKubernetesYaml(text)];
@@ -139,7 +143,7 @@ function aliasTargets(document: Document): readonly (readonly [Alias, Node | und
   return targets;
 }
 
-function withSyntaxErrors(errors: readonly YAMLParseError[], text: string, at: At): YamlResult {
+function withSyntaxErrors(errors: readonly YAMLError[], text: string, at: At): YamlResult {
   const first = errors.slice(0, MAX_SYNTAX_FAULTS);
   return {
     documents: [],
@@ -157,7 +161,7 @@ function markerProblems(text: string, at: (offset: number) => Located): readonly
 
 /** Explains an error of the YAML parser, without `prettyErrors`. @param place converts an offset in the text */
 export function syntaxProblem(
-  { code, message, pos }: YAMLParseError,
+  { code, message, pos }: YAMLError,
   place: (offset: number) => Located,
   text: string,
 ): Diagnostic {
@@ -189,10 +193,10 @@ export const HIDDEN = '[secret]';
 
 export const NO_SPACE = 'a space is missing after the colon';
 
-/** Corrects `name:cp1`, which YAML reads as one word. Undefined if the text is not such a pair. */
+/** Corrects `name:cp1`, which YAML reads as one word. Undefined if the text is not such a pair. The value may be a secret. */
 export function withSpace(text: string): string | undefined {
-  const [, key, value] = /^([A-Za-z][\w-]*):([^\s/].*)/.exec(text) ?? [];
-  return key === undefined ? undefined : `\`${key}: ${value}\``;
+  const [, key] = /^([A-Za-z][\w-]*):[^\s/]/.exec(text) ?? [];
+  return key === undefined ? undefined : `\`${key}: …\``;
 }
 
 /** Converts an error of the YAML parser to a message that follows the position. */
@@ -200,7 +204,12 @@ function yamlMessage(code: string, message: string): string {
   if (/call stack/i.test(message)) return 'is nested too deeply';
   if (code === 'RESOURCE_EXHAUSTION') return message;
   if (code === 'TAB_AS_INDENT') return 'tab used as indentation; YAML allows only spaces';
-  const text = message.replace(/\s+/g, ' ').trim();
+  if (code === 'TAG_RESOLVE_FAILED') return 'unknown YAML tag; write a text that starts with "!" in quotes';
+  // the library ends its messages with an excerpt, which may be a secret
+  const text = message
+    .replace(/(?<=\w): .*|(?<=^Invalid escape sequence) .*/s, '')
+    .replace(/\s+/g, ' ')
+    .trim();
   return `not valid YAML: ${text.length > 200 ? `${text.slice(0, 197)}...` : text}`;
 }
 
@@ -212,6 +221,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   const originAt = (offset: number) => at(offset).origin;
   /** By the offset of the key, so that aliases do not repeat them. */
   const duplicates = new Map<number, string>();
+  const aliased = new Set(targets.values());
   let [values, textLength, pathLength] = [0, 0, 0];
 
   function treeAt(node: Node | null | undefined, path: string, parent: Origin, depth: number): Tree {
@@ -229,7 +239,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
     if (!node) return { kind: 'scalar', path, origin, value: null, source: '' };
     if (isAlias(node)) {
       const target = targets.get(node);
-      if (!target) throw placedError({ path, origin }, `no anchor "&${node.source}" before this alias`);
+      if (!target) throw placedError({ path, origin }, NO_ANCHOR);
       return treeAt(target, path, origin, depth + 1);
     }
     if (isScalar(node)) return scalarAt(node, path, origin);
@@ -284,6 +294,12 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       const hint = 'write the secret itself, or take the value from the original file';
       throw placedError({ path, origin }, `is ${HIDDEN}, which bootstrap prints instead of secrets`, hint);
     }
+    if (node.anchor && node.source === '' && value === null && !aliased.has(node))
+      throw placedError(
+        { path, origin },
+        'is an anchor without a value',
+        'write a text that starts with "&" in quotes',
+      );
     if (typeof value === 'string' && node.type === 'PLAIN') {
       const space = spaceProblem(value, (index) => ({ path, origin: originAt((range?.[0] ?? 0) + index) }));
       if (space) throw new BootstrapError('cluster-file', space.message, { diagnostics: [space] });

@@ -1,6 +1,8 @@
 import { parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../util/errors.ts';
-import { copyToPath, readYaml } from './read-yaml.ts';
+import { NUMBERS_AS_WRITTEN } from '../util/yaml-document.ts';
+import { withoutLogin } from './masked.ts';
+import { copyToPath, HIDDEN, readYaml } from './read-yaml.ts';
 import { asList, at, childPath, fromJson, type Segment, setAt, type Tree } from './tree.ts';
 
 /**
@@ -26,6 +28,19 @@ export function parsePath(text: string): readonly Segment[] {
   return segments;
 }
 
+/** A path or a value with a field that can contain a secret. */
+const SECRET_FIELD = /\b(?:env|extraEnvs|content|credentials|values)\b|(?:passw(?:or)?d|secret|token)["\]]*[=:]/i;
+
+/** The `=` after the path. */
+const EQUALS = /=(?![^[]*\])/;
+
+/** The argument of `--set` for messages. */
+function shownSet(option: string): string {
+  const start = option.search(EQUALS) + 1;
+  const raw = option.slice(start);
+  return option.slice(0, start) + (start && SECRET_FIELD.test(option) ? HIDDEN : withoutLogin(raw));
+}
+
 /** A parsed `--set` option. */
 export interface SetOption {
   readonly segments: readonly Segment[];
@@ -36,21 +51,21 @@ export interface SetOption {
 
 /**
  * Parses `path=value`. The value is YAML, such as `[a, b]`, `{a: 1}` or `null`; text with a colon before a space or at its end
- * is used literally.
+ * is used literally, and so is text that YAML would read as a comment, a tag, an anchor or an alias.
  * @throws BootstrapError `usage`
  */
 export function parseSet(option: string): SetOption {
-  const text = `--set ${option}`;
-  const equals = option.search(/=(?![^[]*\])/);
+  const text = `--set ${shownSet(option)}`;
+  const equals = option.search(EQUALS);
   if (equals < 1) throw new BootstrapError('usage', `${text}: must have the form path=value`);
   const segments = parsePath(option.slice(0, equals));
   if (segments[0] !== 'spec' && segments[0] !== 'metadata') {
     throw new BootstrapError('usage', `${text}: the path must start with "spec." or "metadata."`, {
-      hint: `did you mean --set spec.${option}?`,
+      hint: `did you mean --set spec.${shownSet(option)}?`,
     });
   }
   const raw = option.slice(equals + 1);
-  return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)/.test(raw) };
+  return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw) };
 }
 
 /**
@@ -59,7 +74,7 @@ export function parseSet(option: string): SetOption {
  */
 export function applySet(document: Tree, option: string): Tree {
   const { segments, raw, yaml } = parseSet(option);
-  const text = `--set ${option}`;
+  const text = `--set ${shownSet(option)}`;
   const origin: Origin = { kind: 'option', text };
   const read = yaml ? readYaml({ file: text, text: raw, origin: () => origin }) : undefined;
   if (read?.diagnostics[0]) throw new BootstrapError('usage', `${text}: invalid value: ${read.diagnostics[0].message}`);
@@ -82,7 +97,7 @@ function checkIndexes(document: Tree, segments: readonly Segment[], text: string
 /** Writes `--set` options into the text of a new cluster file. */
 export function withSets(content: string, sets: readonly string[]): string {
   if (!sets.length) return content;
-  const doc = parseDocument(content);
+  const doc = parseDocument(content, NUMBERS_AS_WRITTEN);
   for (const { segments, raw, yaml } of sets.map(parseSet))
     doc.setIn(segments, yaml ? parseDocument(raw).contents : raw);
   return doc.toString({ lineWidth: 0, flowCollectionPadding: false });

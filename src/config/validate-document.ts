@@ -1,12 +1,13 @@
 import { validateCluster, validateProfile } from '../generated/validate-cluster.ts';
 import { type Diagnostic, errorAt, type Located } from '../util/errors.ts';
-import { didYouMean, groupByKey } from '../util/text.ts';
+import { didYouMean, oneOf } from '../util/text.ts';
+import { CLIENT_SECRET_HINT } from './access.ts';
 import { FORMATS } from './formats.ts';
 import { KUBEADM_FIELDS } from './from-kubeadm/fields.ts';
-import { isEnvValue, show } from './masked.ts';
+import { mayBeSecret, show, withoutLogin } from './masked.ts';
 import { NO_SPACE, withSpace } from './read-yaml.ts';
 import { CLUSTER_SCHEMA, definition, fieldPaths, formattedScalars, type SchemaNode, schemaAt } from './schema.ts';
-import { at, locate, pruneNulls, type Segment, type Tree, toJson } from './tree.ts';
+import { at, entriesOf, isNull, itemsOf, locate, pruneNulls, type Segment, type Tree, toJson } from './tree.ts';
 
 interface Validator {
   (data: unknown): boolean;
@@ -35,7 +36,16 @@ export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): reado
   const formats = formatProblems(pruned, schema);
   // for `kubernetesVersion: 1.36`, the format error is more specific than "must be a text"
   const said = new Set(formats.map((diagnostic) => diagnostic.at?.path));
-  return [...structure.filter((diagnostic) => !said.has(diagnostic.at?.path)), ...formats];
+  return [...structure.filter((diagnostic) => !said.has(diagnostic.at?.path)), ...formats, ...joinedKeys(tree)];
+}
+
+/** In `{name:cp1}`, YAML sees one key without a value, which would be ignored. */
+function* joinedKeys(tree: Tree): Generator<Diagnostic> {
+  for (const item of itemsOf(tree)) yield* joinedKeys(item);
+  for (const [key, value] of entriesOf(tree)) {
+    const spaced = isNull(value) && value.kind === 'scalar' && !value.range && withSpace(key);
+    if (spaced) yield errorAt({ path: tree.path, origin: value.origin }, NO_SPACE, `write ${spaced}`);
+  }
 }
 
 /** An error of the standalone ajv validators. */
@@ -45,23 +55,31 @@ interface SchemaError {
   readonly params: Readonly<Record<string, unknown>>;
 }
 
-let kubeadmPlaces: ReadonlyMap<string, readonly string[]> | undefined;
+/** For fields that other programs have. */
+const HINTS: ReadonlyMap<string, string> = new Map([
+  [
+    'featureGates',
+    'set `feature-gates: "Name=true"` in the extraArgs of each component, and spec.kubelet.config.featureGates',
+  ],
+  ['clientSecret', `only kubelogin needs it: ${CLIENT_SECRET_HINT}`],
+]);
 
-/** The place of a field of kubeadm that has a different name or place here. */
-function placeOfKubeadm(name: string): string | undefined {
-  kubeadmPlaces ??= groupByKey(
-    Object.values(KUBEADM_FIELDS)
-      .flatMap((fields) => [...fields])
-      .flatMap(([path, field]) => ('to' in field ? path.split('.').map((part) => [part, field.to] as const) : [])),
-  );
-  return kubeadmPlaces.get(name)?.[0];
+/** For a field of kubeadm that has a different name or place here, or none: all places of the fields in it, or the reason. */
+function kubeadmHint(name: string): string | undefined {
+  const fields = Object.values(KUBEADM_FIELDS)
+    .flatMap((each) => [...each])
+    .filter(([path]) => path.split('.').includes(name));
+  const places = new Set(fields.flatMap(([, field]) => ('to' in field && field.to) || []));
+  if (places.size) return `use ${oneOf([...places])}`;
+  const [, field] = fields.find(([path]) => path === name || path.startsWith(`${name}.`)) ?? [];
+  return field && 'why' in field ? field.why : undefined;
 }
 
 /** Checks every value that has a format in the schema; `node` is the schema of `tree`. */
 function formatProblems(tree: Tree, node: SchemaNode): readonly Diagnostic[] {
   return [...formattedScalars(tree, node)].flatMap(({ tree: scalar, format }) => {
     const wrong = typeof scalar.value === 'boolean' ? undefined : FORMATS[format]?.(scalar.source);
-    return wrong ? [errorAt(scalar, wrong)] : [];
+    return wrong ? [errorAt(scalar, FORMATS[format]?.(withoutLogin(scalar.source)) ?? wrong)] : [];
   });
 }
 
@@ -115,11 +133,13 @@ function unknownField(
   // `etcd.extraArgs` for `etcd.local.extraArgs`
   const below = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
   const nested = segments.length > 1 && below.length === 1 && locate(tree, [...segments, ...below, name]).path;
-  const others = nested || fieldPaths(name).join(' or ') || placeOfKubeadm(name);
+  const others = nested || fieldPaths(name).join(' or ');
   const hint =
+    HINTS.get(name) ??
     didYouMean(name, known) ??
     (ending && `did you mean "${ending}"?`) ??
-    (others ? `use ${others}` : known.length ? `allowed: ${known.join(', ')}` : undefined);
+    (others ? `use ${others}` : kubeadmHint(name)) ??
+    (known.length ? `allowed: ${known.join(', ')}` : undefined);
   return errorAt({ path: where.path, origin: keyOrigin ?? where.origin }, 'unknown field', hint);
 }
 
@@ -136,13 +156,21 @@ const TYPE_WORDS: Readonly<Record<string, string>> = {
 function wrongType(where: Located, wanted: unknown, value: Tree | undefined): Diagnostic {
   const types = (Array.isArray(wanted) ? wanted : [wanted]).map((t) => TYPE_WORDS[String(t)] ?? String(t));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
-  const spaced = types.includes('a map') && value?.kind === 'scalar' ? withSpace(value.source) : undefined;
+  const isSecret = mayBeSecret(where);
+  const spaced = types.includes('a map') && value?.kind === 'scalar' && !isSecret && withSpace(value.source);
   if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
   if (/\.extraArgs$/.test(where.path) && value?.kind === 'list') {
     return errorAt(where, message, 'write `name: value` pairs, as in kubeadm v1beta3');
   }
+  if (/\.extraArgs[.[]/.test(where.path) && value?.kind === 'map') {
+    const gates = entriesOf(value).map(([key, each]) => `${key}=${each.kind === 'scalar' && each.source}`);
+    const example = where.path.endsWith('.feature-gates') && gates.length ? gates.join() : 'key=value,key=value';
+    return errorAt(where, 'must be a text, not a map', `write it as on the command line: "${example}"`);
+  }
+  if (/\.extraEnvs(?:\[\d+\])?$/.test(where.path))
+    return errorAt(where, message, 'write a list of {name: NAME, value: VALUE}');
   const scalar = value?.kind === 'scalar' && [wanted].flat().join() === 'string' && value.value !== null;
-  if (scalar && isEnvValue(value)) return errorAt(where, message, 'write it in quotes');
+  if (scalar && isSecret) return errorAt(where, message, 'write it in quotes');
   return errorAt(where, message, scalar ? `write it in quotes: ${JSON.stringify(value.source)}` : undefined);
 }
 

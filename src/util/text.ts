@@ -43,8 +43,9 @@ export function groupByKey<K, V>(entries: Iterable<readonly [key: K, value: V]>)
 export const textsByName = (entries: Iterable<readonly [text: string, name: string]>): readonly string[] =>
   [...groupByKey(entries)].map(([text, names]) => `${names.join(', ')}: ${text}`);
 
-/** Quotes a text for a message: on one line, shortened if it is long. */
-export function quote(text: string): string {
+/** Quotes a text for a message: on one line, shortened if it is long, and without the password of a URL. */
+export function quote(whole: string): string {
+  const text = whole.replace(/(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g, '[secret]');
   return JSON.stringify(text.length > 80 ? `${text.slice(0, 77)}...` : text);
 }
 

@@ -102,6 +102,8 @@ const PATTERNS = [
   // PEM in base64, a JSON Web Token, a bootstrap token, an age identity
   /\bLS0tLS1CRUdJTi[\w+/=]+|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
   /(?<=\b(?:Bearer|Basic) )[\w.+/=~-]{8,}|(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g,
+  // the logs of earlier releases quote a login in the wrong field
+  /(?<=\.credentials: ").*(?=" is not)/g,
   /(?<=(?:passw(?:or)?d|secret|token)\\?["']? ?[=:] ?\\?["']?)[^\s"'\\,]{6,}/gi,
 ];
 

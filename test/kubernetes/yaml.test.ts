@@ -47,7 +47,7 @@ describe('YAML for Kubernetes', () => {
     ['a: "b', 'the closing " is missing at line 1, column 4'],
     ['a:\n\tb: 1', 'tab used as indentation at line 2, column 1'],
     ['a:\n    b: [1]\n  c: 2', 'the indentation does not match the lines above at line 3, column 3'],
-    ['a: &a [*a]', 'no anchor "&a" before this alias at line 1, column 8'],
+    ['a: &a [*a]', 'no anchor before this alias (write a text that starts with "*" in quotes) at line 1, column 8'],
     ['a: 1\na: 2', 'the key "a" is not unique at line 2, column 1'],
   ])('is rejected with the place of the error: %j', (text, problem) => {
     expect(firstDocument(text, false)).toEqual({ problem: `is not valid YAML: ${problem}` });

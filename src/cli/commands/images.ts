@@ -100,8 +100,8 @@ export function mirrorImages(options: CommonOptions, registry = ''): Promise<num
 
 /** `images login`: stores a login for registries. */
 export function login(options: CommonOptions & { readonly username: string }, name = ''): Promise<number> {
-  const invalid = FORMATS['login-name']?.(name) ?? FORMATS['login-user']?.(options.username);
-  if (invalid) throw new BootstrapError('usage', invalid);
+  const [ofName, ofUser] = [FORMATS['login-name']?.(name), FORMATS['login-user']?.(options.username)];
+  if (ofName || ofUser) throw new BootstrapError('usage', ofName ? `the argument ${ofName}` : `--username ${ofUser}`);
   const entry = { file: loginFile(name), name, user: options.username, secret: 'password' };
   return storeLogin(options, 'images login', entry, 'name it in spec.registries (credentials)');
 }

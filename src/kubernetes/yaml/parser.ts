@@ -14,6 +14,8 @@ export interface YamlDocument {
 /** Go allows 10,000 levels, which would overflow the stack here. */
 export const MAX_NESTING = 1000;
 export const TOO_DEEP = `is nested more than ${MAX_NESTING} levels deep`;
+/** Without its name, which may be the rest of a password. */
+export const NO_ANCHOR = 'no anchor before this alias (write a text that starts with "*" in quotes)';
 
 /**
  * Parses YAML or JSON like Kubernetes (go.yaml.in/yaml/v2). The `yaml` library follows the specification instead, and rejects files that
@@ -226,7 +228,7 @@ class Parser {
     const start = this.#scanner.offset;
     const name = this.#scanner.take(ANCHOR_OR_ALIAS).slice(1);
     const node = this.#anchors.get(name);
-    if (!node) throw this.#scanner.error(`no anchor "&${name}" before this alias`, start);
+    if (!node) throw this.#scanner.error(NO_ANCHOR, start);
     return node;
   }
 
