@@ -1,16 +1,21 @@
 import { closeSync, existsSync, openSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { isSeq, parseDocument } from 'yaml';
+import { isMap as isMapNode, isSeq, parseAllDocuments, parseDocument } from 'yaml';
+import { firstDocument } from '../kubernetes/yaml/data.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
-import { below, isMap, type Json, type JsonMap, listAt, textAt } from '../util/json.ts';
+import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../util/json.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
+import { NUMBERS_AS_WRITTEN } from '../util/yaml-document.ts';
+import { emitYaml } from '../util/yaml-emit.ts';
 
 /**
  * Adds the entries of a kubeconfig to the user's file, and keeps its previous content as `FILE.bak`.
- * @throws BootstrapError `locked` while kubectl changes the file; `refused` if it is invalid, or has another cluster with the same name
+ * @returns warnings about entries that were replaced
+ * @throws BootstrapError `locked` while kubectl changes the file; `refused` if it is invalid, or another cluster has an entry with the same name
  */
-export async function mergeKubeconfig(file: string, added: JsonMap): Promise<void> {
+export async function mergeKubeconfig(file: string, added: JsonMap): Promise<readonly string[]> {
   await makeDirectory(dirname(file), 0o700);
   // the lock of client-go (tools/clientcmd/config.go)
   const lock = `${file}.lock`;
@@ -24,38 +29,62 @@ export async function mergeKubeconfig(file: string, added: JsonMap): Promise<voi
   }
   try {
     const path = existsSync(file) ? realpathSync(file) : file;
-    const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
-    const after = merged(file, before, added);
-    if (after === before) return;
+    const before = contentOf(path);
+    const present = parsed(file, before);
+    rejectOtherCluster(file, present, added);
+    const desired = merged(present, added);
+    if (sameJson(present, desired)) return [];
     if (before) await writeFileAtomic(`${file}.bak`, before, 0o600);
-    await writeFileAtomic(path, after, 0o600);
+    await writeFileAtomic(path, edited(before, present, desired) ?? emitYaml(desired), 0o600);
+    return replacements(file, present, desired);
   } finally {
     rmSync(lock, { force: true });
   }
 }
 
-function merged(file: string, text: string, added: JsonMap): string {
-  const document = parseDocument(text.trim() ? text : 'apiVersion: v1\nkind: Config\n');
-  const present = document.errors.length ? null : (document.toJS() as Json);
-  if (!isMap(present)) throw new BootstrapError('refused', `${file} is not a valid kubeconfig, so it was not changed`);
-  for (const kind of ['cluster', 'context', 'user']) {
-    const list = `${kind}s`;
-    if (!listAt(present, list).length) document.set(list, document.createNode([]));
-    for (const entry of listAt(added, list)) {
-      const index = listAt(present, list).findIndex((each) => textAt(each, 'name') === textAt(entry, 'name'));
-      const [old, fields] = [below(listAt(present, list)[index], kind), below(entry, kind)];
-      if (kind === 'cluster' && isMap(old)) rejectOtherCluster(file, textAt(entry, 'name'), old, fields);
-      // a user's old way to log in must not remain; the namespace of a context and the proxy of a cluster do
-      const kept = isMap(old) && isMap(fields) && kind !== 'user' ? keptFields(old, fields) : fields;
-      const node = document.createNode({ name: textAt(entry, 'name'), [kind]: kept });
-      const entries = document.get(list);
-      if (isSeq(entries)) entries.set(index < 0 ? entries.items.length : index, node);
-    }
+function contentOf(path: string): string {
+  try {
+    return existsSync(path) ? readFileSync(path, 'utf8') : '';
+  } catch (error) {
+    throw fileError(path, 'read', error);
   }
-  if (!textAt(present, 'current-context')) document.set('current-context', textAt(added, 'current-context'));
-  return document.toString({ lineWidth: 0 });
 }
 
+/** Reads the file like kubectl, for which a file without data is valid. */
+function parsed(file: string, text: string): JsonMap {
+  const read = firstDocument(`${text}\n---\n`, true);
+  if ('data' in read && (read.data === null || isMap(read.data))) return read.data ?? {};
+  throw new BootstrapError('refused', `${file} ${'problem' in read ? read.problem : 'is not a kubeconfig'}`, {
+    hint: 'it was not changed. Correct it, or write a separate file with --out',
+  });
+}
+
+const KINDS = ['cluster', 'context', 'user'] as const;
+type Kind = (typeof KINDS)[number];
+
+const nameOf = (entry: Json | undefined) => textAt(entry, 'name');
+const entriesOf = (config: JsonMap, kind: Kind) => listAt(config, `${kind}s`);
+const entryOf = (config: JsonMap, kind: Kind, name: string) =>
+  entriesOf(config, kind).find((entry) => nameOf(entry) === name);
+
+function merged(present: JsonMap, added: JsonMap): JsonMap {
+  const lists = KINDS.map((kind) => {
+    const updated = entriesOf(present, kind).map((old) => {
+      const [before, fields] = [below(old, kind), below(entryOf(added, kind, nameOf(old)), kind)];
+      if (!isMap(fields)) return old;
+      return {
+        name: nameOf(old),
+        [kind]: isMap(before) ? (kind === 'user' ? keptSecret : keptFields)(before, fields) : fields,
+      };
+    });
+    const others = entriesOf(added, kind).filter((entry) => !entryOf(present, kind, nameOf(entry)));
+    return [`${kind}s`, [...updated, ...others]] as const;
+  });
+  const context = textAt(present, 'current-context') || textAt(added, 'current-context');
+  return { apiVersion: 'v1', kind: 'Config', ...present, ...Object.fromEntries(lists), 'current-context': context };
+}
+
+/** Keeps the namespace of a context and the proxy of a cluster. */
 function keptFields(
   { 'certificate-authority': _, 'insecure-skip-tls-verify': __, ...old }: JsonMap,
   fields: JsonMap,
@@ -64,14 +93,84 @@ function keptFields(
   return { ...old, ...fields, ...(old['tls-server-name'] && { server: textAt(old, 'server') }) };
 }
 
-/** After a CA rotation, the server is the same; after a change of the endpoint, the CA. */
-function rejectOtherCluster(file: string, name: string, old: JsonMap, fields: Json | undefined): void {
-  if (['server', 'certificate-authority-data'].some((key) => textAt(old, key) === textAt(fields, key))) return;
-  throw new BootstrapError(
-    'refused',
-    `${file} already has a cluster "${name}", at ${textAt(old, 'server')} with another CA`,
-    {
-      hint: `give this one its own metadata.name, or remove that one: \`kubectl config delete-cluster ${name}\``,
-    },
+/** A user's old way to log in must not remain, except for the client secret that was added for the same issuer and client. */
+function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
+  const [exec, args] = [below(fields, 'exec'), listAt(fields, 'exec', 'args')];
+  const argsOf = (user: JsonMap, flag: RegExp) => listAt(user, 'exec', 'args').filter((arg) => flag.test(`${arg}`));
+  const client = /^--oidc-(?:issuer-url|client-id)=/;
+  if (!isMap(exec) || !sameJson(argsOf(old, client), argsOf(fields, client))) return fields;
+  return { ...fields, exec: { ...exec, args: [...args, ...argsOf(old, /^--oidc-client-secret=/)] } };
+}
+
+/**
+ * Changes only the entries that differ, to keep the user's comments. Undefined if kubectl would then read anything other than
+ * `desired`: the library reads YAML 1.2, and kubectl YAML 1.1.
+ */
+function edited(text: string, present: JsonMap, desired: JsonMap): string | undefined {
+  const isDesired = (result: string) => {
+    const read = firstDocument(result, true);
+    return 'data' in read && sameJson(read.data, desired) ? result : undefined;
+  };
+  if (!Object.keys(present).length) return isDesired(text.replace(/(?<=.)$/, '\n') + emitYaml(desired));
+  const documents = parseAllDocuments(text, NUMBERS_AS_WRITTEN);
+  const [document] = documents;
+  const root = document?.contents;
+  // an alias could lose its anchor
+  if (!document || !isMapNode(root) || root.flow || documents.some(({ errors }) => errors.length) || ALIAS.test(text))
+    return undefined;
+  const nodeOf = (value: Json) => parseDocument(emitYaml(value)).contents;
+  for (const [key, value] of Object.entries(desired)) {
+    const list: unknown = document.get(key);
+    if (sameJson(present[key], value)) continue;
+    if (!isSeq(list) || !list.items.length) document.set(key, nodeOf(value));
+    else
+      for (const [i, entry] of listAt(value).entries())
+        if (!sameJson(below(present, key, i), entry)) list.set(i, nodeOf(entry));
+  }
+  return isDesired(documents.map((each) => each.toString({ lineWidth: 0 })).join(''));
+}
+
+const ALIAS = /^[^#\n]*[\s[,]\*\w/m;
+
+/** What identifies a cluster. After a CA rotation, the server is the same; after a change of the endpoint, the CA. */
+const IDENTITY = { server: 'server', 'certificate-authority-data': 'CA' } as const;
+
+const differences = (a: Json | undefined, b: Json | undefined): readonly string[] =>
+  Object.entries(IDENTITY).flatMap(([key, word]) =>
+    textAt(a, 'cluster', key) === textAt(b, 'cluster', key) ? [] : word,
+  );
+
+function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): void {
+  const [ours] = entriesOf(added, 'cluster');
+  const isOther = (name: string) => {
+    const cluster = entryOf(present, 'cluster', name);
+    return cluster !== undefined && differences(cluster, ours).length > 1;
+  };
+  const taken = (kind: Kind, name: string, where: string) =>
+    new BootstrapError('refused', `${file} already has a ${kind} "${name}", ${where}`, {
+      hint: `give this cluster its own metadata.name, or remove that entry: \`kubectl --kubeconfig ${shellQuoted(file)} config delete-${kind} ${shellQuoted(name)}\``,
+    });
+  if (isOther(nameOf(ours))) {
+    const server = textAt(entryOf(present, 'cluster', nameOf(ours)), 'cluster', 'server');
+    throw taken('cluster', nameOf(ours), `at ${server} with another CA`);
+  }
+  for (const kind of ['context', 'user'] as const) {
+    for (const name of entriesOf(added, kind).map(nameOf)) {
+      const clusters = entriesOf(present, 'context')
+        .filter((each) => (kind === 'user' ? textAt(each, 'context', 'user') : nameOf(each)) === name)
+        .map((each) => textAt(each, 'context', 'cluster'));
+      if (entryOf(present, kind, name) && clusters.length && clusters.every(isOther))
+        throw taken(kind, name, `for the cluster "${clusters[0]}"`);
+    }
+  }
+}
+
+/** Two clusters can also share an address or a CA, so the user must know about such a change. */
+function replacements(file: string, present: JsonMap, desired: JsonMap): readonly string[] {
+  return entriesOf(present, 'cluster').flatMap((old, i) =>
+    differences(old, entriesOf(desired, 'cluster')[i]).map(
+      (what) =>
+        `replaced the ${what} of the cluster "${nameOf(old)}"; if that was another cluster, restore ${file}.bak`,
+    ),
   );
 }

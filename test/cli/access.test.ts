@@ -78,6 +78,18 @@ test('only a listed name gets an admin certificate, for twelve hours', () => {
   expect([user, Math.round((Date.parse(notAfter) - Date.now()) / 36e5)]).toEqual(['ann', 12]);
 });
 
+test('--merge says how kubectl finds the context if KUBECONFIG names another file', () => {
+  const [dir, HOME] = [cluster(), emptyDir()];
+  const merge = (KUBECONFIG: string) => bootstrapWith({ HOME, KUBECONFIG }, dir, 'kubeconfig', 'ann', '--merge').stdout;
+  expect(merge('admin.conf')).toContain('next: unset KUBECONFIG; kubectl config use-context');
+  expect(merge(`admin.conf:${HOME}/.kube/config`)).toContain('next: kubectl config use-context');
+});
+
+test('the kubeconfig for Google comes with the place for its client secret', () => {
+  const google = set({ oidc: [{ ...ISSUER, issuer: 'https://accounts.google.com' }] });
+  expect(bootstrap(cluster(...google), 'kubeconfig', '--oidc').stderr).toContain('--oidc-client-secret=SECRET');
+});
+
 test("--merge keeps the user's settings and a backup of the kubeconfig", () => {
   const [dir, home] = [cluster(), emptyDir()];
   const file = join(home, '.kube/config');

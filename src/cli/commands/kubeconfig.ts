@@ -1,7 +1,8 @@
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
-import { join, resolve } from 'node:path';
+import { delimiter, join, resolve } from 'node:path';
+import { CLIENT_SECRET_HINT } from '../../config/access.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/manifest.ts';
 import { type RenderedCluster, type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
@@ -49,9 +50,13 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);
   if (merge) {
     const [file, added = {}] = [join(homedir(), '.kube', 'config'), readManifest(text)];
-    await mergeKubeconfig(file, added);
+    for (const warning of await mergeKubeconfig(file, added)) io.warn(warning);
+    const files = (process.env['KUBECONFIG'] || file).split(delimiter);
+    const isRead = files.some((each) => resolve(each) === file);
+    if (!isRead) io.warn(`kubectl does not read ${file} while KUBECONFIG is set to another file`);
+    const next = `${isRead ? '' : 'unset KUBECONFIG; '}kubectl config use-context`;
     const context = textAt(added, 'current-context');
-    io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: kubectl config use-context ${context}`);
+    io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next} ${context}`);
   } else if (out !== undefined) {
     rejectOther(out, text);
     if (!oidc) await keepOutOfGit(space.dir, resolve(out));
@@ -62,6 +67,8 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   return 0;
 }
 
+const GOOGLE = 'https://accounts.google.com';
+
 function forTeam({ loaded: { cluster }, rendered }: RenderedCluster) {
   const issuers = cluster.access.oidc.map(({ url }) => url);
   if (!issuers.length) throw new BootstrapError('usage', '--oidc: the cluster file has no spec.access.oidc');
@@ -70,7 +77,7 @@ function forTeam({ loaded: { cluster }, rendered }: RenderedCluster) {
     text,
     data: { issuers },
     what: `login at ${listed(issuers)}`,
-    advice: 'it contains no secret; its users need kubelogin',
+    advice: `it contains no secret; its users need kubelogin${issuers.includes(GOOGLE) ? `. Google also requires the client secret: ${CLIENT_SECRET_HINT}` : ''}`,
   };
 }
 
