@@ -28,6 +28,7 @@ import {
   warningAt,
 } from '../util/errors.ts';
 import { bytesInWords, quote } from '../util/text.ts';
+import { fieldPaths } from './schema.ts';
 import { childPath, type MapTree, mapValues, type ScalarTree, type Tree } from './tree.ts';
 
 /** Enough for thousands of nodes; an anchor bomb exceeds it within its first few levels. */
@@ -193,11 +194,16 @@ export const HIDDEN = '[secret]';
 
 export const NO_SPACE = 'a space is missing after the colon';
 
-/** Corrects `name:cp1`, which YAML reads as one word. Undefined if the text is not such a pair. The value may be a secret. */
+/** Corrects `name:cp1`, which YAML reads as one word. Undefined if the text is not such a pair. */
 export function withSpace(text: string): string | undefined {
-  const [, key] = /^([A-Za-z][\w-]*):[^\s/]/.exec(text) ?? [];
-  return key === undefined ? undefined : `\`${key}: …\``;
+  const [, key, value = ''] = /^([A-Za-z][\w-]*):([^\s/].*)/.exec(text) ?? [];
+  if (key === undefined) return undefined;
+  const isPublic = /^[\w.-]+$/.test(value) && fieldPaths(key).length > 0 && !FREE_TEXT.test(key);
+  return `\`${key}: ${isPublic ? value : '…'}\``;
 }
+
+/** Fields of the cluster file that can contain a secret. */
+const FREE_TEXT = /^(?:content|values?|credentials|command)$/;
 
 /** Converts an error of the YAML parser to a message that follows the position. */
 function yamlMessage(code: string, message: string): string {

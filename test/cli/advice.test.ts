@@ -152,7 +152,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'a space is missing after a colon': {
     given: editCluster((text) => text.replace('kubernetesVersion: ', 'kubernetesVersion:')),
     typed: 'bootstrap config validate',
-    says: /cluster\.yaml:8:3: a space is missing after the colon; write `kubernetesVersion: …`/,
+    says: /cluster\.yaml:8:3: a space is missing after the colon; write `kubernetesVersion: v/,
     byHand: (dir, said) => {
       const [line = ''] = linesIn(said);
       edit(join(dir, CLUSTER), (text) => text.replace(/kubernetesVersion:v.*/, line));
@@ -161,7 +161,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'a missing space after a colon results in valid YAML': {
     given: editCluster((text) => text.replace('spec:', 'metadata:\n  name:prod\nspec:')),
     typed: 'bootstrap config validate',
-    says: /metadata: a space is missing after the colon; write `name: …`/,
+    says: /metadata: a space is missing after the colon; write `name: prod`/,
     byHand: editCluster((text) => text.replace('name:prod', 'name: prod')),
   },
   'an unresolved merge conflict': {

@@ -99,7 +99,7 @@ test.runIf(terraform)('the Terraform module escapes % in its cron line, and remo
     writeFileSync(join(dir, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
   writeFileSync(join(dir, 'table'), '# mine\n');
   const cluster = { source: MODULE, dir: '100%', name: 'prod', endpoint: 'api.example.com' };
-  const machines = { control_plane: { cp1: '10.0.0.11' }, accept_new_host_keys: false };
+  const machines = { control_plane: { cp1: '10.0.0.11' }, options: [], accept_new_host_keys: false };
   writeFileSync(join(dir, 'main.tf.json'), JSON.stringify({ module: { cluster: { ...cluster, ...machines } } }));
   const env = { ...process.env, PATH: `${dir}:${process.env['PATH']}`, CHECKPOINT_DISABLE: '1' };
   const tableAfter = (...args: readonly string[]) => {

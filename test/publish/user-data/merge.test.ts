@@ -157,7 +157,7 @@ describe('a user-supplied file', () => {
     ['- a\n', /^own\.yaml:2:1: a cloud-config is a map/],
     ['', /^own\.yaml: cannot be used as a cloud-config/],
     ['a: 1\n---\nb: 2\n', /^own\.yaml:4:1: contains another document/],
-    ['a: *b\n', /"&b"|: b/],
+    ['a: *b\n', /^own\.yaml:2:4: a: no anchor/],
     [`a: ${'['.repeat(20_000)}`, /nested too deeply|not valid YAML/],
     [
       `a: &a [x, x, x, x, x, x, x, x]\n${[...'bcdefgh'].map((k, i) => `${k}: &${k} [${`*${'abcdefg'[i]},`.repeat(8)}]`).join('\n')}\n`,
