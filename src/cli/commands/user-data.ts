@@ -13,7 +13,7 @@ import { type Addition, unsupportedSettings } from '../../publish/user-data/addi
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
 import { type Own, readOwn } from '../../publish/user-data/merge.ts';
-import { type Handed, KEPT_ON_THE_MACHINE, PROVIDERS, type CloudProvider } from '../../publish/user-data/providers.ts';
+import { type CloudProvider, type Handed, KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../publish/user-data/user-data.ts';
 import { groupEntry, secretPaths, withToken } from '../../publish/user-data/worker-group.ts';

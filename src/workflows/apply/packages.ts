@@ -70,7 +70,8 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
     if (!files.length && settings.kubelet.kind === 'bundle') {
       if (!installed.versions.kubelet || !installed.versions.containerd)
-        lacking.set(node,
+        lacking.set(
+          node,
           `${node}: the bundle has no packages for ${platform}: create it with \`bootstrap bundle create FILE --distribution IMAGE\``,
         );
       return [];
