@@ -115,6 +115,10 @@ describe('commands', () => {
   const PRINTED_BY: readonly (readonly [file: RegExp, commands: readonly string[]])[] = [
     [/cli\/(?:definitions|shared-options|habits|program)|kubernetes\/|render\/|config\/field-changes/, []],
     [/from-kubeadm|commands\/init|read-kubeadm/, ['init']],
+    // a flag of kubelogin
+    [/config\/access/, []],
+    [/merge-kubeconfig/, ['kubeconfig']],
+    [/commands\/images/, ['images login']],
     [/user-data/, ['user-data']],
     [/serve\//, ['serve']],
     [/static-pods\/add/, ['pods add']],

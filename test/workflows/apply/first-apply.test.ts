@@ -25,7 +25,7 @@ function connectionsTo(api: object, results: boolean[], wasReady = true): Connec
     },
   };
   const nodeClients = new Map([['cp1', client]]);
-  return { nodeClients, workers: [], unreachable: new Map(), signal } as unknown as Connections;
+  return { names: ['cp1'], nodeClients, workers: [], unreachable: new Map(), signal } as unknown as Connections;
 }
 
 test('a run waits for an API server that was ready before', async () => {

@@ -43,7 +43,14 @@ vi.mock(import('../../../src/operation/connections.ts'), () => ({
         .map((name) => [name, new BootstrapError('unreachable', 'no route')]),
     );
     const there = workers.filter((name) => !seen.away.has(name)).map((name) => ({ name }));
-    return work({ controlPlane: [], workers: there, nodeClients: new Map(), observer: {}, unreachable } as never);
+    return work({
+      names: machines,
+      controlPlane: [],
+      workers: there,
+      nodeClients: new Map(),
+      observer: {},
+      unreachable,
+    } as never);
   },
 }));
 vi.mock(import('../../../src/workflows/apply/kubelet-certificates.ts'), () => ({
