@@ -10,9 +10,9 @@ export function commandsIn(page: string, heading: string): readonly string[] {
 
 export const QUICK_START = commandsIn('README.md', 'Quick start');
 
-/** Arguments of `init`: the rig's network uses the default subnets, and its hosts share a kernel. */
+/** Arguments of `init`: the rig's network uses the default subnets, and its hosts share a kernel with cgroup v1. */
 export const RIG_SETTINGS =
-  '--service-cidr 10.32.0.0/16 --pod-network-cidr 10.245.0.0/16 --set spec.proxy.config.conntrack.maxPerCore=0';
+  '--service-cidr 10.32.0.0/16 --pod-network-cidr 10.245.0.0/16 --set spec.proxy.config.conntrack.maxPerCore=0 --set spec.kubelet.config.failCgroupV1=false';
 
 /** The rig has packages and images of only one version. */
 const FOR_RIG = `--kubernetes-version ${VERSION} ${RIG_SETTINGS}`;

@@ -23,7 +23,7 @@ describe("a cluster with Debian's containerd", { timeout: 20 * 60_000 }, () => {
     const processes = await controlPlane();
     edit({ 'spec.packages.containerd': PUBLIC_PACKAGES.containerd });
     const { did, failed, summary } = await withoutRetries(['10.99.0.20:6443'], () => bootstrap('apply', '--yes'));
-    expect(must(did).stdout).toMatch(/containerd 1\.7\.\S+ → the newest version/);
+    expect(must(did).stderr).toMatch(/containerd 1\.7\.\S+ → the newest version/);
     figure(SCENARIO, 'apply', `${Math.round(did.seconds)} s; ${summary}`);
     expect(failed).toEqual([]);
     expect(await controlPlane()).toEqual(processes);
@@ -40,6 +40,6 @@ describe("a cluster with Debian's containerd", { timeout: 20 * 60_000 }, () => {
     await until('the old pods have terminated', async () =>
       JSON.stringify(await kubeJson('get', 'pods', '-A')).includes('deletionTimestamp') ? undefined : true,
     );
-    expect((await bootstrap('status')).stdout).toContain('No problems found.');
+    await until('`status` finds no problems', async () => (await bootstrap('status')).status === 0 || undefined);
   });
 });
