@@ -39,7 +39,7 @@ do_install() {
   [ -f "$state/$program.begun" ] || keep "$program"
   : >"$state/$program.begun" || exit 1
   [ "$program" != kubelet ] || [ "${before%.*}" = "${wanted%.*}" ] || end_apiserver
-  [ "$program" = kubelet ] || [ -z "$before" ] || pause_kubelet
+  [ "$program" = kubelet ] || regroup_containers
   case $kind in
     repository)
       if has_apt; then
@@ -72,14 +72,6 @@ do_install() {
   [ "$program" = kubelet ] || { rm -f -- "$state/containerd.package"; own_pause; }
   case $kind in repository) ;; *) rm -f -- "$what" "$what.deb" "$what.rpm" ;; esac
   rm -f -- "$state/$program.next"
-}
-
-# Stops the kubelet until the script ends. While containerd was replaced and restarted, the kubelet has seen running sandboxes as
-# stopped, and restarted their pods.
-pause_kubelet() {
-  systemctl -q is-active kubelet.service 2>/dev/null || return 0
-  trap 'systemctl start kubelet.service' EXIT
-  try systemctl stop kubelet.service || fail "the kubelet cannot be stopped: $said"
 }
 
 # A kubelet of another minor version restarts all static pods at the same time. Stopping kube-apiserver first lets it close its
@@ -152,7 +144,7 @@ put_back() {
 do_back() {
   [ $# = 1 ] || exit 64
   trap '' HUP PIPE INT TERM
-  if [ "$1" = kubelet ]; then end_apiserver; else pause_kubelet; fi
+  [ "$1" != kubelet ] || end_apiserver
   put_back "$1" && start "$1" || fail "the previous version cannot be restored: $said"
 }
 
