@@ -35,7 +35,7 @@ load_modules() {
 }
 
 # Debian also has a package of dnf.
-uses_dnf() { ! find_program apt-get && find_program dnf; }
+uses_dnf() { ! { [ -d "$root/etc/apt" ] && find_program apt-get; } && find_program dnf; }
 
 # Arguments of prepare_machine. Images of RHEL 10 and its relatives lack the module, and the repositories drop the kernels of earlier
 # point releases.
