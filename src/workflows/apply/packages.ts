@@ -234,8 +234,10 @@ async function upgradePackages(
     const node = asStarted ?? change.machine;
     const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
     const upgrade = { node, change, checks, force, seconds: times.readySeconds, connections };
-    // a kubelet of another minor version restarts all static pods, because their hashes change
-    const role = isOwn ? { ...fleet, context, stopsEtcd: change.programs.length > 0 } : undefined;
+    // a kubelet of another minor version restarts all static pods, because their hashes change.
+    // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
+    const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
+    const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
     const begin = async () => packageChange(run, upgrade);
     const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
     return { isOwn, node: node.name, take: isOwn ? work : () => withNodeLocks([node], run.who, work) };
