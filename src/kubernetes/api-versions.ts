@@ -53,7 +53,7 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   const groupVersion = `${group}/${version}`;
   const minor = minorText(program);
   const own = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
-  // a new version differs from the previous one by a character, so this is no sign of a misspelling
+  // a similar name does not indicate a typo: consecutive versions differ by one character
   const isPlausible = own.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
   const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, isPlausible);
   if (absent) return { ...absent, hint: absent.hint ?? `its group has ${own.join(', ') || 'no versions'}` };

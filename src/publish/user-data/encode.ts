@@ -90,7 +90,7 @@ export function compressFully(content: Buffer): Buffer {
   whole[SYSTEM_OFFSET] = UNKNOWN;
   const at = content.toString('latin1').search(/: [A-Za-z0-9+/]{1000}/);
   if (at < 0) return whole;
-  // the base64 of compressed data has no repetitions worth a reference; in a block of its own, it needs 200 bytes less
+  // base64 of compressed data has no useful repetitions; a separate block without references saves 200 bytes
   const blocks = [
     deflate(content.subarray(0, at), { finishFlush: constants.Z_SYNC_FLUSH }),
     deflate(content.subarray(at), { strategy: constants.Z_HUFFMAN_ONLY }),
