@@ -180,3 +180,7 @@ function peerEndpoint(process: Process): Endpoint | undefined {
   const url = urls.find((each) => each?.scheme === 'https' && each.port !== undefined);
   return url?.port === undefined ? undefined : { address: localAddress(url.host), port: url.port };
 }
+
+/** Follows `waiting for` in progress lines. */
+export const shutdownDelayText = (seconds: number): string =>
+  `kube-apiserver: it serves for ${seconds} s more, until load balancers have stopped using it`;

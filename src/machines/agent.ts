@@ -60,9 +60,13 @@ export interface NodeAgent {
   remains(etcdDataDir?: string): Promise<InstalledFiles | undefined>;
   /**
    * Removes it. Repeat the call to resume after an interruption.
-   * @param what `pods`: make the kubelet terminate the static pods, without waiting; then `all`, or everything except the etcd data
+   * @param what `pods` makes the kubelet terminate the static pods, and waits only for a shutdown delay; then `all`, or everything except the
+   *   etcd data. `+everywhere` if all control-plane nodes are reset, see `moveManifests`
    */
-  reset(what: 'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`, etcdDataDir?: string): Promise<void>;
+  reset(
+    what: `${'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`}${'' | '+everywhere'}`,
+    etcdDataDir?: string,
+  ): Promise<void>;
   /** Static pods that have run on the node, as long as their logs exist. */
   pods(): Promise<readonly PodRun[]>;
   /** All pods in the container runtime, including API pods, without using the kubelet. */
@@ -77,6 +81,8 @@ export interface NodeAgent {
   ): Promise<NodeImages>;
   /** Makes the container runtime pull missing images. @param endpoint the socket of the runtime */
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
+  /** Which CAs the volumes of pods contain; see `do_pod_cas`. @returns the lines by their first word */
+  podCas(old: string, fresh: string): Promise<(word: string) => readonly (readonly string[])[]>;
   /** Checks that containerd can pull images and start a pod with its installed settings. @returns the lines by their first word */
   checkRuntime(endpoint: string): Promise<(word: string) => readonly (readonly string[])[]>;
   /** Where containerd keeps its containers; see `do_runtime_places`. @returns the lines by their first word */
@@ -125,8 +131,12 @@ export interface NodeAgent {
   prepareRestore(sha256: string, how: RestoreOptions): Promise<void>;
   /** Replaces the etcd data by the restored data. Its pod must have terminated. @returns the new path of the old data */
   placeRestored(): Promise<string | undefined>;
-  /** Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped. */
-  moveManifests(how: 'hide' | 'show', paths: readonly string[]): Promise<void>;
+  /**
+   * Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped.
+   * @param how `hide-everywhere` if the same happens on all control-plane nodes: with no API server left for their clients, the pods
+   *   stop together and without a shutdown delay
+   */
+  moveManifests(how: 'hide' | 'hide-everywhere' | 'show', paths: readonly string[]): Promise<void>;
   /** Takes the API server out of service gracefully and waits until it has exited, or lets the kubelet start it again. */
   apiServer(what: 'stop' | 'start'): Promise<void>;
   /** Restarts the kubelet and deletes the state of the restore. */

@@ -45,6 +45,7 @@ const TIMEOUT_SECONDS = {
   pods: 30,
   runtime: 60,
   ends: 60,
+  'pod-cas': 60,
   images: 60,
   // for a new node, this pulls about 400 MB
   pull: 900,
@@ -226,6 +227,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       return parseImages(await call('images', args, pathLines(node, images)));
     },
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
+    podCas: async (old, fresh) => recordsIn(await call('pod-cas', [old, fresh])),
     checkRuntime: async (endpoint) => recordsIn(await call('check-runtime', [endpoint])),
     runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
     damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),

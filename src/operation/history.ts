@@ -49,6 +49,8 @@ export interface RecordOptions {
   readonly apis: readonly Pick<NodeClient, 'api'>[];
   /** Instead of the command line, if its arguments contain a secret. */
   readonly command?: string;
+  /** Only the end is recorded: without an etcd leader, the request to each API server would time out. */
+  readonly lacksQuorum?: boolean;
   /** Called at the end, also after a failure. */
   readonly changes?: () => Changes;
   /** Receives a function that records an error after all: the command may still fail in the checks that follow the change. */
@@ -60,7 +62,7 @@ export interface RecordOptions {
  * is carried out anyway: then only the revisions of the nodes show it.
  */
 export async function recordInHistory<T>(
-  { space, apis, command = loggedCommand(), changes = () => ({}), onFailure }: RecordOptions,
+  { space, apis, command = loggedCommand(), changes = () => ({}), onFailure, lacksQuorum }: RecordOptions,
   work: () => Promise<T>,
 ): Promise<T> {
   const save = async (entry: HistoryEntry) => {
@@ -82,7 +84,7 @@ export async function recordInHistory<T>(
   };
   // an error from here on does not belong to an earlier change of this command
   onFailure?.(undefined);
-  await save(begun);
+  if (!lacksQuorum) await save(begun);
   const result = await work().catch(async (error: unknown) => {
     await end(error);
     throw error;

@@ -39,7 +39,7 @@ import type { Run } from './run.ts';
 /** Runs the part of a command that changes the cluster, and adds it to the history. */
 export type RecordChange = <T>(
   work: () => Promise<T>,
-  details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure'>,
+  details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure' | 'lacksQuorum'>,
 ) => Promise<T>;
 
 /** What the connected nodes have recorded about the generations of the cluster. */

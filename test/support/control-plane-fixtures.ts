@@ -131,6 +131,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     ends: () => act(node, 'ends', []),
     images: async () => ({ missing: [], unreachable: new Set(), architecture: 'amd64' }),
     checkRuntime: async () => () => [],
+    podCas: async () => () => [],
     pull: () => act(node, 'pull', { missing: new Map() }),
     logs: () => act(node, 'logs', ''),
     containerLogs: () => act(node, 'container-logs', []),

@@ -212,6 +212,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       ends: async () => [],
       images: async () => ({ missing: [], unreachable: new Set(), architecture: 'amd64' }),
       checkRuntime: async () => () => [],
+      podCas: async () => () => [],
       pull: async () => ({ missing: new Map() }),
       runtimePods: () =>
         act('runtime', () => ({

@@ -77,11 +77,12 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
-    return record(async () => {
+    const change = async () => {
       const kept = await replaceData(run, connections, replaced, origin?.instance);
       await removeRestoredAccess(run, loaded, opened);
       return kept;
-    });
+    };
+    return record(change, { lacksQuorum: before.every(({ leaderId }) => leaderId === '0') });
   });
 }
 
@@ -272,7 +273,7 @@ const START_SECONDS = scaled(300);
 
 /** Stops the control plane on all nodes, so that no member connects to one with other data, and waits until the pods are gone. */
 async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
-  await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide', COMPONENT_MANIFESTS)));
+  await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide-everywhere', COMPONENT_MANIFESTS)));
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));
   await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');

@@ -5,7 +5,7 @@ import { type DirectoryTrust, outdatedDirectoryLines } from '../../health/genera
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
-import { shutdownDelay } from '../../health/process.ts';
+import { shutdownDelay, shutdownDelayText } from '../../health/process.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
@@ -17,7 +17,7 @@ import { type ClusterOptions, loadChecked, type Workspace } from '../../operatio
 import { nodeNamed } from '../../operation/nodes.ts';
 import { compareWithNodeRecords, NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { MANIFESTS } from '../../render/layout.ts';
+import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -105,9 +105,12 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       `${keepData ? 'keep-data' : 'all'}${cluster.networking.plugin === 'flannel' ? '+flannel' : ''}` as const;
     const onEach = (step: string, work: (machine: (typeof toReset)[number]) => Promise<unknown>) =>
       run.step(`${step} ${listed([...result.found.keys()])}`, () => mapConcurrent(toReset, work, MACHINES_AT_ONCE));
+    const isEverywhere = isAll || cluster.controlPlaneNodes.every(({ name }) => result.found.has(name));
     const remove = async () => {
-      await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found));
-      await onEach('removing files from', (machine) => machine.agent.reset(what, dataDirOf(machine)));
+      await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found, isEverywhere));
+      await onEach('removing files from', (machine) =>
+        machine.agent.reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
+      );
     };
     await refreshAll(connections);
     if (isAll && !keepData && toReset.some(({ found }) => found.data.size))
@@ -223,20 +226,31 @@ function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
   });
 }
 
-/** Lets the kubelet stop the installed pods. Pods that take too long are stopped after the kubelet. */
-async function endPods(run: Run, agent: NodeAgent, { files }: InstalledFiles): Promise<void> {
+/**
+ * Lets the kubelet stop the installed pods. Pods that take too long are stopped after the kubelet.
+ * @param isEverywhere no API server of the cluster remains
+ */
+async function endPods(
+  run: Run,
+  agent: NodeAgent,
+  { files, kubelet }: InstalledFiles,
+  isEverywhere: boolean,
+): Promise<void> {
   const manifests = await agent.read(files.filter((path) => path.startsWith(`${MANIFESTS}/`)));
   const found = [...manifests].map(([path, content]) => foundFile(path, content, manifestEffect(podOfFile(path))));
   const fileSet = makeNodeFiles(agent.node, [], found);
-  const isActive = (await agent.kubelet()) === 'active';
-  await agent.reset('pods');
-  if (!isActive) return;
+  const delay = shutdownDelay(manifestsOf(fileSet));
+  if (delay && !isEverywhere) run.waiting(`${agent.node}: waiting for ${shutdownDelayText(delay)}`);
+  await agent.reset(isEverywhere ? 'pods+everywhere' : 'pods');
+  // a control plane without clients is stopped faster with the remaining pods, after the kubelet
+  const skipped: readonly string[] = isEverywhere && kubelet ? POD_COMPONENTS : [];
+  const awaited = desiredPods(fileSet).filter(({ component }) => !skipped.includes(component));
+  if (!awaited.length || (await agent.kubelet()) !== 'active') return;
   const look = async () => {
     const runtime = await agent.runtimePods();
-    const left = desiredPods(fileSet).filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));
+    const left = awaited.filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));
     return checkResult(left.map(({ component }) => component));
   };
   const onPending = (pending: readonly string[]) => run.waiting(`${agent.node}: stopping ${pending.join(', ')}`);
-  const seconds = STOP_SECONDS + shutdownDelay(manifestsOf(fileSet));
-  await waitFor(look, { seconds, pauseMs: 500, signal: run.signal, onPending });
+  await waitFor(look, { seconds: STOP_SECONDS + delay, pauseMs: 500, signal: run.signal, onPending });
 }

@@ -6,37 +6,53 @@ ETCD=$root/etc/kubernetes/manifests/etcd.yaml
 API_SERVER=$root/etc/kubernetes/manifests/kube-apiserver.yaml
 KUBE_VIP=$root/etc/kubernetes/manifests/kube-vip.yaml
 
-# MANIFEST: hides it and waits until its pod has terminated. An existing hidden version is kept instead. Sets $pod.
+# MANIFEST: hides it and waits until its pod has terminated. Sets $pod.
 stop_pod() {
   pod_of "$1"
+  hide_manifest "$1" || return 1
+  [ -z "$pod" ] || await_termination "$pod"
+}
+
+# MANIFEST. An existing hidden version is kept instead.
+hide_manifest() {
   set_hidden "$1"
-  if [ -f "$hidden" ]; then rm -f -- "$1"; else [ ! -f "$1" ] || mv -fT -- "$1" "$hidden"; fi || return 1
-  [ -n "$pod" ] && is_kubelet_active || return 0
+  if [ -f "$hidden" ]; then rm -f -- "$1"; else [ ! -f "$1" ] || mv -fT -- "$1" "$hidden"; fi
+}
+
+# UID…
+await_termination() {
+  is_kubelet_active || return 0
   now
   gone=$((uptime + ENDING))
-  while pod_cgroups "$pod" && [ -n "$groups" ] && [ "$uptime" -lt "$gone" ]; do
-    sleep 0.1
-    now
+  for uid; do
+    while pod_cgroups "$uid" && [ -n "$groups" ] && [ "$uptime" -lt "$gone" ]; do
+      sleep 0.1
+      now
+    done
   done
   sleep 0.5 # the kubelet records the end of the pod after it has removed the cgroups
 }
 
 stop_apiserver() { stop_pod "$KUBE_VIP" && stop_pod "$API_SERVER"; }
 
-# MANIFEST…: like stop_pod for each, but also removes their pods from the runtime. A kubelet that has not reached an API server since its
-# start, as after a power failure, terminates no pod (pkg/kubelet, deletePod), and forgets it only by a restart. And as long as a crashed
-# container is left, the kubelet waits up to five minutes before it starts the same pod again.
+# in-order|together MANIFEST…: hides them, and removes their pods from the runtime: as long as a crashed container is left, the kubelet
+# waits up to five minutes before it starts the same pod again. `together` is for stopping all API servers of the cluster.
 remove_pods() {
-  uids='' is_stuck=''
+  how=$1 uids='' is_stuck=''
+  shift
+  ! is_kubelet_waiting_for_api || ENDING=0
   for manifest; do
-    [ "$manifest" != "$API_SERVER" ] || kill_apiserver_without_etcd
-    stop_pod "$manifest" || return 1
+    [ "$manifest" != "$API_SERVER" ] || skip_useless_shutdown_delay "$how" || :
+    pod_of "$manifest"
+    hide_manifest "$manifest" || return 1
     [ -n "$pod" ] || pod_of "$hidden"
     [ -n "$pod" ] && is_kubelet_active || continue
     uids="$uids $pod"
-    pod_cgroups "$pod"
-    [ -z "$groups" ] || is_stuck=yes ENDING=0
+    [ "$how" = together ] || await_removal "$pod"
   done
+  # shellcheck disable=SC2086 # words
+  [ "$how" != together ] || [ -z "$uids" ] || await_removal $uids
+  # a kubelet that does not terminate a pod forgets it only by a restart
   [ -z "$is_stuck" ] || systemd restart kubelet.service || { say "$said"; return 1; }
   find_crictl || return 0
   for uid in $uids; do
@@ -44,14 +60,33 @@ remove_pods() {
   done >/dev/null 2>&1
 }
 
-# An API server whose only etcd member is down serves no requests, but would wait its whole grace period for them.
-kill_apiserver_without_etcd() {
-  pod_of "$ETCD"
-  [ -n "$pod" ] && ! find_process etcd && ! grep -qs -- '--etcd-servers=.*,' "$API_SERVER" || return 0
+# UID…: sets $is_stuck if one of these pods is left.
+await_removal() {
+  await_termination "$@"
+  for uid; do
+    pod_cgroups "$uid"
+    [ -z "$groups" ] || is_stuck=yes ENDING=0
+  done
+}
+
+# in-order|together, just before the manifest is removed. The shutdown delay lets load balancers move clients to other API servers. It is
+# useless if all stop together, and for an API server whose only etcd member is down: that one would even wait its whole grace period.
+# Fails if the delay is kept.
+skip_useless_shutdown_delay() {
+  if ! is_apiserver_without_etcd; then
+    # audit events that are sent in batches would be lost
+    [ "$1" = together ] && ! grep -qsE -- '--audit-(webhook-config-file|log-mode=batch)' "$API_SERVER" || return 1
+  fi
   pod_of "$API_SERVER"
   find_process kube-apiserver || return 0
-  # after the kubelet has seen that the manifest is gone
-  { sleep 2 && find_process kube-apiserver && kill -KILL "$process"; } >/dev/null 2>&1 </dev/null &
+  # it exits at the second signal, which the kubelet sends (k8s.io/apiserver, signal.go)
+  kill -TERM "$process" 2>/dev/null || :
+  { sleep 2 && [ ! -f "$API_SERVER" ] && find_process kube-apiserver && kill -KILL "$process"; } >/dev/null 2>&1 </dev/null &
+}
+
+is_apiserver_without_etcd() {
+  pod_of "$ETCD"
+  [ -n "$pod" ] && ! find_process etcd && ! grep -qs -- '--etcd-servers=.*,' "$API_SERVER"
 }
 
 # Restores both manifests, if they are hidden.

@@ -35,7 +35,7 @@ do_discard_member() {
   data=$root$2 suffix=damaged-$3
   put "$state/damaged" "$4" || : # the disk may be full
   roll_back_uncommitted etcd-data-damaged 'the etcd data is damaged'
-  try remove_pods "$KUBE_VIP" "$API_SERVER" "$ETCD" || fail "etcd cannot be stopped: $said"
+  try remove_pods in-order "$KUBE_VIP" "$API_SERVER" "$ETCD" || fail "etcd cannot be stopped: $said"
   set_hidden "$ETCD"
   pod_of "$hidden"
   ! find_process etcd || fail 'etcd still runs: check that the kubelet is running there, then run the same command again'

@@ -31,6 +31,14 @@ is_kubelet_active() {
   case $("$tool" show -p ActiveState kubelet.service 2>/dev/null) in *ActiveState=active*) ;; *) return 1 ;; esac
 }
 
+# Whether it has not reached an API server since its start, as after a power failure. Until then it terminates no pod (pkg/kubelet,
+# deletePod). It logs two lines about that (pkg/kubelet/config/apiserver.go); no if these cannot be read.
+is_kubelet_waiting_for_api() {
+  find_tool systemctl && invocation=$("$tool" show -p InvocationID kubelet.service 2>/dev/null) && find_tool journalctl || return 1
+  logged=$(timeout 3 "$tool" -q -o cat -g 'atching apiserver' "_SYSTEMD_INVOCATION_ID=${invocation#*=}" 2>/dev/null) || return 1
+  case $logged in *'Watching apiserver'*) return 1 ;; *'before watching apiserver'*) ;; *) return 1 ;; esac
+}
+
 # The kubelet renews its client certificate only if this is a link, and fails permanently if it is a file (client-go,
 # certificate_store.go). Earlier releases install a file.
 link_kubelet_identity() {

@@ -124,16 +124,17 @@ restore_manifest() {
   try rm -f -- "$state/held-back"
 }
 
-# TOKEN hide|show MANIFEST…: hides them and waits until their pods have terminated, or restores them.
+# TOKEN hide|hide-everywhere|show MANIFEST…: hides them and waits until their pods have terminated, or restores them.
 do_manifests() {
   [ $# -ge 3 ] || usage
   begin_change "$1"
   which=$2
   shift 2
   case $which in
-    hide)
+    hide | hide-everywhere)
       case $* in */kube-apiserver.yaml*) set -- "${KUBE_VIP#"$root"}" "${API_SERVER#"$root"}" "$@" ;; esac
       for manifest; do shift; set -- "$@" "$root$manifest"; done
+      if [ "$which" = hide ]; then set -- in-order "$@"; else set -- together "$@"; fi
       try remove_pods "$@" || fail "the pods cannot be stopped: $said"
       return ;;
     show) ;;

@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction manifests runtime rollback etcd-programs
+# Uses: etcd-data facts pods transaction kubelet apiserver manifests runtime rollback etcd-programs
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -93,9 +93,9 @@ is_our_data() {
 
 is_in_use() (cd -- "$root$1" && has_etcd any)
 
-# TOKEN pods|all|keep-data [ETCD_DATA_DIR]: removes everything that was installed, and nothing else. `pods` only removes the manifests,
-# and does not wait until the pods have terminated. `all` removes the rest, the records last, so that an interrupted reset can be
-# repeated. `all+flannel` and `keep-data+flannel` also remove the pod network.
+# TOKEN pods|all|keep-data [ETCD_DATA_DIR]: removes everything that was installed, and nothing else. `pods` only removes the manifests. `all`
+# removes the rest, the records last, so that an interrupted reset can be repeated. The suffix `+flannel` also removes the pod network, and
+# `+everywhere` after that means that all control-plane nodes are reset.
 do_reset() {
   [ $# = 2 ] || [ $# = 3 ] || usage
   wanted_data=${3:-}
@@ -104,8 +104,11 @@ do_reset() {
   read_state
   # shellcheck disable=SC2086
   find_installed $current
+  how=in-order needless='coredns|etcd'
+  case $2 in keep-data*) needless=coredns ;; esac
+  case $2 in *+everywhere) how=together && set -- "$1" "${2%+everywhere}" ;; esac
   case ${2%+flannel} in
-    pods) remove_installed manifest || fail "$(describe_error 'the manifests cannot be removed' "$root/etc")" ;;
+    pods) remove_manifests ;;
     all | keep-data)
       [ -z "$own_kubelet" ] || end_kubelet
       case $own_kubelet,$2 in yes,*+flannel) remove_flannel ;; esac
@@ -123,6 +126,21 @@ do_reset() {
   esac
 }
 
+# An API server with a shutdown delay leaves service before its etcd member stops. The other pods are not awaited.
+remove_manifests() {
+  if [ -n "$own_kubelet" ] && is_kubelet_waiting_for_api; then
+    # it would terminate nothing; `end_kubelet` does
+    systemd stop kubelet.service || fail "the kubelet cannot be stopped: $said"
+  elif is_installed "$API_SERVER" && ! skip_useless_shutdown_delay "$how"; then
+    for manifest in "$KUBE_VIP" "$API_SERVER"; do
+      ! is_installed "$manifest" || try stop_pod "$manifest" || fail "the API server cannot be stopped: $said"
+    done
+  fi
+  remove_installed manifest || fail "$(describe_error 'the manifests cannot be removed' "$root/etc")"
+}
+
+is_installed() { case $installed in *"$tab${1#"$root"}$nl"*) ;; *) return 1 ;; esac; }
+
 # ['manifest']: removes all installed files, or only manifests.
 remove_installed() {
   only=${1:-}
@@ -138,13 +156,12 @@ remove_installed() {
 
 # Stops the kubelet and its pods, which nothing would manage without it.
 end_kubelet() {
-  ! find_tool systemctl || systemd disable --now kubelet.service || case $said in
+  ! find_tool systemctl || systemd --no-reload disable --now kubelet.service || case $said in
     *'does not exist'*) ;; # its package was removed
     *) fail "the kubelet cannot be stopped: $said" ;;
   esac
   # shellcheck disable=SC2086
-  find_crictl && try crictl ps -q && { [ -z "$said" ] || try crictl stop --timeout=30 $said; } &&
-    try crictl pods -q && { [ -z "$said" ] || try crictl rmp -f $said; }
+  find_crictl && stop_containers && try crictl pods -q && { [ -z "$said" ] || try crictl rmp -f $said; }
   pod_cgroups ''
   lines
   for group in $groups; do
@@ -152,6 +169,20 @@ end_kubelet() {
     ! has_processes "$group" || fail "pods still run here and cannot be stopped: restart this machine, then run the same command again"
   done
   words
+}
+
+# Stops them in parallel, which crictl does not. If the whole cluster ends, the containers in $needless would only wait for their clients.
+stop_containers() {
+  try crictl ps -q || return 1
+  running=$said at_once='' stopping=''
+  [ "$how" = in-order ] || at_once=$(crictl ps -q --name "^($needless)\$" --label io.kubernetes.pod.namespace=kube-system 2>/dev/null)
+  for id in $running; do
+    case $at_once in *"$id"*) grace=0 ;; *) grace=30 ;; esac
+    crictl stop --timeout="$grace" "$id" >/dev/null 2>&1 &
+    stopping="$stopping $!"
+  done
+  # shellcheck disable=SC2086 # words
+  [ -z "$running" ] || wait $stopping || :
 }
 
 # In the next cluster, this node may get a different subnet. Pods would not start while the bridge has an address of the old one.
@@ -169,7 +200,7 @@ remove_units() {
   lines
   for line in $own_units; do set -- "$@" "$line"; done
   words
-  if [ $# -gt 0 ] && find_tool systemctl; then systemd disable --now "$@" || return 1; fi
+  if [ $# -gt 0 ] && find_tool systemctl; then systemd --no-reload disable --now "$@" || return 1; fi
   for line; do try rm -f -- "$units/$line" || return 1; done
 }
 

@@ -1,9 +1,10 @@
+import { spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdirSync, readdirSync, rmSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
-import { apply, MANIFESTS, makeBox, manifest, nodeFiles, program, put } from '../../support/node-box.ts';
+import { apply, type Box, MANIFESTS, makeBox, manifest, nodeFiles, program, put } from '../../support/node-box.ts';
 
 const PODS = ['etcd', 'kube-apiserver', 'kube-scheduler', 'kube-vip'];
 const ALL = PODS.map((pod) => `${pod}.yaml`);
@@ -15,6 +16,9 @@ const revision = (changed = '') =>
     ),
   );
 
+const uid = (pod: string) => createHash('md5').update(pod).digest('hex');
+const cgroupOf = (pod: string) => `/sys/fs/cgroup/kubepods.slice/kubepods-pod${uid(pod)}.slice`;
+
 /**
  * A node whose pods run, with a kubelet that removes the cgroup of a pod when its manifest is gone.
  * `seen` lists the pods that still had a manifest each time that one has terminated.
@@ -24,13 +28,12 @@ async function runningNode() {
   const agent = box.agent();
   await apply(agent, revision());
   await agent.lock('bootstrap apply');
-  const uid = (pod: string) => createHash('md5').update(pod).digest('hex');
   const running = new Set<string>();
   const seen: string[] = [];
   const sync = () => {
     const declared = PODS.filter((pod) => box.has(`${MANIFESTS}/${pod}.yaml`));
     for (const pod of PODS) {
-      const cgroup = box.at(`/sys/fs/cgroup/kubepods.slice/kubepods-pod${uid(pod)}.slice`);
+      const cgroup = box.at(cgroupOf(pod));
       if (declared.includes(pod) === running.has(pod)) continue;
       if (running.delete(pod)) {
         seen.push(`${pod} stops; left: ${declared.join(' ')}`);
@@ -48,7 +51,13 @@ async function runningNode() {
     clearInterval(kubelet);
     box.remove();
   });
-  return { box, agent, seen, manifests: () => readdirSync(box.at(MANIFESTS)).sort() };
+  return {
+    stopKubelet: () => clearInterval(kubelet),
+    box,
+    agent,
+    seen,
+    manifests: () => readdirSync(box.at(MANIFESTS)).sort(),
+  };
 }
 
 const IN_ORDER = [
@@ -91,7 +100,7 @@ test.each(['the promotion', 'the next activation'])('next to a learner, the API 
   expect(declared()).toEqual(PODS);
 });
 
-test('a restore stops the API server before etcd', async () => {
+test('a node whose control plane is hidden stops the API server before etcd', async () => {
   const { agent, seen, manifests } = await runningNode();
   const paths = ['etcd', 'kube-apiserver'].map((pod) => `${MANIFESTS}/${pod}.yaml`);
   await agent.moveManifests('hide', paths);
@@ -115,4 +124,70 @@ test('`reset` also removes the manifests of a stopped API server', async () => {
   await agent.apiServer('stop');
   await agent.reset('all');
   expect(box.has(`${MANIFESTS}/.kube-apiserver.yaml.bootstrap-new`)).toBe(false);
+});
+
+/** Starts a process with the name of a pod in its cgroup. @returns a function that returns the signal that has ended it */
+function startProcess(box: Box, pod: string) {
+  symlinkSync('/bin/sh', join(box.dir, pod));
+  const child = spawn(join(box.dir, pod), ['-c', 'read -r line']);
+  onTestFinished(() => void child.kill('SIGKILL'));
+  box.write(`${cgroupOf(pod)}/cgroup.procs`, `${child.pid}\n`);
+  return () => child.signalCode;
+}
+
+const CONTROL_PLANE = ['etcd', 'kube-apiserver'].map((pod) => `${MANIFESTS}/${pod}.yaml`);
+
+test.each([
+  ['skipped if all API servers stop', 'hide-everywhere', '', ['etcd'], 'SIGTERM'],
+  ['skipped if its etcd member is down', 'hide', '', [], 'SIGTERM'],
+  ['kept if other API servers remain', 'hide', '', ['etcd'], null],
+  ['kept if audit events would be lost', 'hide-everywhere', '--audit-webhook-config-file=/a', ['etcd'], null],
+] as const)('the shutdown delay is %s', async (_, how, flag, others, expected) => {
+  const { box, agent, manifests } = await runningNode();
+  box.write(`${MANIFESTS}/kube-apiserver.yaml`, `${box.read(`${MANIFESTS}/kube-apiserver.yaml`)}  - ${flag}\n`);
+  for (const pod of others) startProcess(box, pod);
+  const signal = startProcess(box, 'kube-apiserver');
+  await agent.moveManifests(how, CONTROL_PLANE);
+  expect(signal()).toBe(expected);
+  expect(manifests().filter((name) => !name.startsWith('.'))).toEqual(['kube-scheduler.yaml']);
+});
+
+test('the reset of one node takes its API server out of service before etcd stops', async () => {
+  const { box, agent, seen } = await runningNode();
+  startProcess(box, 'etcd');
+  const signal = startProcess(box, 'kube-apiserver');
+  await agent.reset('pods');
+  expect(seen.slice(0, 2)).toEqual(IN_ORDER.slice(0, 2));
+  expect(signal()).toBe(null);
+});
+
+test("a reset keeps the user's own manifest of kube-vip", async () => {
+  const box = makeBox();
+  onTestFinished(() => box.remove());
+  const agent = box.agent();
+  await apply(agent, nodeFiles(revision().files.filter(({ path }) => !path.includes('kube-vip'))));
+  box.write(`${MANIFESTS}/kube-vip.yaml`, 'mine\n');
+  await agent.lock('bootstrap reset');
+  await agent.reset('pods');
+  await agent.reset('all');
+  expect(readdirSync(box.at(MANIFESTS))).toEqual(['kube-vip.yaml']);
+});
+
+// the two lines of kubelet 1.34.3 after a power failure
+const WAITING = 'I1229 20:44:36.664217     224 apiserver.go:42] "Waiting for node sync before watching apiserver pods"';
+const WATCHING = 'I1229 20:44:56.695063     224 apiserver.go:52] "Watching apiserver"';
+
+test.each([
+  ['not awaited if it has never reached an API server', [WAITING], false],
+  ['awaited if it has reached an API server', [WAITING, WATCHING], true],
+  ['awaited if its log does not tell', [], true],
+])('a kubelet that terminates no pod is %s', async (_, lines, isAwaited) => {
+  const { box, agent, stopKubelet } = await runningNode();
+  stopKubelet();
+  program(join(box.dir, 'bin', 'journalctl'), `cat <<'END'\n${lines.join('\n')}\nEND`);
+  program(join(box.dir, 'bin', 'sleep'), `echo "$1" >>'${box.at('/slept')}'; exec /bin/sleep "$1"`);
+  box.systemctl();
+  await agent.moveManifests('hide-everywhere', CONTROL_PLANE);
+  expect(box.read('/slept').includes('0.1')).toBe(isAwaited);
+  expect(box.systemctl()).toEqual(['restart kubelet.service']);
 });

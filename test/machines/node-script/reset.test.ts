@@ -73,8 +73,8 @@ test('a reset removes exactly what was installed, and lists it beforehand', asyn
   expect(tree(box)).toEqual(left());
   expect(['/var/lib/bootstrap', '/etc/kubernetes/pki', '/etc/systemd/system/backup.timer'].filter(box.has)).toEqual([]);
   expect(box.systemctl()).toEqual([
-    'disable --now kubelet.service',
-    'disable --now backup.timer bootstrap-confirm.service bootstrap-recover.service',
+    '--no-reload disable --now kubelet.service',
+    '--no-reload disable --now backup.timer bootstrap-confirm.service bootstrap-recover.service',
     'daemon-reload',
   ]);
   expect(await box.agent().remains()).toBeUndefined();

@@ -51,6 +51,6 @@ export function restoreSummary({ time, revision, keys, living }: RestorePoint, n
     living === undefined
       ? 'Later changes are lost. Their number is unknown, because no etcd member responds.'
       : `Later changes are lost; the current revision is ${living}.`,
-    `etcd and the API servers on ${nodes.join(', ')} stop for about a minute; pods keep running.`,
+    `etcd and the API servers on ${nodes.join(', ')} stop for about half a minute; pods keep running.`,
   ].join('\n');
 }
