@@ -6,6 +6,10 @@
 MOUNTING=30
 [ -z "$root" ] || MOUNTING=1
 
+# Seconds for which an etcd member lets others start first.
+TURN=10
+[ -z "$root" ] || TURN=3
+
 # Runs at boot, before the kubelet starts.
 do_recover() {
   at_boot=yes left=
@@ -18,6 +22,7 @@ do_recover() {
   [ -n "$left" ] || [ -z "$tx_state" ] || return 0
   [ "$tx_state" = placed ] || roll_back_uncommitted node-stopped 'the node stopped while it was being installed'
   hold_back_etcd
+  await_earlier_members
   [ "$tx_state" = placed ] && [ "$tx_confirm" != 0 ] || return 0
   set_deadline
   systemd start --no-block bootstrap-confirm.timer || fail "the timer cannot be started: $said"
@@ -47,6 +52,33 @@ hold_back_etcd() {
     sleep 1
   done
   [ ! -f "$state/held-back" ] || [ -n "$tx_state" ] || restore_manifest "$held_back" || fail "$held_back cannot be restored: $said"
+}
+
+# After a power failure of all machines, etcd members that start at the same moment wait for each other in their initial corruption check,
+# until it times out for each peer. So they start in the order of their names, if curl is installed.
+await_earlier_members() {
+  manifest=$root/etc/kubernetes/manifests/etcd.yaml
+  [ -f "$manifest" ] && find_program curl || return 0
+  own=$(sed -n 's/^ *- "\{0,1\}--name=\([^"]*\).*/\1/p' "$manifest")
+  now
+  latest=$((uptime + TURN))
+  lines
+  for member in $(sed -n 's/^ *- "\{0,1\}--initial-cluster=\([^"]*\).*/\1/p' "$manifest" | tr , '\n' | sort); do
+    [ -n "$own" ] && [ "${member%%=*}" != "$own" ] || break
+    while [ "$uptime" -lt "$latest" ] && is_member_starting "${member#*=}"; do
+      sleep 0.2
+      now
+    done
+  done
+  words
+}
+
+# PEER_URL: whether its machine is up, but its member does not listen or respond yet.
+is_member_starting() {
+  pki=$root/etc/kubernetes/pki/etcd
+  ! try "$tool" -q -gsv -o /dev/null --noproxy '*' --connect-timeout 1 --max-time 2 --cacert "$pki/ca-bundle.crt" --cert "$pki/peer.crt" \
+    --key "$pki/peer.key" "$1/version" || return 1
+  case $said in *'Connection refused'* | *'Operation timed out'*) ;; *) return 1 ;; esac
 }
 
 # Runs when the revision was not committed in time. Waits for a running command, however long it takes.

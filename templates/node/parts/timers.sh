@@ -12,7 +12,7 @@ RECOVER_SERVICE='[Unit]
 Description=Completes or rolls back interrupted changes before the kubelet starts
 RequiresMountsFor=/var/lib/bootstrap /etc/kubernetes
 Wants=bootstrap-backup.timer
-After=local-fs.target remote-fs.target
+After=local-fs.target remote-fs.target network-online.target
 Before=kubelet.service
 [Service]
 Type=oneshot
