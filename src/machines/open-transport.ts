@@ -41,6 +41,8 @@ const words = (line: string): readonly string[] => ['sh', '-c', line];
 function localTransport(node: string): Transport {
   const machine = { node, target: THIS_MACHINE };
   let asked: Promise<Link> | undefined;
+  // like a closed SSH connection, it ends the commands that nothing waits for
+  const closed = new AbortController();
   const root = () => {
     asked ??= checkRoot(machine).then(({ sudo }) => openLink(words, sudo));
     return asked;
@@ -49,7 +51,8 @@ function localTransport(node: string): Transport {
     ...machine,
     connect: async () => void (await root()),
     async run(argv, options) {
-      const ran = await runOn(machine, await root(), argv, options);
+      const signal = AbortSignal.any([closed.signal, ...(options.signal ? [options.signal] : [])]);
+      const ran = await runOn(machine, await root(), argv, { ...options, signal });
       if (ran?.status !== undefined) return { status: ran.status, stdout: ran.stdout, stderr: ran.stderr };
       const ended = ran && (lastLine(ran.stderr) || `terminated (${ran.localStatus ?? 'by a signal'})`);
       const message = `cannot run ${argv[0] ?? ''} on this machine: ${ended ?? 'it does not finish'}`;
@@ -57,7 +60,10 @@ function localTransport(node: string): Transport {
     },
     forward: async (host, port) => ({ host, port }),
     monitor: async () => {},
-    close: async () => (await asked?.catch(() => undefined))?.close(),
+    async close() {
+      closed.abort(new BootstrapError('unreachable', 'the run has ended', { node }));
+      (await asked?.catch(() => undefined))?.close();
+    },
   };
 }
 

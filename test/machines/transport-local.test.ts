@@ -17,6 +17,15 @@ function thisMachine(root: string | undefined = emptyDir()): Transport {
 }
 
 describe('the local machine as a node', () => {
+  test('ends commands that still run when it is closed', async () => {
+    const transport = thisMachine();
+    await ran(transport, ['true']);
+    const failed = expect(transport.run(['sleep', '600'], { seconds: 900 })).rejects.toThrow('the run has ended');
+    await new Promise((resolve) => setTimeout(resolve, 200));
+    await transport.close();
+    await failed;
+  });
+
   test('runs commands like ssh does', async () => {
     const transport = thisMachine();
     expect(transport.target).toBe('this machine');
