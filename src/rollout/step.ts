@@ -3,7 +3,7 @@ import { runtimeOf } from '../health/node-state.ts';
 import { desiredPods, manifestsOf } from '../health/pods/desired.ts';
 import { hasOwnLog } from '../health/pods/problems.ts';
 import { judgePod } from '../health/pods/verdict.ts';
-import { shutdownDelay } from '../health/process.ts';
+import { shutdownDelay, shutdownDelayText } from '../health/process.ts';
 import type { NodeFacts, RollbackCode } from '../machines/node-facts.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
@@ -62,6 +62,8 @@ export interface StepExpectations {
   readonly changed: readonly string[];
   /** The kubelet is restarted and must send heartbeats afterwards. */
   readonly heartbeat: boolean;
+  /** The cluster has no API objects yet. */
+  readonly isFirstBoot?: boolean | undefined;
 }
 
 /** The readiness checks of a node. Control-plane nodes and workers share all steps, but have different checks. */
@@ -249,7 +251,6 @@ export function activation(
   const later = scope === 'pods';
   const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
   // the plan does not list what an earlier run has already activated
-
   const declared = fileSet.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
   const changed = plan.unfinished ? declared : startingPods(plan);
   return {
@@ -257,6 +258,8 @@ export function activation(
     run: async () => {
       // discarding its certificate also restarts the kubelet: once is enough
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
+      const delay = scope === 'kubelet' ? 0 : Math.max(0, ...plan.pods.map((pod) => pod.shutdownDelay ?? 0));
+      if (delay) onEvent({ kind: 'readiness', node: name, pending: [shutdownDelayText(delay)] });
       const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
       if (plan.givesUpIdentity) await agent.renewKubelet();
       await afterActivation?.(name);

@@ -9,7 +9,8 @@ import { checkAdminRights, checkAggregatedApis, checkWrites } from '../health/ap
 import type { Part } from '../health/causes/cause.ts';
 import { type Finding, finding } from '../health/causes/table.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
-import { FLANNEL_PODS, observePodNetwork, type PodNetwork } from '../health/network/findings.ts';
+import { observePodNetwork, type PodNetwork } from '../health/network/findings.ts';
+import { FLANNEL_PODS } from '../health/network/pods.ts';
 import { isReached, readNodeState, readNodeStates } from '../health/node-state.ts';
 import { lastMessage } from '../health/pods/problems.ts';
 import { questionsFor } from '../health/preflight/probes.ts';

@@ -17,6 +17,8 @@ import { listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
 import { rejectSkippedCharts } from './apply/addons.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
+import { createCoreDns, updateCoreDns } from './apply/coredns.ts';
+import { startEarlyObjects } from './apply/early-objects.ts';
 import { controlPlaneTask, recordGeneration, updateControlPlane } from './apply/node-tasks.ts';
 import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
 import { awaitFirstPods } from './apply/pod-network.ts';
@@ -218,6 +220,7 @@ async function restoreChosen(
   const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, replaced) : new Map();
   if (!kept) return { kept: await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true }) };
+  if (!replaced.size) await confirm(restorePointOf(space, checked));
   // workers may have these too
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
@@ -226,7 +229,7 @@ async function restoreChosen(
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
       '`bootstrap encryption rotate --apply` rewrites them',
     );
-  await restore(run, restored);
+  await restore(run, { ...restored, confirm: async () => undefined });
   return { kept, first };
 }
 
@@ -240,22 +243,29 @@ const OUTDATED: Damage = { kind: 'outdated', evidence: 'there is a newer snapsho
 function discardUnlessRestorable(
   run: Run,
   { space, loaded, confirmLoss }: RecoverRequest,
-  { file, snapshot, contents }: CheckedSnapshot,
+  checked: CheckedSnapshot,
   replaced: ReadonlyMap<string, Damage>,
 ): Promise<Kept | undefined> {
   return withChange(run, { space, loaded, needed: new Set(replaced.keys()) }, async ({ rendered, connections }) => {
     const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
-    const unread = await unreadable(loaded.cluster, rendered, snapshot, await providersOn(nodes));
+    const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
     if (!unread.length && !facts.some(unconfirmedIn)) return undefined;
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );
-    const time = noteOf(space.dir, file, snapshot.sha256)?.time ?? (takenAt(file) || undefined);
-    await confirmLoss({ time, revision: contents.revision, keys: contents.values.size, living: undefined });
+    await confirmLoss(restorePointOf(space, checked));
     return discardMembers(run, connections, replaced);
   });
 }
+
+/** While no etcd member runs. */
+const restorePointOf = ({ dir }: Workspace, { file, snapshot, contents }: CheckedSnapshot): RestorePoint => ({
+  time: noteOf(dir, file, snapshot.sha256)?.time ?? (takenAt(file) || undefined),
+  revision: contents.revision,
+  keys: contents.values.size,
+  living: undefined,
+});
 
 /** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
 function emptyClusterTasks(sha256: string): TasksFor {
@@ -276,6 +286,9 @@ function emptyClusterTasks(sha256: string): TasksFor {
     [updateControlPlane, controlPlaneTask({ createsNewEtcd: true })],
     [upgradeInstalledPackages],
     // the data is restored first
+    [startEarlyObjects],
+    [createCoreDns],
+    [updateCoreDns],
     [awaitFirstPods],
     [verifyCluster],
     [rejectSkippedCharts],

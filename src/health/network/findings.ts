@@ -1,37 +1,18 @@
-import { isSuccess } from '../../clients/api-client.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import type { ApiEvent, Pod } from '../../kubernetes/objects.ts';
-import {
-  conditionOf,
-  isFinished,
-  isTerminating,
-  namespaceOf,
-  nodeNameOf,
-  PATHS,
-  uidOf,
-} from '../../kubernetes/objects.ts';
+import type { ApiEvent } from '../../kubernetes/objects.ts';
+import { isFinished, isTerminating, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
 import { inOrderOf } from '../../util/order.ts';
-import { count, oneLine } from '../../util/text.ts';
+import { oneLine } from '../../util/text.ts';
 import type { PodError } from '../causes/network.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { ManagedNode } from '../managed-node.ts';
-import { mirrorPodOf } from '../pods/mirror-pod.ts';
-import { lastMessage } from '../pods/problems.ts';
-import { STARTING_REASONS } from '../pods/verdict.ts';
-import { hasSchedulableNode, UNINITIALIZED } from '../schedulable.ts';
+import { hasSchedulableNode } from '../schedulable.ts';
+import { DNS_PODS, errorOf, errorsByNode, FLANNEL_PODS, isUninitialized, isUp, MAX_PODS, PROXY_PODS } from './pods.ts';
 import { checkNetwork, type NetworkChecks, type NetworkInput, type NodeNetwork, withoutPodNetwork } from './probe.ts';
-
-const KUBE_SYSTEM = PATHS.pods.in('kube-system');
-
-/** The Service `kube-dns` selects them by this label, however they were installed. */
-export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' };
-
-export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
-export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
 
 export interface PodNetwork extends NetworkChecks {
   /** Why pods cannot use the cluster. */
@@ -91,7 +72,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
     serviceFindings(cluster, each, proxies.get(each.node.toLowerCase())),
   );
   const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
-  const waiting = objects.filter(({ spec }) => spec?.taints?.some(({ key }) => key === UNINITIALIZED)).map(nameOf);
+  const waiting = objects.filter(isUninitialized).map(nameOf);
   const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
   const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
   return [
@@ -189,56 +170,5 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
   return new Map(found.flat());
 }
 
-/** Pods whose events are followed up: after a power failure there may be thousands. */
-const MAX_PODS = 20;
-
 const timeOf = (event: ApiEvent): string =>
   event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
-
-/** What keeps pods of a DaemonSet from being ready, by node. */
-async function errorsByNode(input: NetworkInput, { path, labelSelector }: typeof DNS_PODS) {
-  const { api, signal } = input;
-  const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
-  const unready = pods.filter((pod) => !isUp(input, pod)).slice(0, MAX_PODS);
-  const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
-  return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
-}
-
-/** Whether it is ready, and has been for a while: a container that crashes soon after each start is ready in between. */
-function isUp({ settleMs = 0 }: NetworkInput, pod: Pod): boolean {
-  const { ready, restarts, startedAt } = mirrorPodOf(pod);
-  const age = Date.now() - Date.parse(startedAt ?? '');
-  return ready && !(age >= 0 && age < (restarts ? 30_000 : settleMs));
-}
-
-/** kube-proxy logs this as an error with its default configuration. */
-const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
-
-async function errorOf(input: NetworkInput, pod: Pod): Promise<PodError | undefined> {
-  const { api, signal } = input;
-  const { restarts } = mirrorPodOf(pod);
-  if (isUp(input, pod)) return undefined;
-  const containers = [...(pod.status?.initContainerStatuses ?? []), ...(pod.status?.containerStatuses ?? [])];
-  const waiting = containers
-    .flatMap(({ state }) => state?.waiting ?? [])
-    .find(({ reason }) => reason && !STARTING_REASONS.has(reason) && reason !== 'CrashLoopBackOff');
-  if (waiting) {
-    const message = runtimeWords(waiting.message ?? '');
-    return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false };
-  }
-  const scheduled = conditionOf(pod, 'PodScheduled');
-  if (scheduled?.status === 'False')
-    return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false };
-  const started = containers.find(
-    ({ state, lastState }) => lastState?.terminated ?? state?.terminated ?? state?.running,
-  );
-  if (!started) return { why: 'its containers are starting', isStarting: true };
-  const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
-  // one that has just been restarted has not failed again yet
-  const previous = restarts > 0 && started.state?.running !== undefined;
-  const query = { container: started.name ?? '', tailLines: 20, previous };
-  const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
-  const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
-  const state = restarts ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
-  return { why: `its container ${state}${message && `: "${message}"`}`, isStarting: !restarts };
-}

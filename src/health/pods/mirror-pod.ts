@@ -33,16 +33,18 @@ export interface MirrorPod {
  * retries a failed replacement after a minute (syncFrequency; `Failed deleting a mirror pod`).
  * @param podNames names including the node name: `etcd-cp1`, `default/static-web-cp1`
  * @param wanted the expected pods with the digests of their manifests: if the API does not have them, the kubelet is queried too
+ * @param options.onlyApi the API servers may not use the kubelets yet. A kubelet would remember that for 30 s, also for `kubectl logs`
  * @throws ProbeError
  */
 export async function mirrorPods(
   api: ApiClient,
   podNames: readonly string[],
   wanted?: { readonly node: string; readonly pods: readonly Pick<DesiredPod, 'name' | 'digest'>[] },
-  options: CallOptions = {},
+  { onlyApi, ...options }: CallOptions & { readonly onlyApi?: boolean | undefined } = {},
 ): Promise<ReadonlyMap<string, MirrorPod>> {
   const objects = await Promise.all(podNames.map((name) => api.get(podPath(name), options)));
   const found = new Map(podNames.flatMap((name, i) => (objects[i] ? [[name, mirrorPodOf(objects[i])] as const] : [])));
+  if (onlyApi) return found;
   const isLate = ({ ready, isDeleted }: MirrorPod) => !ready && !isDeleted;
   const others = (wanted?.pods ?? []).filter(
     ({ name, digest }) => digest !== undefined && digestIn(found.get(name)?.annotations) !== digest,

@@ -118,7 +118,7 @@ type Slow = Pick<ReadinessInput, 'kubelet' | 'crashes' | 'certificates'> & Start
 const NOTHING_SLOW: Slow = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_START_ERRORS };
 
 /** State of a node that is kept between two checks. */
-interface Memory {
+interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
   /** Restarts of each pod that are not crashes, by UID: those before the step, and those while etcd or kube-apiserver was down. */
   restarts: ReadonlyMap<string, number>;
   readonly stops: readonly string[];
@@ -160,8 +160,9 @@ export function liveObserver(
   const memoryOf = (name: string) =>
     getOrCreate(memories, name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
   return {
-    begin: async ({ name, agent }, { stops, changed, heartbeat }) => {
+    begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot }) => {
       memories.set(name, {
+        isFirstBoot,
         restarts: restartsIn(await agent.pods()),
         stops,
         changed: new Set(changed),
@@ -293,7 +294,9 @@ async function readinessOf(
   const [controllerManager, scheduler, mirrors] = await Promise.all([
     isUp ? healthOf('kube-controller-manager') : undefined,
     isUp ? healthOf('kube-scheduler') : undefined,
-    firstAnswer(asked, (api) => mirrorPods(api, names, own, { seconds: 5 })).catch(() => undefined),
+    firstAnswer(asked, (api) => mirrorPods(api, names, own, { seconds: 5, onlyApi: memory.isFirstBoot })).catch(
+      () => undefined,
+    ),
     // before the new kubelet renews it for the first time: the second time is ten seconds later
     memory.renewals?.size === 0 && readLease(node, asked, memory),
   ]);

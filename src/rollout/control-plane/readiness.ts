@@ -104,7 +104,7 @@ function isHealthy(input: ReadinessInput, component: string): boolean {
  */
 function lackOf({ state, isOld, mirror }: Judged, answers: boolean): CheckFailure {
   if (state === 'unknown') return { code: 'unchecked', text: 'no apiserver can be asked for its mirror pod' };
-  if (!mirror) return { code: 'starting', text: 'has no mirror pod yet' };
+  if (!mirror) return { code: 'starting', text: 'has no mirror pod until the next sync of the kubelet' };
   if (isOld) return { code: 'old-pod', text: 'the pod is still the old one' };
   if (state === 'running' || (answers && mirror.startedAt !== undefined)) return undefined;
   const { waitingReason, waitingMessage } = mirror;

@@ -4,7 +4,7 @@ import type { ManifestText } from '../../health/process.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
 import { revisionFiles } from '../../machines/revisions.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { anyTimedOut, errorCheck, pendingLine } from '../../util/failed-check.ts';
+import { anyTimedOut, errorCheck, type FailedCheck, pendingLine } from '../../util/failed-check.ts';
 import { checkResult, retryable, waitFor } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
@@ -336,7 +336,8 @@ function memberChecks(context: ApplyContext, step: ControlPlaneStep, beforeRollb
         await node.agent.apiServer('start');
         learner = undefined;
       }
-      return own.isReady();
+      const seen = await own.isReady();
+      return learner && seen.kind === 'pending' ? { ...seen, pending: withJoiningFirst(seen.pending) } : seen;
     },
     mustKeep: async (pending) => {
       if (minorUpgrade && !canDowngradeEtcd(minorUpgrade, node.name, await observer.cluster())) {
@@ -350,6 +351,14 @@ function memberChecks(context: ApplyContext, step: ControlPlaneStep, beforeRollb
       return undefined;
     },
   };
+}
+
+/** A new member accepts connections at once, but responds only after a request to the leader, which it may have to repeat (etcd, publishV3). */
+function withJoiningFirst(pending: readonly FailedCheck[]): readonly FailedCheck[] {
+  const silent = pending.find(({ component, timedOut }) => component === 'etcd' && timedOut);
+  if (!silent) return pending;
+  const text = `${silent.text}; a new member responds once it has the data and has announced itself`;
+  return [{ ...silent, text }, ...pending.filter((each) => each !== silent)];
 }
 
 /** A manifest that is hidden until the etcd member of its node is a voter. */
@@ -386,7 +395,8 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
         const checks: NodeChecks = {
           ...own,
           // at first boot there was no kube-apiserver for the kubelet to connect to
-          begin: (expected) => own.begin({ ...expected, heartbeat: expected.heartbeat && isRenewal }),
+          begin: (expected) =>
+            own.begin({ ...expected, heartbeat: expected.heartbeat && isRenewal, isFirstBoot: mode === 'first-boot' }),
           isReady: async () => {
             const seen = await retryable(node.name, own.isReady, ['unreachable', 'failed']);
             return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;

@@ -129,7 +129,7 @@ function planObjects(
   desired: ClusterObjects,
   changes?: readonly ObjectChange[],
 ): PlannedTask<ApiContext> {
-  const objects = desired.objects.filter((each) => !waitsForWorkers(input, each));
+  const objects = desired.objects.filter((each) => !isCoreDns(each));
   const run = async (context: ApiContext) => {
     const isNew = await isNewCluster(input);
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
@@ -173,21 +173,12 @@ async function isNewCluster(input: ApiInput): Promise<boolean> {
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
 }
 
-export const applyCoreDns: Task = (input) => {
-  const objects = desiredObjects(input)?.objects.filter((each) => waitsForWorkers(input, each)) ?? [];
-  return objects.length ? { step: 'CoreDNS', ...delivery(input, objects) } : undefined;
-};
-
 /** With a load balancer on each machine, kube-proxy needs it there before its configuration changes. */
 export const areWorkersFirst = ({ loadBalancer }: Pick<Cluster, 'loadBalancer'>): boolean =>
   loadBalancer.type === 'local';
 
-/** New CoreDNS pods get the name servers of the kubelet that starts them. */
-function waitsForWorkers({ controlPlane, workers = [], loaded: { cluster } }: ApiInput, { kind, name }: ClusterObject) {
-  const isCoreDns = kind === 'Deployment' && name === 'coredns';
-  const isRolling = controlPlane?.plan.mode === 'rolling';
-  return isCoreDns && isRolling && workers.length > 0 && !areWorkersFirst(cluster);
-}
+/** It has its own tasks. */
+export const isCoreDns = ({ kind, name }: ClusterObject): boolean => kind === 'Deployment' && name === 'coredns';
 
 /** What the cluster needs in the API, and the record of its generation. */
 export function objectsOf(
@@ -199,7 +190,7 @@ export function objectsOf(
   return trust.generations.length ? { ...desired, objects: [...desired.objects, generationsObject(trust)] } : desired;
 }
 
-const delivery = (input: ApiInput, objects: readonly ClusterObject[]): PlannedTask<ApiContext> => ({
+export const delivery = (input: ApiInput, objects: readonly ClusterObject[]): PlannedTask<ApiContext> => ({
   when: areObjectsDue,
   run: (context) => deliver(context, input, { objects, nodes: [] }),
 });

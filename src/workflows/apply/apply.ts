@@ -26,7 +26,6 @@ import { installAddons, installCilium, rejectSkippedCharts } from './addons.ts';
 import {
   allowKubeVipServices,
   applyApiObjects,
-  applyCoreDns,
   applyKubeVipObjects,
   areWorkersFirst,
   lockObjects,
@@ -35,6 +34,8 @@ import {
   warnOfUnadoptedRanges,
 } from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
+import { createCoreDns, updateCoreDns } from './coredns.ts';
+import { finishEarlyObjects, startEarlyObjects } from './early-objects.ts';
 import {
   awaitSharedAddress,
   checkNewEndpoint,
@@ -44,7 +45,7 @@ import {
   withNewerCertificates,
 } from './endpoints.ts';
 import { addFirewalldRules } from './firewalld.ts';
-import { prePullImages } from './images.ts';
+import { prePullImages, pullNetworkImages } from './images.ts';
 import { checkIssuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
 import { setLabelsAndTaints } from './node-marks.ts';
@@ -80,6 +81,7 @@ const API_OBJECTS = [
   applyApiObjects,
   removeKubeVipObjects,
   awaitSharedAddress,
+  createCoreDns,
   installCilium,
 ];
 
@@ -107,11 +109,14 @@ export const APPLY: TasksFor = (cluster) => [
   takeEtcdSnapshot,
   updateProviderIds,
   allowKubeVipServices,
+  pullNetworkImages,
+  startEarlyObjects,
   updateControlPlane,
+  finishEarlyObjects,
   restartWorking,
   ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
   setLabelsAndTaints,
-  applyCoreDns,
+  updateCoreDns,
   upgradeInstalledPackages,
   deleteRemovedNodes,
   deleteUntrustedRevisions,

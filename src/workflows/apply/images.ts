@@ -2,12 +2,14 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { findingLines, unavailableImages } from '../../health/preflight/checks.ts';
 import { familyOf } from '../../kubernetes/addresses.ts';
-import { fullImageName } from '../../kubernetes/manifest.ts';
+import { fullImageName, imagesIn } from '../../kubernetes/manifest.ts';
 import type { NodeImages } from '../../machines/runtime-pods.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../offline/bundle.ts';
 import { addonsOnNodes } from '../../operation/load-addons.ts';
 import type { Run } from '../../operation/run.ts';
+import { workloads } from '../../render/cluster/cluster-objects.ts';
 import { imagesByNode, usedImages } from '../../render/images.ts';
+import { hasApi } from '../../render/view/common.ts';
 import { changesRuntime, IS_DENIED, startingImages } from '../../rollout/runtime.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -24,6 +26,35 @@ export const prePullImages: Task = async (input, earlier) => {
   // without Helm, any image of the bundle may belong to a chart, and must stay pinned
   const unknown = addons.some((each) => 'lacksHelm' in each) ? [...(bundle?.images.keys() ?? [])] : [];
   return planImages(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
+};
+
+/**
+ * New machines pull the images of kube-proxy, flannel and CoreDNS while the control plane starts. Nothing waits for that: if it fails, the
+ * kubelet pulls them, and reports the error.
+ */
+export const pullNetworkImages: Task = ({ loaded: { cluster, context }, changing }, earlier) => {
+  const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
+  const machines = changing.filter(({ node }) => isNew.has(node.name));
+  if (!machines.length || !hasApi(cluster)) return undefined;
+  const objects = workloads(cluster, context);
+  const isControlPlane = (name: string) => cluster.controlPlaneNodes.some((each) => each.name === name);
+  const pull = ({ node: { name, agent, node } }: ChangingNode) => {
+    // a new cluster starts its Deployments before the workers have joined
+    const own = objects.filter(({ kind }) => kind === 'DaemonSet' || isControlPlane(name));
+    const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
+    return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
+  };
+  // containerd may need its new settings for that; on control-plane nodes, the kubelet starts first
+  const isLater = (each: ChangingNode) => changesRuntime(each) || isControlPlane(each.node.name);
+  const later = new Map(machines.filter(isLater).map((each) => [each.node.name, each]));
+  const now = machines.filter((each) => !isLater(each));
+  return {
+    run: async () => void mapConcurrent(now, async (each) => pull(each), MACHINES_AT_ONCE),
+    afterActivation: async (name) => {
+      const machine = later.get(name);
+      if (machine && later.delete(name)) void pull(machine);
+    },
+  };
 };
 
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */

@@ -122,7 +122,10 @@ async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
 }
 
 /** Whether a control-plane node can connect to the endpoint with TLS. */
-async function reachesEndpoint(nodeClients: readonly NodeClient[], endpoint: Cluster['endpoint']): Promise<boolean> {
+export async function reachesEndpoint(
+  nodeClients: readonly NodeClient[],
+  endpoint: Cluster['endpoint'],
+): Promise<boolean> {
   if (!endpoint) return false;
   const { host, port } = endpoint;
   for (const nodeClient of nodeClients) {

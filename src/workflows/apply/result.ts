@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { isInBackOff, type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import { DNS_PODS, FLANNEL_PODS, PROXY_PODS } from '../../health/network/findings.ts';
+import { DNS_PODS, FLANNEL_PODS, PROXY_PODS } from '../../health/network/pods.ts';
 import { mirrorPodOf } from '../../health/pods/mirror-pod.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { namespaceOf, nodeNameOf, PATHS, type Pod } from '../../kubernetes/objects.ts';

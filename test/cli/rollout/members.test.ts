@@ -141,7 +141,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       run(given().dir, ['etcd', 'snapshot'], { status: 0 });
       await loseDisks('cp1', 'cp2', 'cp4');
       expect(run(given().dir, ['apply', '--yes'], { status: 76 }).stderr).toContain('bootstrap recover');
-      // it is founded anew, and empty
+      // the question about the lost changes comes before the plan of the new cluster
+      const unconfirmed = run(given().dir, ['recover'], { status: 64 }).stderr;
+      expect(unconfirmed).toContain('Later changes are lost');
+      expect(unconfirmed).not.toContain('in parallel');
       const killed = begin(given().dir, ['recover', '--yes']);
       await eventually('a node is done', () => /✓/.test(killed.said()) || !killed.isRunning());
       killed.child.kill('SIGKILL');

@@ -24,6 +24,7 @@ export function controllerManager(flags: Flags): void {
     const namespaces = await namesIn(api, '/api/v1/namespaces');
     if (rootCA !== undefined) await publishRoot(api, namespaces, rootCA);
     await makeAccounts(api, namespaces);
+    await observeNetworkPods(api);
     const signer = pair();
     if (signer) await signRequests(api, signer);
   });
@@ -85,6 +86,19 @@ async function makeAccounts(api: ApiClient, namespaces: readonly string[]): Prom
     await api.request(`/api/v1/namespaces/${namespace}/serviceaccounts`, {
       method: 'POST',
       body: { apiVersion: 'v1', kind: 'ServiceAccount', metadata: { name: 'default', namespace } },
+    });
+  }
+}
+
+/** The machines have their network without pods (machine/services.ts), so these DaemonSets run on no node. */
+async function observeNetworkPods(api: ApiClient): Promise<void> {
+  for (const daemonSet of await itemsOf(api, '/apis/apps/v1/daemonsets')) {
+    const [namespace, name] = [textAt(daemonSet, 'metadata', 'namespace'), textAt(daemonSet, 'metadata', 'name')];
+    if (at(daemonSet, 'status') || !['kube-proxy', 'kube-flannel-ds'].includes(name)) continue;
+    await api.request(`/apis/apps/v1/namespaces/${namespace}/daemonsets/${name}/status`, {
+      method: 'PATCH',
+      type: 'application/merge-patch+json',
+      body: { status: { observedGeneration: 1, desiredNumberScheduled: 0 } },
     });
   }
 }

@@ -1,0 +1,72 @@
+import { readyApi } from '../../operation/connections.ts';
+import { errorText } from '../../util/errors.ts';
+import { log } from '../../util/log.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { applyApiObjects, applyKubeVipObjects, CLUSTER_INFO_PATH } from './api-objects.ts';
+import { awaitNetworkPods, createCoreDns } from './coredns.ts';
+import { reachesEndpoint } from './node-tasks.ts';
+import { type ApiContext, type ApiTask, shared, type Task, type TaskInput } from './task.ts';
+
+/**
+ * In a new cluster, the API objects are created as soon as an API server is ready, so that kube-proxy, flannel and CoreDNS start while the
+ * control-plane nodes are still checked. The usual tasks follow in any case: they do what is left, and report errors.
+ */
+
+interface Background {
+  /** Ends the waits, but lets changes finish. */
+  readonly due: AbortController;
+  readonly failed: AbortController;
+  done?: Promise<void>;
+}
+
+const backgroundOf = shared((): Background => ({ due: new AbortController(), failed: new AbortController() }));
+
+const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan.mode === 'first-boot';
+
+/** Before the control-plane nodes. */
+export const startEarlyObjects: Task = (input) => {
+  if (!isFirstBoot(input)) return undefined;
+  const background = backgroundOf(input);
+  return {
+    run: async (context) => {
+      const signal = AbortSignal.any([context.signal, background.failed.signal]);
+      // the progress line belongs to the nodes
+      const run: ApiContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
+      background.done = createObjects(input, { ...context, signal, run }, background.due.signal).catch(
+        (error: unknown) => log('debug', `the API objects are created later: ${errorText(error)}`),
+      );
+    },
+    afterFailure: async () => {
+      background.failed.abort();
+      await background.done;
+    },
+  };
+};
+
+/** After the control-plane nodes. */
+export const finishEarlyObjects: Task = (input) => {
+  const run = async () => {
+    backgroundOf(input).due.abort();
+    await backgroundOf(input).done;
+  };
+  return isFirstBoot(input) ? { step: 'API objects', run } : undefined;
+};
+
+async function createObjects(input: TaskInput, context: ApiContext, due: AbortSignal): Promise<void> {
+  const { connections, loaded } = input;
+  const clients = [...connections.nodeClients.values()];
+  const signal = AbortSignal.any([context.signal, due]);
+  const until = (what: string, works: () => Promise<boolean>) =>
+    waitFor(async () => checkResult((await works()) ? [] : [what]), { seconds: Infinity, pauseMs: 300, signal });
+  const runTask = async (task: ApiTask) => (await task(input))?.run?.(context);
+  // the checks of the nodes find that out
+  await until('an API server', async () => clients.some((client) => client.wasApiReady()));
+  // an external etcd may contain a cluster
+  if (await (await readyApi(connections)).get(CLUSTER_INFO_PATH, { signal })) return;
+  await runTask(applyKubeVipObjects);
+  // flannel exits if it cannot connect there
+  const { endpoint } = loaded.cluster;
+  if (endpoint) await until('the endpoint', () => reachesEndpoint(clients, endpoint));
+  await runTask(applyApiObjects);
+  if (!(await awaitNetworkPods(input, { ...context, signal })).length) await runTask(createCoreDns);
+}
