@@ -25,7 +25,7 @@ import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../util/failed-check.ts';
 import type { JsonMap } from '../util/json.ts';
-import { didYouMean, secondsText } from '../util/text.ts';
+import { didYouMean, listed, secondsText } from '../util/text.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
 
 /** Marks a node that was cordoned temporarily: a later run uncordons it. */
@@ -122,6 +122,22 @@ export async function removeNodeObject(api: ApiClient, node: string, signal?: Ab
 
 async function evictablePods(api: ApiClient, node: string, signal: AbortSignal): Promise<readonly Pod[]> {
   return (await listPodsOn(api, node, signal)).filter(isEvictable);
+}
+
+/**
+ * For commands that drain several nodes, before the first one.
+ * @throws BootstrapError `refused` with the pods of all nodes that only `force` would evict
+ */
+export async function rejectLossesOn(api: ApiClient, nodes: readonly string[], signal: AbortSignal): Promise<void> {
+  const found = await mapConcurrent(nodes, async (node) => ({
+    node,
+    losses: (await evictablePods(api, node, signal)).filter((pod) => !isTerminating(pod)).flatMap(lossOf),
+  }));
+  const losing = found.filter(({ losses }) => losses.length);
+  rejectLosses(
+    listed(losing.map(({ node }) => node)),
+    losing.flatMap(({ losses }) => losses),
+  );
 }
 
 /**

@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { type ApiClient, openApi } from '../../src/clients/api-client.ts';
-import { type DrainOptions, drainNode, removeNodeObject } from '../../src/rollout/drain.ts';
+import { type DrainOptions, drainNode, rejectLossesOn, removeNodeObject } from '../../src/rollout/drain.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { testAuthority } from '../support/probe-pki.ts';
 import { httpsServer } from '../support/probe-servers.ts';
@@ -40,8 +40,8 @@ async function drainServer(pods: readonly JsonMap[], first: JsonMap = ready('Tru
   const answer = (method: string, url: URL): Answer => {
     const path = url.pathname;
     if (path === '/api/v1/pods') {
-      expect(url.searchParams.get('fieldSelector')).toBe('spec.nodeName=w1');
-      return { status: 200, body: { items: [...server.pods.values()] } };
+      const isItsNode = url.searchParams.get('fieldSelector') === 'spec.nodeName=w1';
+      return { status: 200, body: { items: isItsNode ? [...server.pods.values()] : [] } };
     }
     const [, namespace, name] = /^\/api\/v1\/namespaces\/(.+)\/pods\/(.+)\/eviction$/.exec(path) ?? [];
     if (namespace === undefined) return path === NODE || method === 'DELETE' ? { status: 200, body: node } : gone;
@@ -165,6 +165,17 @@ test('pods that would be lost are listed before any change, and evicted only wit
   await drainNode(api, 'w1', within(10, { force: true, onOverride: (each) => said.push(...each) }));
   expect(said).toEqual(losses);
   expect([...pods]).toEqual([]);
+});
+
+test('pods that would be lost on a later node are found before the first node is drained', async () => {
+  const { api, changes } = await drainServer([pod('bare', undefined), pod('web', 'ReplicaSet')]);
+  const { signal } = new AbortController();
+  await rejectLossesOn(api, ['cp1'], signal);
+  await expect(rejectLossesOn(api, ['cp1', 'w1'], signal)).rejects.toMatchObject({
+    code: 'refused',
+    message: 'draining w1 would lose pods or data:\n  default/bare has no controller that would re-create it',
+  });
+  expect(changes).toEqual([]);
 });
 
 test('a drain does not wait for pods of an unreachable kubelet', async () => {

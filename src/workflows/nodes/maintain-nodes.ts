@@ -5,7 +5,7 @@ import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type DisruptiveStep, disruptNode } from '../../rollout/disrupt-node.ts';
-import { rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
+import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drainAndReport } from '../apply/removed-nodes.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
@@ -29,6 +29,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
   return withMaintenance(run, request, [], async ({ connections, record, disrupt }) => {
     const api = await readyApi(connections);
     for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
+    if (!force) await rejectLossesOn(api, nodes, run.signal);
     const unended: string[] = [];
     const drainOne = (node: string): Change => ({
       drain: async () => {

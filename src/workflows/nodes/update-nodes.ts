@@ -7,7 +7,7 @@ import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
 import { type DisruptiveStep, NotReady, type StepActions } from '../../rollout/disrupt-node.ts';
-import { nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
+import { nodesToUncordon, rejectLossesOn, uncordonNode } from '../../rollout/drain.ts';
 import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
@@ -62,6 +62,8 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
     const restarted: string[] = [];
     if (request.dryRun || !pending.length) return { pending, restarted };
+    const drained = pending.map(({ node }) => node);
+    if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
     await request.confirm(pending);
     const steps = pending.flatMap((due) =>
       nodes
