@@ -125,7 +125,7 @@ describe('commands', () => {
     [/change-nodes/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
     [/recover\.ts|backup\/directory|stored-directory/, ['recover']],
-    [/rotation\/prepare/, ['certs rotate-ca']],
+    [/rotation\/(?:prepare|restarts-ahead)/, ['certs rotate-ca']],
     [/rotation\/findings/, ROTATIONS],
     // the second one names `bootstrap apply` before its options
     [/apply\/commit|changes\/network/, ['apply']],

@@ -14,6 +14,7 @@ interface Record {
   readonly phase: string;
   readonly placed?: string;
   readonly proven?: string;
+  readonly podsUpdated?: string;
 }
 
 /** How far the rotation is, by its journal; undefined where none is under way. */

@@ -154,10 +154,18 @@ export async function confirm(io: Io, question: string, consent: Consent): Promi
   const { yes, here } = consent;
   if (yes && here === undefined) return;
   rejectIfCannotAsk(io, consent);
-  const { confirm: ask, isCancel } = await import('@clack/prompts');
   const message = here === undefined ? question : `${question} ${here} is this machine, ${hostname()}.`;
-  const answer = await ask({ message: printable(message), initialValue: false, output: process.stderr });
-  if (isCancel(answer) || !answer) throw new Interrupted('Nothing was changed.');
+  if (!(await askYesOrNo(message))) throw new Interrupted(UNCHANGED);
+}
+
+const UNCHANGED = 'Nothing was changed.';
+
+/** Needs a terminal. @throws Interrupted if the user cancels */
+export async function askYesOrNo(question: string): Promise<boolean> {
+  const { confirm: ask, isCancel } = await import('@clack/prompts');
+  const answer = await ask({ message: printable(question), initialValue: false, output: process.stderr });
+  if (isCancel(answer)) throw new Interrupted(UNCHANGED);
+  return answer;
 }
 
 /**

@@ -14,6 +14,8 @@ interface PhaseRecord {
   readonly proven?: string;
   /** Workers that have completed and verified the phase. */
   readonly workers?: readonly string[];
+  /** For `trust`: when the volumes of all pods had both CAs, if that was observed. */
+  readonly podsUpdated?: string;
 }
 
 /** The state of a rotation: `pki/rotation.json`. The last record is the current phase. */
@@ -141,6 +143,10 @@ export function markPlaced(journal: Journal, now: Date): Journal {
 
 export function markVerified(journal: Journal, now: Date): Journal {
   return updateRecord(journal, { proven: now.toISOString() });
+}
+
+export function markPodsUpdated(journal: Journal, time: Date): Journal {
+  return updateRecord(journal, { podsUpdated: time.toISOString() });
 }
 
 /** Records that these workers have also completed the current phase. */

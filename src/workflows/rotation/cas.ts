@@ -1,19 +1,15 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
-import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
-import { isRollback, type Journal, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
-import { sidesOf } from '../../pki/rotation/overlay.ts';
+import { isRollback, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
 import { argValue } from '../../render/flag-use.ts';
-import type { Pem } from '../../util/secret.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
-import { type RotationContext, workersBehind } from './context.ts';
+import { caPair, type RotationContext, workersBehind } from './context.ts';
 import { findingText, isBlocking, type RotationFinding, rejectBlocking, restartWorkloadsOrReject } from './findings.ts';
-import { POD_UPDATE_MS } from './pod-findings.ts';
+import { bothTrustedSince, podsUpdatedAt } from './pod-cas.ts';
 import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
-import type { CaPair } from './trust-findings.ts';
 import { awaitPhaseChecks, waitUntil } from './wait.ts';
 import { forgetOldAuthentication, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
 
@@ -44,11 +40,8 @@ export function checkBeforeDistrust(context: RotationContext): Promise<void> {
 
 type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
 
-/**
- * Milliseconds after which pods that reload the CA have done so: the kubelet's update delay, plus the interval of client-go,
- * which is five minutes.
- */
-const POD_RELOAD_MS = POD_UPDATE_MS + 5 * 60_000;
+/** Milliseconds after which pods that reload a changed CA have done so: the interval of client-go. */
+const POD_RELOAD_MS = 5 * 60_000;
 
 /**
  * Waits until all processes have had enough time to reload the last changed files.
@@ -56,13 +49,13 @@ const POD_RELOAD_MS = POD_UPDATE_MS + 5 * 60_000;
  */
 async function checkClients(context: RotationContext, survey: Survey): Promise<void> {
   const { run, journal } = context;
-  const trustedSince = bothTrustedSince(journal);
+  const podsUpdated = podsUpdatedAt(journal);
   const look = () => surveyUntilStable(context, survey);
   // report blockers before the wait, not after it
-  const accepted = await restartWorkloadsOrReject(context, look, trustedSince + POD_UPDATE_MS);
+  const accepted = await restartWorkloadsOrReject(context, look, podsUpdated);
   await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
   if (accepted.some(({ kind }) => kind === 'pods'))
-    await waitUntil(run, trustedSince + POD_RELOAD_MS, 'pods reload the CA if they can');
+    await waitUntil(run, podsUpdated + POD_RELOAD_MS, 'pods reload the CA if they can');
   rejectBlocking(context, await look());
 }
 
@@ -102,19 +95,12 @@ async function surveyInput(context: RotationContext): Promise<SurveyInput> {
     frontProxy: caPair(context, 'front-proxy'),
     // pods older than the rotation trust the old CA, which is kept
     trustedSince: isRollback(journal) ? 0 : bothTrustedSince(journal),
+    podsUpdated: isRollback(journal) ? 0 : podsUpdatedAt(journal),
     updatedNodes: allNodes(cluster).flatMap(({ name }) => (behind.includes(name) ? [] : [name])),
     workersBehind: behind,
     now: Date.now(),
     signal: run.signal,
   };
-}
-
-/** Undefined if this CA is not rotated. */
-export function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair | undefined {
-  if (!journal.subjects.includes(name)) return undefined;
-  const { removed, kept } = sidesOf(journal, `${AUTHORITY_PATHS[name]}.crt`);
-  const read = (file: string) => (run.store.read(file)?.text ?? '') as Pem;
-  return { old: read(removed), fresh: read(kept) };
 }
 
 /** Kubelets that request their serving certificates may still use one from the old CA. */
@@ -139,12 +125,6 @@ const YEAR_MS = 8760 * 3_600_000;
 function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
   const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
   return Math.min(...given.map((text) => parseDuration(text ?? '') ?? YEAR_MS));
-}
-
-/** Since when every namespace has both CAs, in milliseconds since 1970. */
-function bothTrustedSince({ records }: Journal): number {
-  const trust = records.find(({ phase, proven }) => phase === 'trust' && proven !== undefined);
-  return trust?.proven === undefined ? 0 : Date.parse(trust.proven);
 }
 
 /** Waits until pods and aggregated API servers can read the trusted CAs in the API. */

@@ -2,11 +2,16 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import type { AuthorityName } from '../../pki/pki.ts';
 import { currentRecord, isNotDeployed, type Journal } from '../../pki/rotation/journal.ts';
+import { sidesOf } from '../../pki/rotation/overlay.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { GivenAuthority } from '../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../pki/store.ts';
+import type { Pem } from '../../util/secret.ts';
 import type { ApplyRequest } from '../apply/run-tasks.ts';
+import type { CaPair } from './trust-findings.ts';
 
 export interface RotationSettings {
   readonly subjects: readonly Subject[];
@@ -51,4 +56,12 @@ export function workersBehind(cluster: Cluster, journal: Journal): readonly stri
   if (isNotDeployed(journal)) return [];
   const done = currentRecord(journal).workers ?? [];
   return workersOf(cluster, journal).filter((name) => !done.includes(name));
+}
+
+/** Undefined if this CA is not rotated. */
+export function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair | undefined {
+  if (!journal.subjects.includes(name)) return undefined;
+  const { removed, kept } = sidesOf(journal, `${AUTHORITY_PATHS[name]}.crt`);
+  const read = (file: string) => (run.store.read(file)?.text ?? '') as Pem;
+  return { old: read(removed), fresh: read(kept) };
 }

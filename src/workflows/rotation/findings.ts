@@ -82,7 +82,7 @@ export async function restartWorkloadsOrReject(
   const { settings, signal } = run;
   let findings = await look();
   if (since > Date.now() && findings.some(({ kind }) => kind === 'pods')) {
-    await waitUntil(run, since, 'pods that start later get both CAs');
+    await waitUntil(run, since, 'the kubelets add the new CA to the volumes of their pods');
     findings = await look();
   }
   const workloads = workloadsOf(findings.filter(isBlocking));

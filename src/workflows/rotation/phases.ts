@@ -6,6 +6,7 @@ import { awaitOldCaUnpublished, awaitPublishedCas, checkBeforeDistrust, checkBef
 import { awaitConnectivity, awaitOldClientsRejected } from './connectivity.ts';
 import type { RotationContext } from './context.ts';
 import { awaitKeysLoaded, findUnreadableData, reencrypt, retireOldKeys, verifyOldKeysUnused } from './encryption.ts';
+import { awaitPodCas } from './pod-cas.ts';
 import { checkPodServer } from './pod-server.ts';
 import { checkOldTokens, pauseForOldTokens, verifyNewTokens, verifyOldTokensRejected } from './service-account.ts';
 
@@ -17,6 +18,8 @@ interface PhaseSteps {
   readonly phase: Phase;
   /** Why the phase cannot start for a long time; undefined if it can. */
   readonly pause?: (context: RotationContext) => string | undefined;
+  /** Waits for something that the previous phase has started, before the checks. @returns the journal, which records that */
+  readonly awaits?: (context: RotationContext) => Promise<Journal>;
   /** Ensures that no client loses access. Runs while the nodes still have the files of the previous phase. */
   readonly before?: readonly Step[];
   /** Runs when all control-plane nodes have the files of the phase, before the workers get them. */
@@ -40,6 +43,7 @@ const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
       },
       {
         phase: 'issue',
+        awaits: awaitPodCas,
         before: [checkBeforeIssue, checkPodServer, uploadNewKeys],
         verify: [awaitPublishedCas, awaitConnectivity],
       },

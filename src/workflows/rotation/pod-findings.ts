@@ -18,12 +18,6 @@ export async function listApiClients(reader: ApiReader) {
 }
 
 /**
- * Milliseconds after which every new pod gets a changed kube-root-ca.crt. The kubelet updates running pods with each sync, which
- * takes up to 90 s, and gives new pods its cached version.
- */
-export const POD_UPDATE_MS = 120_000;
-
-/**
  * Pods that use the API and started before both CAs were trusted, grouped by their controller. Whether a pod reloads the CA
  * (client-go 0.36 and later do) cannot be checked.
  * @param tokenSecrets `namespace/name` of Secrets that contain a token and a CA

@@ -15,8 +15,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Pem, SecretText } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { caPair } from './cas.ts';
-import type { RotationContext } from './context.ts';
+import { caPair, type RotationContext } from './context.ts';
 import { findingText, type RotationFinding, restartWorkloadsOrReject } from './findings.ts';
 import { comesFrom } from './trust-findings.ts';
 

@@ -125,12 +125,14 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
   const next = nextPhase(journal);
   if (!next) return { journal, pause: undefined };
   const steps = stepsOf(journal, next);
+  // also before a pause, in which the user may restart clients
+  const awaited = (await steps.awaits?.(context)) ?? journal;
   const isRequested = !isRollback(journal) && run.settings.pauseBefore === next;
   const pause = isRequested ? `paused before ${next}, as requested` : steps.pause?.(context);
-  if (pause !== undefined) return { journal, pause };
-  for (const step of steps.before ?? []) await step(context);
+  if (pause !== undefined) return { journal: awaited, pause };
+  for (const step of steps.before ?? []) await step({ ...context, journal: awaited });
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
-  return { journal: await writeJournal(run.store, enterPhase({ ...journal, settings }, next, new Date())), pause };
+  return { journal: await writeJournal(run.store, enterPhase({ ...awaited, settings }, next, new Date())), pause };
 }
 
 /** Prints each warning only once, even if it occurs in several phases. */

@@ -6,7 +6,7 @@ import { day } from '../../pki/life.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding, sortFindings } from './findings.ts';
-import { listApiClients, POD_UPDATE_MS, podFindings } from './pod-findings.ts';
+import { listApiClients, podFindings } from './pod-findings.ts';
 import { type CaPair, certificatesOf, comesFrom, surveyAuthentication, surveyClusterCa } from './trust-findings.ts';
 
 export interface SurveyInput extends ApiReader {
@@ -15,6 +15,8 @@ export interface SurveyInput extends ApiReader {
   readonly frontProxy: CaPair | undefined;
   /** Since when all control-plane nodes trust both CAs, in milliseconds since 1970. */
   readonly trustedSince: number;
+  /** Containers that started earlier may trust only the old CA. */
+  readonly podsUpdated: number;
   /** Names of the control-plane nodes, and of workers that were updated in the current phase. */
   readonly updatedNodes: readonly string[];
   /** Workers in the cluster file that were not updated yet. */
@@ -67,7 +69,7 @@ async function surveyTrust(input: SurveyInput) {
     ...(await surveyClusterCa(input, kubernetes, tokenSecrets)),
     ...kubeletTrustFindings(foreign, trustedSince),
     ...names.filter((name) => workersBehind.includes(name)).map(workerBehindFinding),
-    ...podFindings(pods, replicaSets, new Set(tokenSecrets.map(fullName)), trustedSince + POD_UPDATE_MS),
+    ...podFindings(pods, replicaSets, new Set(tokenSecrets.map(fullName)), input.podsUpdated),
   ];
   return { findings, foreign };
 }

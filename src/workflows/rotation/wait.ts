@@ -36,10 +36,10 @@ export async function awaitPhaseChecks(
 /** @param end milliseconds since 1970. @param why the reason for the wait */
 export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {
   if (end <= Date.now()) return;
-  run.note(`waiting until ${new Date(end).toISOString().slice(11, 19)} UTC: ${why}`);
+  if (end - Date.now() > 2000) run.note(`waiting until ${new Date(end).toISOString().slice(11, 19)} UTC: ${why}`);
   while (Date.now() < end) {
     if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
-    run.waiting(`${Math.ceil((end - Date.now()) / 1000)} s left`);
+    run.waiting(`${Math.ceil((end - Date.now()) / 1000)} s left: ${why}`);
     await pause(Math.min(1000, end - Date.now()), run.signal);
   }
   run.waiting('');

@@ -1,5 +1,5 @@
 import { X509Certificate } from 'node:crypto';
-import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest';
@@ -92,6 +92,53 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     expect(other.said()).toContain('a rotation of the CA etcd is in progress (phase prepare)');
     expect(await done(rotate(world, ['rotate-ca', 'etcd'], '--rollback'))).toContain('was rolled back');
     expect(now(world)).toBeUndefined();
+  });
+
+  test('pods that must restart stop a rotation before its first change; later, it waits until their volumes have both CAs', async () => {
+    const world = shared();
+    const pods = '/api/v1/namespaces/default/pods';
+    const addPod = (name: string, kind: string) =>
+      world.api().request(pods, {
+        method: 'POST',
+        body: {
+          ...{ apiVersion: 'v1', kind: 'Pod' },
+          metadata: { name, ownerReferences: [{ kind, name, controller: true }] },
+          spec: {
+            volumes: [{ name: 'ca', configMap: { name: 'kube-root-ca.crt' } }],
+            containers: [{ name: 'main', volumeMounts: [{ name: 'ca' }] }],
+          },
+          status: { containerStatuses: [{ name: 'main', state: { running: { startedAt: '2026-01-01T00:00:00Z' } } }] },
+        },
+      });
+    const rejected = async (...more: readonly string[]) => {
+      const command = rotate(world, KUBERNETES, ...more);
+      expect((await command.ended).status, command.said()).toBe(76);
+      expect(now(world)?.phase).toBe('prepare');
+      return command.said().replace(/\s+/g, ' ');
+    };
+    await addPod('web', 'DaemonSet');
+    await addPod('report', 'Job');
+    expect(await rejected()).toContain('are trusted: DaemonSet default/web add --restart-workloads');
+    await addPod('db', 'Cluster');
+    expect(await rejected('--restart-workloads')).toMatch(
+      /are trusted: Cluster default\/db: .* `--pause-before issue`/,
+    );
+
+    const volume = join(world.node('cp1').root, 'var/lib/kubelet/pods/1/volumes/kubernetes.io~configmap/ca');
+    const ca = (path: string) => readFileSync(join(world.dir, 'pki', path), 'utf8');
+    mkdirSync(volume, { recursive: true });
+    writeFileSync(join(volume, 'ca.crt'), ca('ca.crt'));
+    const command = rotate(world, KUBERNETES, '--pause-before', 'issue');
+    await eventually('both CAs are trusted', () => /✓ trust/.test(command.said()), 120);
+    await new Promise((resolve) => setTimeout(resolve, 2000));
+    const updated = Date.now();
+    writeFileSync(join(volume, 'ca.crt'), ca('ca.crt') + ca('rotation/new/ca.crt'));
+    expect(await done(command)).toContain('paused before issue');
+    expect(Date.parse(now(world)?.podsUpdated ?? '')).toBeGreaterThan(updated);
+
+    for (const name of ['web', 'report', 'db']) await world.api().request(`${pods}/${name}`, { method: 'DELETE' });
+    rmSync(volume, { recursive: true });
+    expect(await done(rotate(world, KUBERNETES, '--rollback'))).toContain('was rolled back');
   });
 
   test('all CAs are replaced up to the last phase, and rolled back: everything is as before', async () => {

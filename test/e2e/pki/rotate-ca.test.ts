@@ -162,7 +162,9 @@ describe('all CAs are rotated to the end, and the CLI is killed in each phase', 
   test('the rotation completes in a cluster with a worker; no write fails and no watch ends', async () => {
     const began = performance.now();
     const seen = await withTestClients(async () => {
-      await killInPhase('trust', 'placing', 40_000, ALL);
+      const early = await bootstrap(...ALL);
+      expect(early).toMatchObject({ status: 76, stderr: expect.stringContaining(`Node ${WORKER}: is not in`) });
+      await killInPhase('trust', 'placing', 40_000, [...ALL, '--pause-before', 'issue']);
       await killInPhase('trust', 'waiting', 3000, ALL);
       giveBoth = await refusedFor('issue', 0);
       await asAdmin(giveBoth);

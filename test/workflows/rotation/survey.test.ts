@@ -42,6 +42,7 @@ const input = ({ api }: ListsServer) => ({
   kubernetes: { old: old.certificate, fresh: fresh.certificate },
   frontProxy: { old: oldProxy.certificate, fresh: freshProxy.certificate },
   trustedSince: TRUSTED,
+  podsUpdated: TRUSTED + 120_000,
   updatedNodes: ['cp1'],
   workersBehind: [],
   now: NOW,

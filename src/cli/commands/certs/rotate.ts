@@ -25,6 +25,7 @@ import type { JsonMap } from '../../../util/json.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
+import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
 import { type Outcome, rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_ROTATE_CA_OPTIONS, CERTS_ROTATE_SA_KEY_OPTIONS } from '../../definitions/certs.ts';
@@ -32,7 +33,7 @@ import { processIo, type TextOptions } from '../../io.ts';
 import { awaitNewMachines } from '../../new-machines.ts';
 import { parseTime } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
-import { confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
+import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
@@ -77,6 +78,12 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
 
   const consent = consentFor(space, loaded.cluster, all, options.yes);
   if (options.apply) rejectWithoutTerminal(io, consent);
+  const askToRestart = async (workloads: readonly string[]) => {
+    // --yes confirms the rotation, not restarts of the user's pods
+    if (options.yes || !io.interactive) return false;
+    io.note(['These workloads must be restarted once both CAs are trusted:', ...workloads].join('\n  '));
+    return askYesOrNo('Restart them at that time?');
+  };
   const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
   const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} --apply\` to resume; press Ctrl-C again to exit immediately`;
   return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
@@ -93,8 +100,9 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     const journal = await beginRotation(rotation, { rollback: options.rollback === true });
     if (!options.apply) return show(journal);
     if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
+    const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
-    const outcome = await (options.rollback ? rollBackRotation : rotate)(rotation, journal);
+    const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
     io.result(outcomeData(outcome), () => outcomeText(outcome, io));
     return 0;
   });

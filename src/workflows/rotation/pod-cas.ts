@@ -1,0 +1,87 @@
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
+import { readyApi } from '../../operation/connections.ts';
+import { currentRecord, type Journal, markPodsUpdated } from '../../pki/rotation/journal.ts';
+import { writeJournal } from '../../pki/rotation/prepare.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
+import { caPair, type RotationContext } from './context.ts';
+import { listForRotation } from './findings.ts';
+import type { CaPair } from './trust-findings.ts';
+
+/**
+ * Milliseconds after which every container that starts gets a changed kube-root-ca.crt. The kubelet updates the volumes of running pods
+ * with each sync, which takes up to 90 s, and gives new pods its cached version.
+ */
+const POD_UPDATE_MS = 120_000;
+
+const trustRecord = ({ records }: Journal) =>
+  records.find(({ phase, proven }) => phase === 'trust' && proven !== undefined);
+
+/** Since when every namespace has both CAs, in milliseconds since 1970. */
+export function bothTrustedSince(journal: Journal): number {
+  const proven = trustRecord(journal)?.proven;
+  return proven === undefined ? 0 : Date.parse(proven);
+}
+
+/** From when on every container that starts reads both CAs, in milliseconds since 1970. */
+export function podsUpdatedAt(journal: Journal): number {
+  const seen = trustRecord(journal)?.podsUpdated;
+  return seen === undefined ? bothTrustedSince(journal) + POD_UPDATE_MS : Date.parse(seen);
+}
+
+/**
+ * Waits until the volumes of all pods contain both CAs, and records the time. If a node cannot show that, nothing is recorded, and the
+ * longest time applies.
+ */
+export async function awaitPodCas(context: RotationContext): Promise<Journal> {
+  const { run, journal, connections } = context;
+  const pair = caPair(context, 'kubernetes');
+  const latest = podsUpdatedAt(journal);
+  if (!pair || currentRecord(journal).podsUpdated || latest <= Date.now()) return journal;
+  const reader = { api: await readyApi(connections), signal: run.signal };
+  const machines = new Map(
+    [...connections.controlPlane, ...connections.workers].map((node) => [node.name.toLowerCase(), node]),
+  );
+  const registered = (await listForRotation(reader, PATHS.nodes.all, 100)).map(nameOf);
+  if (!registered.every((name) => machines.has(name))) return journal;
+  let left = [...machines].flatMap(([name, node]) => (registered.includes(name) ? node : []));
+  let time = 0;
+  const look = async (): Promise<CheckResult> => {
+    const seen = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
+    if (seen.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
+    // kubelets report the start of containers with the clocks of their nodes
+    time = Math.max(time, Date.now(), ...seen.map((each) => each.time));
+    left = left.filter((_, i) => seen[i]?.state === 'old');
+    return checkResult(left.map(({ name }) => name));
+  };
+  const onPending = (nodes: readonly string[]) =>
+    run.waiting(`waiting for the kubelets to add the new CA to the volumes of their pods: ${listed(nodes)}`);
+  const seconds = (latest - Date.now()) / 1000;
+  const pending = await waitFor(look, { seconds, pauseMs: 2000, signal: run.signal, onPending });
+  run.waiting('');
+  // start times have no fractions of seconds
+  const second = Math.ceil((time + 1) / 1000) * 1000;
+  return pending.length || second >= latest
+    ? journal
+    : writeJournal(run.store, markPodsUpdated(journal, new Date(second)));
+}
+
+async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair) {
+  const lines = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch((error: unknown) => {
+    if (!(error instanceof BootstrapError)) throw error;
+  });
+  // without any such file, the kubelet may keep its pods in a different directory
+  const state = (['old', 'both'] as const).find((word) => lines?.(word).length) ?? 'unknown';
+  return { state, time: Number(lines?.('time')[0]?.[0] ?? 0) * 1000 };
+}
+
+/** The last complete line of the first certificate, which no other certificate contains. */
+const signatureLine = (pem: string): string =>
+  pem
+    .split('-----END')[0]
+    ?.match(/^\S{64}$/gm)
+    ?.at(-1) ?? '-';
