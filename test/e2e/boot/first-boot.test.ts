@@ -1,9 +1,9 @@
-import { cpus } from 'node:os';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES, NO_SHUTDOWN_DELAY, NODE_ADDRESSES, newHosts } from '../support/cluster.ts';
 import { figure, speedFigure } from '../support/figures.ts';
-import { etcdMembers, kubectl, kubeJson, type StaticPod, staticPods } from '../support/kube.ts';
+import { allReady } from '../support/first-boot.ts';
+import { etcdMembers, kubectl, kubeJson, staticPods } from '../support/kube.ts';
 import { CLUSTER, RIG } from '../support/places.ts';
 import { admin, inHost } from '../support/rig.ts';
 import { until } from '../support/until.ts';
@@ -17,18 +17,12 @@ describe('three new hosts become a control plane', { timeout: 10 * 60_000 }, () 
   });
 
   test('`apply` starts twelve static pods, and all become Ready', { tags: ['speed'] }, async () => {
-    const [before, started] = [busySeconds(), Date.now() / 1000];
     const { seconds } = must(await bootstrap('apply', '--yes'));
     figure(SCENARIO, '`apply`', seconds, 's');
-    figure(SCENARIO, 'CPU time of the machine during `apply`, divided by its CPUs', busySeconds() - before, 's');
-    const pods = await until('12 of 12 static pods are Ready', async () => {
-      const found = await staticPods();
-      return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
-    });
+    const lastReady = (await allReady()) / 1000;
+    const pods = await staticPods();
     const began = Math.min(...(await Promise.all(NAMES.map(kubeletStart))));
-    const lastReady = Math.max(...pods.map(({ ready = '' }: StaticPod) => Date.parse(ready) / 1000));
     figure(SCENARIO, 'first kubelet start until 12 of 12 pods are Ready', lastReady - began, 's');
-    speedFigure('a new cluster, until 12 of 12 pods are Ready', lastReady - started);
     figure(
       SCENARIO,
       'container restarts',
@@ -71,10 +65,6 @@ describe('three new hosts become a control plane', { timeout: 10 * 60_000 }, () 
     speedFigure('`node -e 0`, then an SSH login to all nodes', (performance.now() - began) / 1000);
   });
 });
-
-/** The average time for which the CPUs of this machine have been busy. */
-const busySeconds = (): number =>
-  cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0) / cpus().length / 1000;
 
 const readyNodes = (): Promise<string> =>
   kubectl(

@@ -5,7 +5,7 @@ import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES, newHosts, toggleLogLevel, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { allReady, bootWith, OUT } from '../support/first-boot.ts';
-import { etcdMembers, filesOn } from '../support/kube.ts';
+import { etcdMembers, filesOn, kubectl } from '../support/kube.ts';
 import { HOME, ROOT } from '../support/places.ts';
 import { ended, inHost, rig, startRig } from '../support/rig.ts';
 import { until } from '../support/until.ts';
@@ -22,8 +22,11 @@ describe('new machines become control-plane nodes automatically', { timeout: 15 
     // grants admin.conf its permissions, also without SSH
     must(await bootstrap('apply', '--objects', '--yes'));
     figure(SCENARIO, 'from power-on until the API has its objects', (Date.now() - began) / 1000, 's');
-    await allReady();
-    figure(SCENARIO, 'from power-on until 12 of 12 pods are Ready', (Date.now() - began) / 1000, 's');
+    await kubectl('rollout', 'status', '-n', 'kube-system', 'deployment/coredns');
+    figure(SCENARIO, 'from power-on until CoreDNS is ready', (Date.now() - began) / 1000, 's');
+    expect(await kubectl('logs', '-n', 'kube-system', '-l', 'k8s-app=kube-dns')).not.toContain('Failed to watch');
+    const ready = await allReady();
+    figure(SCENARIO, 'from power-on until 12 of 12 pods are Ready', (ready - began) / 1000, 's');
     expect(await etcdMembers()).toMatchObject({ healthy: 3 });
     for (const name of NAMES) {
       expect(await inHost(name, 'cloud-init status'), name).toContain('status: done');

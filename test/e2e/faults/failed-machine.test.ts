@@ -13,7 +13,7 @@ const WATCHED_MS = 50_000;
 
 const TOOLS = {
   bootstrap: ensureCluster,
-  kubeadm: () => newKubeadmHosts().then(createWithKubeadm),
+  kubeadm: () => newKubeadmHosts().then(() => createWithKubeadm()),
 };
 
 const leaderOfHealthyCluster = () =>

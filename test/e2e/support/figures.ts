@@ -1,4 +1,5 @@
 import { appendFileSync, existsSync, readFileSync } from 'node:fs';
+import { cpus } from 'node:os';
 import { FIGURES } from './places.ts';
 import { load } from './rig.ts';
 
@@ -18,9 +19,17 @@ export function figure(scenario: string, what: string, value: number | string, u
   appendFileSync(FIGURES, `${JSON.stringify(kept)}\n`);
 }
 
+/** The average time for which the CPUs of this machine have been busy. */
+export const busySeconds = (): number =>
+  cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0) / cpus().length / 1000;
+
 /** The speed table of docs/figures.md: each figure and its reference, which is kubeadm or the same work by hand. */
 const REFERENCES = {
   'a new cluster, until 12 of 12 pods are Ready': '`kubeadm init` and two `join`, until then',
+  'the first `apply`, until DNS works': 'kubeadm, until DNS works',
+  'the first `apply` with flannel, until DNS works': 'kubeadm with flannel, until DNS works',
+  '`etcd restore`: the API is down': 'a new cluster, until 12 of 12 pods are Ready',
+  '`reset --all`': '`kubeadm reset` on each node in turn',
   '`status`': '`node -e 0`, then an SSH login to all nodes',
   '`apply` with nothing to do': '`node -e 0`, then an SSH login to all nodes',
   'one kube-apiserver flag on all nodes': 'restarting them in turn by moving their manifests',

@@ -17,9 +17,11 @@ export async function bootWith(names: readonly string[], guises: readonly string
   return began;
 }
 
-export async function allReady(): Promise<void> {
-  await until('12 of 12 static pods are Ready', async () => {
+/** @returns when the last one became Ready, in milliseconds since 1970 */
+export async function allReady(): Promise<number> {
+  const pods = await until('12 of 12 static pods are Ready', async () => {
     const found = await staticPods();
-    return (found.length === 12 && found.every(({ ready }) => ready)) || undefined;
+    return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
   });
+  return Math.max(...pods.map(({ ready = '' }) => Date.parse(ready)));
 }

@@ -16,11 +16,11 @@ ExecStart=
 ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS
 `;
 
-const configuration = (certificateKey: string): string => `apiVersion: kubeadm.k8s.io/v1beta4
+const configuration = (certificateKey: string, podSubnet: string): string => `apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: ${VERSION}
 controlPlaneEndpoint: ${ENDPOINT}
-networking: {serviceSubnet: 10.32.0.0/16, podSubnet: 10.244.0.0/16}
+networking: {serviceSubnet: 10.32.0.0/16, podSubnet: ${podSubnet}}
 # as with kubeadm 1.34.0; this image has no etcdutl
 etcd: {local: {imageTag: 3.6.4-0}}
 apiServer: {extraArgs: [{name: audit-log-maxage, value: "7"}]}
@@ -60,15 +60,19 @@ export async function newKubeadmHosts(): Promise<void> {
   }
 }
 
-/** Runs `kubeadm init` and two `join`, and copies admin.conf to the cluster directory. */
-export async function createWithKubeadm(): Promise<void> {
+/** Runs `kubeadm init` and two `join`, and copies admin.conf to the cluster directory. @param afterInit installs a pod network */
+export async function createWithKubeadm(
+  podSubnet = '10.244.0.0/16',
+  afterInit?: () => Promise<unknown>,
+): Promise<void> {
   const key = randomBytes(32).toString('hex');
-  await put('cp1', '/root/kubeadm.yaml', configuration(key));
+  await put('cp1', '/root/kubeadm.yaml', configuration(key, podSubnet));
   await inHost('cp1', 'kubeadm init --config /root/kubeadm.yaml --upload-certs --ignore-preflight-errors=all 2>&1');
+  await rig('pull', 'cp1', '/etc/kubernetes/admin.conf', join(CLUSTER, 'admin.conf'));
+  await afterInit?.();
   for (const name of NAMES.slice(1)) {
     const options = `--discovery-token-unsafe-skip-ca-verification --control-plane --certificate-key ${key}`;
     const where = `--apiserver-advertise-address ${NODE_ADDRESSES[name]} --ignore-preflight-errors=all`;
     await inHost(name, `kubeadm join ${ENDPOINT} --token ${TOKEN} ${options} ${where} 2>&1`);
   }
-  await rig('pull', 'cp1', '/etc/kubernetes/admin.conf', join(CLUSTER, 'admin.conf'));
 }

@@ -3,12 +3,12 @@ import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { must, NAMES, sshToRig } from '../support/cluster.ts';
-import { figure, speedFigure } from '../support/figures.ts';
-import { kubectl, staticPods } from '../support/kube.ts';
+import { figure } from '../support/figures.ts';
+import { allReady } from '../support/first-boot.ts';
+import { kubectl } from '../support/kube.ts';
 import { createWithKubeadm, newKubeadmHosts } from '../support/kubeadm.ts';
 import { CLUSTER, HOME } from '../support/places.ts';
 import { inHost } from '../support/rig.ts';
-import { until } from '../support/until.ts';
 
 const SCENARIO = 'kubeadm';
 const MANIFESTS = '/etc/kubernetes/manifests';
@@ -22,18 +22,10 @@ const sums = (): Promise<readonly string[]> =>
   );
 
 describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
-  beforeAll(newKubeadmHosts);
-
-  test('is created one node at a time', { tags: ['speed'] }, async () => {
-    const began = Date.now();
+  beforeAll(async () => {
+    await newKubeadmHosts();
     await createWithKubeadm();
-    figure(SCENARIO, '`kubeadm init` and two `join`, total', (Date.now() - began) / 1000, 's');
-    const pods = await until('12 of 12 static pods are Ready', async () => {
-      const found = await staticPods();
-      return found.length === 12 && found.every(({ ready }) => ready) ? found : undefined;
-    });
-    const lastReady = Math.max(...pods.map(({ ready = '' }) => Date.parse(ready)));
-    speedFigure('`kubeadm init` and two `join`, until then', (lastReady - began) / 1000);
+    await allReady();
   });
 
   test('is converted with its manual changes, without a change on the nodes', async () => {
