@@ -104,8 +104,8 @@ do_reset() {
   read_state
   # shellcheck disable=SC2086
   find_installed $current
-  how=in-order needless='coredns|etcd'
-  case $2 in keep-data*) needless=coredns ;; esac
+  how=in-order short_grace=0
+  case $2 in keep-data*) short_grace=5 ;; esac # that of etcd's manifest
   case $2 in *+everywhere) how=together && set -- "$1" "${2%+everywhere}" ;; esac
   case ${2%+flannel} in
     pods) remove_manifests ;;
@@ -171,13 +171,13 @@ end_kubelet() {
   words
 }
 
-# Stops them in parallel, which crictl does not. If the whole cluster ends, the containers in $needless would only wait for their clients.
+# Stops them in parallel, which crictl does not. If the whole cluster ends, etcd and CoreDNS would only wait for their clients.
 stop_containers() {
   try crictl ps -q || return 1
-  running=$said at_once='' stopping=''
-  [ "$how" = in-order ] || at_once=$(crictl ps -q --name "^($needless)\$" --label io.kubernetes.pod.namespace=kube-system 2>/dev/null)
+  running=$said waiting='' stopping=''
+  [ "$how" = in-order ] || waiting=$(crictl ps -q --name '^(etcd|coredns)$' --label io.kubernetes.pod.namespace=kube-system 2>/dev/null)
   for id in $running; do
-    case $at_once in *"$id"*) grace=0 ;; *) grace=30 ;; esac
+    case $waiting in *"$id"*) grace=$short_grace ;; *) grace=30 ;; esac
     crictl stop --timeout="$grace" "$id" >/dev/null 2>&1 &
     stopping="$stopping $!"
   done
