@@ -109,11 +109,21 @@ export const allowKubeVipServices: Task = (input) => {
   return objects && delivery(input, objects);
 };
 
-/** Everything that the cluster needs in the API. */
+/** Everything that the cluster needs in the API. The plan includes the changes of `markControlPlaneNodes` and of CoreDNS. */
 export const applyApiObjects = apiTask(async (input) => {
+  const desired = desiredObjects(input);
+  return desired && planObjects(input, { ...desired, nodes: [] }, (await objectDiff(input))?.changes);
+});
+
+/** Waits until they have registered, and sets their labels and taints. */
+export const markControlPlaneNodes = apiTask(async (input) => {
   const [desired, diff] = [desiredObjects(input), await objectDiff(input)];
-  const awaitsNodes = input.access === 'api' && Boolean(diff?.unregistered.length);
-  return desired && { ...planObjects(input, desired, diff?.changes), ...(awaitsNodes && { when: always }) };
+  if (!desired) return undefined;
+  return {
+    step: 'labels of the control-plane nodes',
+    when: input.access === 'api' && diff?.unregistered.length ? always : areObjectsDue,
+    run: (context) => deliver(context, input, { objects: [], nodes: desired.nodes }),
+  };
 });
 
 /** The API objects that publish the trusted CAs and keys. */

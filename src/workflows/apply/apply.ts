@@ -29,6 +29,7 @@ import {
   applyKubeVipObjects,
   areWorkersFirst,
   lockObjects,
+  markControlPlaneNodes,
   rejectChangedNetworks,
   removeKubeVipObjects,
   warnOfUnadoptedRanges,
@@ -79,9 +80,11 @@ const API_OBJECTS = [
   checkNewEndpoint,
   checkNewEndpointFromHere,
   applyApiObjects,
+  // before a missing node is awaited
+  createCoreDns,
+  markControlPlaneNodes,
   removeKubeVipObjects,
   awaitSharedAddress,
-  createCoreDns,
   installCilium,
 ];
 
