@@ -6,7 +6,7 @@
 MOUNTING=30
 [ -z "$root" ] || MOUNTING=1
 
-# Seconds for which an etcd member lets others start first.
+# Seconds for which the container runtime, and then other etcd members, may start first.
 TURN=10
 [ -z "$root" ] || TURN=3
 
@@ -22,6 +22,7 @@ do_recover() {
   [ -n "$left" ] || [ -z "$tx_state" ] || return 0
   [ "$tx_state" = placed ] || roll_back_uncommitted node-stopped 'the node stopped while it was being installed'
   hold_back_etcd
+  await_runtime_start
   await_earlier_members
   [ "$tx_state" = placed ] && [ "$tx_confirm" != 0 ] || return 0
   set_deadline
@@ -52,6 +53,18 @@ hold_back_etcd() {
     sleep 1
   done
   [ ! -f "$state/held-back" ] || [ -n "$tx_state" ] || restore_manifest "$held_back" || fail "$held_back cannot be restored: $said"
+}
+
+# A kubelet that starts before its container runtime is ready exits, and systemd restarts it only ten seconds later.
+await_runtime_start() {
+  find_tool systemctl || return 0
+  now
+  latest=$((uptime + TURN))
+  while [ "$uptime" -lt "$latest" ]; do
+    case $("$tool" show -p Job containerd.service crio.service 2>/dev/null) in *Job=[1-9]*) ;; *) return 0 ;; esac
+    sleep 0.1
+    now
+  done
 }
 
 # After a power failure of all machines, etcd members that start at the same moment wait for each other in their initial corruption check,
