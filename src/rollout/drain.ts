@@ -69,7 +69,7 @@ export async function drainNode(
   /** @throws BootstrapError `refused` for pods that need `force` */
   const podsToEvict = async (): Promise<readonly Pod[]> => {
     const pods = await evictablePods(api, node, signal);
-    const losses = pods.filter((pod) => !isTerminating(pod)).flatMap(lossOf);
+    const losses = lossesOf(pods);
     if (!force) rejectLosses(node, losses);
     const news = losses.filter((loss) => !reported.has(loss));
     for (const loss of news) reported.add(loss);
@@ -131,7 +131,7 @@ async function evictablePods(api: ApiClient, node: string, signal: AbortSignal):
 export async function rejectLossesOn(api: ApiClient, nodes: readonly string[], signal: AbortSignal): Promise<void> {
   const found = await mapConcurrent(nodes, async (node) => ({
     node,
-    losses: (await evictablePods(api, node, signal)).filter((pod) => !isTerminating(pod)).flatMap(lossOf),
+    losses: lossesOf(await evictablePods(api, node, signal)),
   }));
   const losing = found.filter(({ losses }) => losses.length);
   rejectLosses(
@@ -152,7 +152,7 @@ export async function drainObstacles(
   const pods = (await evictablePods(api, node, signal)).filter((pod) => !isTerminating(pod));
   const kept = await mapConcurrent(pods, (pod) => evict(api, pod, signal, true));
   return {
-    losses: pods.flatMap(lossOf),
+    losses: lossesOf(pods),
     held: kept.flatMap((one) => (one?.byBudget ? [`pod ${one.pod} ${one.why}`] : [])),
   };
 }
@@ -216,6 +216,8 @@ function lossOf(pod: Pod): readonly string[] {
     ...(volumes.length ? [`${fullName(pod)} loses its data in ${volumes.join(', ')} (emptyDir)`] : []),
   ];
 }
+
+const lossesOf = (pods: readonly Pod[]): readonly string[] => pods.filter((pod) => !isTerminating(pod)).flatMap(lossOf);
 
 function rejectLosses(node: string, losses: readonly string[]): void {
   if (!losses.length) return;
