@@ -33,7 +33,7 @@ export interface MirrorPod {
  * retries a failed replacement after a minute (syncFrequency; `Failed deleting a mirror pod`).
  * @param podNames names including the node name: `etcd-cp1`, `default/static-web-cp1`
  * @param wanted the expected pods with the digests of their manifests: if the API does not have them, the kubelet is queried too
- * @param options.onlyApi the API servers may not use the kubelets yet. A kubelet would remember that for 30 s, also for `kubectl logs`
+ * @param options.onlyApi do not query kubelets. Before the RBAC bindings exist, they deny it, and cache that for 30 s, also for `kubectl logs`
  * @throws ProbeError
  */
 export async function mirrorPods(

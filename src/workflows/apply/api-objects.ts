@@ -115,7 +115,7 @@ export const applyApiObjects = apiTask(async (input) => {
   return desired && planObjects(input, { ...desired, nodes: [] }, (await objectDiff(input))?.changes);
 });
 
-/** Waits until they have registered, and sets their labels and taints. */
+/** Waits until the control-plane nodes have registered, and sets their labels and taints. */
 export const markControlPlaneNodes = apiTask(async (input) => {
   const [desired, diff] = [desiredObjects(input), await objectDiff(input)];
   if (!desired) return undefined;
@@ -187,7 +187,7 @@ async function isNewCluster(input: ApiInput): Promise<boolean> {
 export const areWorkersFirst = ({ loadBalancer }: Pick<Cluster, 'loadBalancer'>): boolean =>
   loadBalancer.type === 'local';
 
-/** It has its own tasks. */
+/** The Deployment of CoreDNS is applied by the tasks in coredns.ts. */
 export const isCoreDns = ({ kind, name }: ClusterObject): boolean => kind === 'Deployment' && name === 'coredns';
 
 /** What the cluster needs in the API, and the record of its generation. */

@@ -59,7 +59,7 @@ async function createObjects(input: TaskInput, context: ApiContext, due: AbortSi
   const until = (what: string, works: () => Promise<boolean>) =>
     waitFor(async () => checkResult((await works()) ? [] : [what]), { seconds: Infinity, pauseMs: 300, signal });
   const runTask = async (task: ApiTask) => (await task(input))?.run?.(context);
-  // the checks of the nodes find that out
+  // the health checks of the nodes already poll the API servers
   await until('an API server', async () => clients.some((client) => client.wasApiReady()));
   // an external etcd may contain a cluster
   if (await (await readyApi(connections)).get(CLUSTER_INFO_PATH, { signal })) return;

@@ -44,7 +44,7 @@ export const pullNetworkImages: Task = ({ loaded: { cluster, context }, changing
     const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
     return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
   };
-  // containerd may need its new settings for that; on control-plane nodes, the kubelet starts first
+  // these pull after their files are installed: containerd may need its new settings, and the control plane should start first
   const isLater = (each: ChangingNode) => changesRuntime(each) || isControlPlane(each.node.name);
   const later = new Map(machines.filter(isLater).map((each) => [each.node.name, each]));
   const now = machines.filter((each) => !isLater(each));

@@ -21,7 +21,7 @@ interface Restarts {
 
 /**
  * Settles who restarts the clients of the cluster CA, before a rotation changes its first node.
- * @param ask whether these workloads may be restarted; false if nobody can be asked
+ * @param ask asks the user whether these workloads may be restarted; false without a prompt
  * @returns the run, with the user's answer
  * @throws BootstrapError `refused` if the rotation would have to stop for them later
  */

@@ -32,7 +32,7 @@ is_kubelet_active() {
 }
 
 # Whether it has not reached an API server since its start, as after a power failure. Until then it terminates no pod (pkg/kubelet,
-# deletePod). It logs two lines about that (pkg/kubelet/config/apiserver.go); no if these cannot be read.
+# deletePod). Its log shows this (pkg/kubelet/config/apiserver.go). Fails if the log cannot be read.
 is_kubelet_waiting_for_api() {
   find_tool systemctl && invocation=$("$tool" show -p InvocationID kubelet.service 2>/dev/null) && find_tool journalctl || return 1
   logged=$(timeout 3 "$tool" -q -o cat -g 'atching apiserver' "_SYSTEMD_INVOCATION_ID=${invocation#*=}" 2>/dev/null) || return 1
