@@ -115,11 +115,13 @@ w1  worker  10.250.0.101  -  v1.36.2  Ready
       expect((await answering('yes')).printed).toContain('Nothing was changed.');
       expect(remains()).toEqual(['cp1', 'w1']);
       await world.node('w1').kill();
+      await world.node('cp1').ssh('systemctl stop kubelet');
       const confirmed = ['reset', '--all', '--confirm', name ?? ''];
       run(world.dir, [...confirmed, '--force'], { status: 69 });
       expect(remains()).toEqual(['cp1', 'w1']);
       expect(run(world.dir, [...confirmed, '--skip-unreachable'], { status: 69 }).stderr).toContain('w1 was skipped');
       expect(remains()).toEqual(['w1']);
+      expect(Object.values(world.node('cp1').pods()).filter(({ running }) => running)).toEqual([]);
       await world.node('w1').start();
       expect(await answering(name ?? '')).toMatchObject({ status: 0, printed: expect.stringContaining('w1 is reset') });
       expect([remains(), isThere('cp1', '/var/lib/etcd/member')]).toEqual([[], false]);

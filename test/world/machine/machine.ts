@@ -9,6 +9,7 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
+import { crictl } from './cri.ts';
 import { createRuntime } from './runtime.ts';
 import { startServices } from './services.ts';
 import type { MachineSettings } from './settings.ts';
@@ -28,12 +29,16 @@ process.stdin.on('end', () => process.exit());
 process.stdin.resume();
 process.on('exit', () => runtime.killAll());
 
+function systemctl(words: readonly string[]) {
+  appendFileSync(join(settings.state, 'systemctl.log'), `${words.join(' ')}\n`);
+  return systemd.systemctl(words);
+}
+
 async function answer(name: string): Promise<void> {
   const path = join(requests, name);
-  const words = readFileSync(`${path}.asked`, 'utf8').split('\n').slice(0, -1);
+  const [program, ...words] = readFileSync(`${path}.asked`, 'utf8').split('\n').slice(0, -1);
   rmSync(`${path}.asked`);
-  appendFileSync(join(settings.state, 'systemctl.log'), `${words.join(' ')}\n`);
-  const { status, out = '', error = '' } = await systemd.systemctl(words);
+  const { status, out = '', error = '' } = await (program === 'crictl' ? crictl(runtime, words) : systemctl(words));
   if (error) writeFileSync(`${path}.error`, `${error}\n`);
   writeFileSync(`${path}.done`, `${status}\n${out}`);
   renameSync(`${path}.done`, `${path}.answered`);

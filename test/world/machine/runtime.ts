@@ -96,7 +96,20 @@ export function createRuntime(settings: MachineSettings) {
   for (const name of readdirSync(onNode(settings, '/proc')).filter(Number))
     rmSync(onNode(settings, `/proc/${name}`), { recursive: true, force: true });
 
+  /** Sends SIGTERM, then SIGKILL after the grace period; waits until it has exited. */
+  async function terminate(pod: string, graceSeconds: number): Promise<void> {
+    const entry = containers.get(pod);
+    if (!entry || entry.container.exited) return;
+    const { child } = entry;
+    const closed = new Promise((resolve) => child.once('close', resolve));
+    const timer = setTimeout(() => child.kill('SIGKILL'), graceSeconds * 1000);
+    child.kill('SIGTERM');
+    await closed;
+    clearTimeout(timer);
+  }
+
   return {
+    terminate,
     list: (): readonly Container[] => [...containers.values()].map(({ container }) => container),
     get: (pod: string): Container | undefined => containers.get(pod)?.container,
 
@@ -132,19 +145,11 @@ export function createRuntime(settings: MachineSettings) {
       save();
     },
 
-    /** Sends SIGTERM, then SIGKILL after the grace period of the pod (default 30 s); waits until it has exited. */
-    async stop(pod: string): Promise<void> {
+    /** Terminates and removes a pod, by default with its own grace period. */
+    async stop(pod: string, graceSeconds?: number): Promise<void> {
       const entry = containers.get(pod);
       if (!entry) return;
-      const { child, container } = entry;
-      if (!container.exited) {
-        const closed = new Promise((resolve) => child.once('close', resolve));
-        const grace = Number(mapGrace(container.pod) ?? 30) * 1000;
-        const timer = setTimeout(() => child.kill('SIGKILL'), grace);
-        child.kill('SIGTERM');
-        await closed;
-        clearTimeout(timer);
-      }
+      await terminate(pod, graceSeconds ?? Number(mapGrace(entry.container.pod) ?? 30));
       containers.delete(pod);
       save();
     },
