@@ -31,6 +31,8 @@ import { takeSnapshot } from '../etcd/snapshot.ts';
 export interface FoundOnNode extends InstalledFiles {
   /** Running pods from any source, which stop with the kubelet: `kube-system/etcd-cp1`. */
   readonly pods: readonly string[];
+  /** Without it, only the kubelet can stop pods. */
+  readonly hasCrictl: boolean;
   /** Why the machine should not be reset: the cluster needs the node, or it belongs to another cluster. */
   readonly needs: readonly string[];
 }
@@ -145,9 +147,9 @@ async function inspect(
   // another cluster would reject our certificates, and would look like one that is down
   const needs = foreign === undefined ? (isAll ? [] : await neededHere()) : [foreign];
   if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
-  const { pods } = await agent.runtimePods();
+  const { pods, source } = await agent.runtimePods();
   const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
-  return { ...remains, pods: remains.kubelet ? running.sort() : [], needs };
+  return { ...remains, pods: remains.kubelet ? running.sort() : [], hasCrictl: source === 'crictl', needs };
 }
 
 /** Empty if the API does not respond. */
@@ -233,7 +235,7 @@ function stillNeeded(name: string, needs: readonly string[]): BootstrapError {
 async function endPods(
   run: Run,
   agent: NodeAgent,
-  { files, kubelet }: InstalledFiles,
+  { files, kubelet, hasCrictl }: FoundOnNode,
   isEverywhere: boolean,
 ): Promise<void> {
   const manifests = await agent.read(files.filter((path) => path.startsWith(`${MANIFESTS}/`)));
@@ -242,8 +244,8 @@ async function endPods(
   const delay = shutdownDelay(manifestsOf(fileSet));
   if (delay && !isEverywhere) run.waiting(`${agent.node}: waiting for ${shutdownDelayText(delay)}`);
   await agent.reset(isEverywhere ? 'pods+everywhere' : 'pods');
-  // a control plane without clients is stopped faster with the remaining pods, after the kubelet
-  const skipped: readonly string[] = isEverywhere && kubelet ? POD_COMPONENTS : [];
+  // if no API server remains, it is faster to let crictl stop the control plane together with all other pods
+  const skipped: readonly string[] = isEverywhere && kubelet && hasCrictl ? POD_COMPONENTS : [];
   const awaited = desiredPods(fileSet).filter(({ component }) => !skipped.includes(component));
   if (!awaited.length || (await agent.kubelet()) !== 'active') return;
   const look = async () => {
