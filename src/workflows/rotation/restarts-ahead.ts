@@ -5,11 +5,14 @@ import { controllerOf, PATHS } from '../../kubernetes/objects.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { isNotDeployed, isRollback, type Journal } from '../../pki/rotation/journal.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
 import { withControlPlane } from './apply-phase.ts';
 import type { RotationRun } from './context.ts';
 import { type ApiReader, listForRotation, sortFindings } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
+import { signingKeyOf } from './service-account.ts';
 import { nodeObject } from './survey.ts';
+import { surveyTokens } from './tokens.ts';
 
 /** Clients that read the cluster CA only at startup, so they must be restarted between the phases `trust` and `issue`. */
 interface Restarts {
@@ -19,32 +22,63 @@ interface Restarts {
   readonly manual: readonly string[];
 }
 
+/** Asks the user whether these workloads may be restarted at that point; false without a prompt. */
+type Ask = (workloads: readonly string[], when: string) => Promise<boolean>;
+
 /**
- * Settles who restarts the clients of the cluster CA, before a rotation changes its first node.
- * @param ask asks the user whether these workloads may be restarted; false without a prompt
+ * Settles who restarts the clients of the old CA or key, before a rotation changes its first node.
  * @returns the run, with the user's answer
- * @throws BootstrapError `refused` if the rotation would have to stop for them later
+ * @throws BootstrapError `refused` if a CA rotation would have to stop for them later
  */
-export async function decideOnRestarts(
-  run: RotationRun,
-  journal: Journal,
-  ask: (workloads: readonly string[]) => Promise<boolean>,
-): Promise<RotationRun> {
-  const { settings } = run;
-  const isStarting = isNotDeployed(journal) && !isRollback(journal) && journal.subjects.includes('kubernetes');
-  const pauses = settings.pauseBefore === 'trust' || settings.pauseBefore === 'issue';
-  if (!isStarting || pauses || settings.acceptLosses) return run;
-  // without an API, the check of the cluster's health rejects the rotation
-  const found = await withControlPlane(run, {}, async ({ connections }) => {
+export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: Ask): Promise<RotationRun> {
+  const { acceptLosses, pauseBefore, tokensLastMs } = run.settings;
+  if (!isNotDeployed(journal) || isRollback(journal) || acceptLosses) return run;
+  if (journal.subjects.includes('kubernetes') && pauseBefore !== 'trust' && pauseBefore !== 'issue')
+    return decideOnCaClients(run, ask);
+  // otherwise it pauses before `distrust`, and the kubelets replace tokens in the meantime
+  if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs) return decideOnOldTokens(run, ask);
+  return run;
+}
+
+const withRestarts = (run: RotationRun): RotationRun => ({
+  ...run,
+  settings: { ...run.settings, restartWorkloads: true },
+});
+
+/** Undefined without an API: the check of the cluster's health then rejects the rotation. */
+function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
+  return withControlPlane(run, {}, async ({ connections }) => {
     await refreshAll(connections);
     const api = await anyApi(connections);
-    return api && findRestarts(run, { api, signal: run.signal }).catch(ignoreProbeError);
+    return api && read({ api, signal: run.signal }).catch(ignoreProbeError);
   });
+}
+
+async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRun> {
+  const found = await readApi(run, (reader) => findRestarts(run, reader));
   if (!found) return run;
-  const restarts = { ...found, workloads: settings.restartWorkloads ? [] : found.workloads };
-  if (restarts.manual.length || (restarts.workloads.length && !(await ask(restarts.workloads))))
-    throw undecided(restarts);
-  return restarts.workloads.length ? { ...run, settings: { ...settings, restartWorkloads: true } } : run;
+  const { manual } = found;
+  const workloads = run.settings.restartWorkloads ? [] : found.workloads;
+  if (manual.length || (workloads.length && !(await ask(workloads, 'once both CAs are trusted'))))
+    throw undecided({ workloads, manual });
+  return workloads.length ? withRestarts(run) : run;
+}
+
+/** Does not reject the rotation: pods need no restart if the user waits, and Secrets can get a new token only after `sign`. */
+async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRun> {
+  const key = signingKeyOf(run);
+  const now = Date.now();
+  const findings = (key && (await readApi(run, (reader) => surveyTokens({ ...reader, now }, key, now)))) ?? [];
+  const workloads = findings.flatMap(({ workload, object }) => (workload ? object : []));
+  const restarts =
+    run.settings.restartWorkloads || (workloads.length > 0 && (await ask(workloads, 'once the new key signs tokens')));
+  const left = findings.filter(({ workload }) => !(restarts && workload)).map(({ object }) => object);
+  if (left.length)
+    run.warn(
+      `the rotation will stop before \`distrust\`, because these have tokens of the old key: ${listed(left)}`,
+      `it then lists the steps${workloads.length && !restarts ? '; --restart-workloads restarts the pods without a stop' : ''}`,
+    );
+  return restarts ? withRestarts(run) : run;
 }
 
 async function findRestarts({ loaded }: RotationRun, reader: ApiReader): Promise<Restarts> {

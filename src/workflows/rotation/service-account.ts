@@ -4,8 +4,8 @@ import { privateKey, publicPem } from '../../pki/keys.ts';
 import { isRollback, type Journal, placedAt } from '../../pki/rotation/journal.ts';
 import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { SecretPem } from '../../util/secret.ts';
-import type { RotationContext } from './context.ts';
+import { type Pem, SecretPem } from '../../util/secret.ts';
+import type { RotationContext, RotationRun } from './context.ts';
 import { restartWorkloadsOrReject } from './findings.ts';
 import { isTokenAccepted, mintToken, resignToken, surveyTokens } from './tokens.ts';
 
@@ -26,13 +26,18 @@ export function pauseForOldTokens({ run, journal }: RotationContext): string | u
   return `Tokens of the old key must remain valid until ${moment} UTC (--tokens-last): run the same command after that.`;
 }
 
+/** The public part of the key that a rotation replaces. */
+export function signingKeyOf({ store }: RotationRun): Pem | undefined {
+  const key = store.read('sa.key');
+  return key && publicPem(new SecretPem(key.text));
+}
+
 /** @throws BootstrapError `refused` with the Secrets and pods that have tokens of the old key */
 export async function checkOldTokens(context: RotationContext): Promise<void> {
   const { run, connections, journal } = context;
   const since = unusedSince(journal);
   if (since === undefined) return;
-  const key = run.store.read('sa.key');
-  const oldKey = isRollback(journal) ? freshTokenKey(run.store) : key && publicPem(new SecretPem(key.text));
+  const oldKey = isRollback(journal) ? freshTokenKey(run.store) : signingKeyOf(run);
   if (!oldKey) return;
   const api = await readyApi(connections);
   const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);

@@ -211,6 +211,18 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     await done(apply(world));
     const copy = emptyDir();
     cpSync(world.dir, copy, { recursive: true });
+    const pods = '/api/v1/namespaces/default/pods';
+    const metadata = {
+      name: 'web',
+      creationTimestamp: '2026-01-01T00:00:00Z',
+      ownerReferences: [{ kind: 'DaemonSet', name: 'web', controller: true }],
+    };
+    const spec = { volumes: [{ name: 'token', projected: { sources: [{ serviceAccountToken: {} }] } }] };
+    await world.api().request(pods, { method: 'POST', body: { apiVersion: 'v1', kind: 'Pod', metadata, spec } });
+    const hurried = rotate(world, ['rotate-sa-key'], '--tokens-last', '0s');
+    expect((await hurried.ended).status, hurried.said()).toBe(76);
+    expect(hurried.said()).toMatch(/will stop before `distrust`.* DaemonSet default\/web\n[\s\S]*✓ trust/);
+    await world.api().request(`${pods}/web`, { method: 'DELETE' });
     const paused = await done(rotate(world, ['rotate-sa-key']));
     expect(paused).toMatch(/Tokens of the old key must remain valid until \d{4}-\d\d-\d\d \d\d:\d\d UTC/);
     const fresh = await mint();

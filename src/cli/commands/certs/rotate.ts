@@ -78,10 +78,10 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
 
   const consent = consentFor(space, loaded.cluster, all, options.yes);
   if (options.apply) rejectWithoutTerminal(io, consent);
-  const askToRestart = async (workloads: readonly string[]) => {
+  const askToRestart = async (workloads: readonly string[], when: string) => {
     // --yes confirms the rotation, not restarts of the user's pods
     if (options.yes || !io.interactive) return false;
-    io.note(['These workloads must be restarted once both CAs are trusted:', ...workloads].join('\n  '));
+    io.note([`These workloads must be restarted ${when}:`, ...workloads].join('\n  '));
     return askYesOrNo('Restart them at that time?');
   };
   const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
