@@ -227,7 +227,7 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       return parseImages(await call('images', args, pathLines(node, images)));
     },
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
-    podCas: async (old, fresh) => recordsIn(await call('pod-cas', [old, fresh])),
+    podCas: async (old, fresh) => recordsIn(await call('pod-cas', [], pathLines(node, [old, fresh]))),
     checkRuntime: async (endpoint) => recordsIn(await call('check-runtime', [endpoint])),
     runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
     damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),

@@ -132,13 +132,14 @@ do_ends() {
   printf '\nend\n'
 }
 
-# OLD NEW, each a line of a CA certificate: prints `both` if a file in the volumes of pods contains both, and `old` if one lacks the new CA.
+# Reads one line each of the old and the new CA certificate. Prints `both` if a file in the volumes of pods contains both, and `old` if one
+# lacks the new CA.
 do_pod_cas() {
-  [ $# = 2 ] || usage
+  [ $# = 0 ] && read -r old && read -r fresh || usage
   pods=$root/var/lib/kubelet/pods
-  grep -rlsF -e "$1" -- "$pods"/*/volumes/kubernetes.io~projected "$pods"/*/volumes/kubernetes.io~configmap \
+  grep -rlsF -e "$old" -- "$pods"/*/volumes/kubernetes.io~projected "$pods"/*/volumes/kubernetes.io~configmap \
     "$pods"/*/volumes/kubernetes.io~secret | while IFS= read -r file; do
-    if grep -qsF -e "$2" -- "$file"; then echo both; else echo old; fi
+    if grep -qsF -e "$fresh" -- "$file"; then echo both; else echo old; fi
   done | sort -u
   printf 'time\t%s\n' "$(date +%s)"
 }
