@@ -207,8 +207,9 @@ async function changedObjects(
   const changed = diffs
     .filter(({ changes = [] }) => changes.some(({ kind }) => kind === 'change'))
     .map(({ object }) => object);
+  // kubeadm's fields in an adopted cluster are not edits
   const edited = diffs
-    .filter(({ kept = [] }) => kept.some(({ isProtected }) => !isProtected))
+    .filter(({ kept = [] }) => kept.some(({ isProtected, manager }) => !isProtected && manager !== 'kubeadm'))
     .map(({ object }) => object);
   return [
     ...byUsers(changed).map((evidence) => finding('warning', 'objects-changed', evidence)),
