@@ -18,6 +18,7 @@ const KUBE_SYSTEM = PATHS.pods.in('kube-system');
 /** The Service `kube-dns` selects them by this label, however they were installed. */
 export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' };
 
+export const PROXY_DAEMON_SET = PATHS.daemonSets.named('kube-system', 'kube-proxy');
 export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
 export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
 
@@ -36,7 +37,7 @@ export async function errorsByNode(input: NetworkInput, { path, labelSelector }:
 }
 
 const DAEMON_SETS = {
-  'kube-proxy': [PATHS.daemonSets.named('kube-system', 'kube-proxy'), PROXY_PODS],
+  'kube-proxy': [PROXY_DAEMON_SET, PROXY_PODS],
   flannel: [PATHS.daemonSets.named('kube-flannel', 'kube-flannel-ds'), FLANNEL_PODS],
 } as const;
 

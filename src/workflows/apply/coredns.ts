@@ -1,15 +1,18 @@
 import { pendingIfSilent, readObject, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
-import { FLANNEL_PODS, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
+import { FLANNEL_PODS, PROXY_DAEMON_SET, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
+import { rolloutOf } from '../../health/workload-rollout.ts';
 import { objectName, objectPath } from '../../render/cluster/object.ts';
 import type { Pending } from '../../util/failed-check.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { changingApi, delivery, desiredObjects, isCoreDns } from './api-objects.ts';
+import { changingApi, delivery, desiredObjects, isCoreDns, objectDiff } from './api-objects.ts';
 import { type ApiContext, type ApiInput, apiTask } from './task.ts';
 
-/** Seconds after which CoreDNS is created anyway. The check of the pod network then reports what is wrong. */
+/** Seconds after which CoreDNS is created or updated anyway. */
 const NETWORK_SECONDS = scaled(60);
+
+const PROXY = 'DaemonSet kube-system/kube-proxy';
 
 const deploymentIn = (input: ApiInput) => desiredObjects(input)?.objects.find(isCoreDns);
 
@@ -43,8 +46,32 @@ export async function awaitNetworkPods(input: ApiInput, { run, signal, readySeco
   });
 }
 
-/** After the workers: new CoreDNS pods get the name servers of the kubelet that starts them. */
-export const updateCoreDns = apiTask((input) => {
+/**
+ * After the workers: new CoreDNS pods get the name servers of the kubelet that starts them. Also after the rollout of kube-proxy: while that
+ * restarts on a node, the node's rules still lead to the old CoreDNS pods.
+ */
+export const updateCoreDns = apiTask(async (input) => {
   const deployment = deploymentIn(input);
-  return deployment && delivery(input, [deployment]);
+  if (!deployment) return undefined;
+  const planned = delivery(input, [deployment]);
+  const changes = (await objectDiff(input))?.changes ?? [];
+  const restarts = (name: string) =>
+    changes.some(({ object, fields }) => object === name && fields.some((field) => field.startsWith('spec.template')));
+  if (!restarts(objectName(deployment)) || !restarts(PROXY)) return planned;
+  const run = async (context: ApiContext) => {
+    await context.run.step('waiting for the rollout of kube-proxy', () => awaitProxyRollout(input, context));
+    await planned.run?.(context);
+  };
+  return { ...planned, run };
 });
+
+async function awaitProxyRollout(input: ApiInput, { run, signal, readySeconds }: ApiContext): Promise<void> {
+  const api = await changingApi(input);
+  const look = async () => rolloutOf('DaemonSet', await api.get(PROXY_DAEMON_SET, { signal }));
+  await waitFor<Pending>(() => look().catch(pendingIfSilent), {
+    seconds: Math.min(NETWORK_SECONDS, readySeconds),
+    signal,
+    pauseMs: 500,
+    onPending: ([first]) => run.waiting(`CoreDNS waits for kube-proxy: ${first}`),
+  });
+}

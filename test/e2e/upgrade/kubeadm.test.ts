@@ -49,6 +49,13 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
     expect(await inHost('cp2', `grep -c -- --v=3 ${MANIFESTS}/kube-scheduler.yaml`)).toBe('1\n');
     expect(await bootstrap('plan')).toMatchObject({ status: 0 });
     expect((await bootstrap('status')).stdout).toContain('No problems found');
+    const newest = async (app: string): Promise<number> => {
+      const output = '--output=jsonpath={.items[*].metadata.creationTimestamp}';
+      const times = await kubectl('get', 'pods', '-n', 'kube-system', '-l', `k8s-app=${app}`, output);
+      return Math.max(...times.split(' ').map(Date.parse));
+    };
+    // a node whose kube-proxy restarts would still send queries to the old CoreDNS pods
+    expect(await newest('kube-dns')).toBeGreaterThan(await newest('kube-proxy'));
   });
 
   test('is restored from a snapshot, although its etcd image has no etcdutl', async () => {
