@@ -152,7 +152,7 @@ const FAULTS: readonly (readonly [string, ClusterObservation, string | RegExp])[
   [
     'a scheduler that starts',
     withNode('cp2', { pods: podsWith('kube-scheduler', pod({ ready: false, startedAt: '2026-11-23T11:59:30Z' })) }),
-    'warning cp2 kube-scheduler: not ready yet',
+    'warning cp2 kube-scheduler: not ready yet; if its API server was down, it retries up to a minute later',
   ],
   [
     'a scheduler that has been starting for hours',

@@ -109,7 +109,7 @@ function componentVerdict(
   // if the manifest was not read, the running pod counts as current
   const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
   const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
-  const reported = pod && podVerdict(pod, digest, log, nodeTime(node, now));
+  const reported = pod && podVerdict(component, pod, digest, log, nodeTime(node, now));
   if (contact.kind === 'api' && node.health.kubelet?.ok)
     return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
   if (contact.kind !== 'reached') {
@@ -199,13 +199,22 @@ function nodeTime({ contact }: NodeState, now: number): number {
   return now + contact.facts.clock - (contact.clock.sent + contact.clock.received) / 2;
 }
 
+/** kube-scheduler is ready when it has filled its caches, and client-go backs off between attempts (tools/cache/reflector.go). */
+const SCHEDULER_BACK_OFF = 'if its API server was down, it retries up to a minute later';
+
 /**
  * The state of a component according to its pod.
  * @param wanted the digest of the manifest on the node
  * @param log the last lines of its container's log; '' if they were not read
  * @param now by the node's clock, milliseconds since the epoch
  */
-function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now: number): ComponentVerdict {
+function podVerdict(
+  component: PodComponent,
+  pod: MirrorPod,
+  wanted: string | undefined,
+  log: string,
+  now: number,
+): ComponentVerdict {
   if (digestIn(pod.annotations) !== wanted)
     return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
   const state = mirrorState(pod, now);
@@ -216,7 +225,8 @@ function podVerdict(pod: MirrorPod, wanted: string | undefined, log: string, now
   const ended = phase === 'Failed' ? 'its pod has failed' : 'has terminated';
   const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
   const detail = isPlain ? what : crashText(what, pod, log);
-  if (state === 'starting') return starting(detail);
+  const isSyncing = component === 'kube-scheduler' && isPlain && pod.startedAt !== undefined;
+  if (state === 'starting') return starting(isSyncing ? `${detail}; ${SCHEDULER_BACK_OFF}` : detail);
   if (reason === 'CrashLoopBackOff' || state === 'exited') return failing(detail, 'crashes');
   return failing(detail, /Image/.test(reason ?? '') ? 'image' : 'unhealthy');
 }
