@@ -58,6 +58,15 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
     expect(await newest('kube-dns')).toBeGreaterThan(await newest('kube-proxy'));
   });
 
+  test("does not blame a failure of cluster DNS on kubeadm's settings of kube-proxy", async () => {
+    const rule = 'OUTPUT -t raw -d 10.32.0.10 -j DROP';
+    await inHost('cp1', `iptables -I ${rule}`);
+    const { stdout } = await bootstrap('status');
+    await inHost('cp1', `iptables -D ${rule}`);
+    expect(stdout).toContain('cluster DNS does not work');
+    expect(stdout).not.toContain('another client has changed');
+  });
+
   test('is restored from a snapshot, although its etcd image has no etcdutl', async () => {
     expect(await inHost('cp1', 'ls /proc/$(pgrep -xo etcd)/root/usr/local/bin')).toBe('etcd\netcdctl\n');
     const snapshot = join(HOME, 'kubeadm.db');
