@@ -76,7 +76,8 @@ function runInThread(args: readonly string[]): Ran {
   const { port1, port2 } = new MessageChannel();
   Atomics.store(ended, 0, 0);
   thread.postMessage({ args, answer: port2 }, [port2]);
-  Atomics.wait(ended, 0, 0, TIMEOUT_MS);
+  // the notification of the previous command can come this late
+  while (Atomics.wait(ended, 0, 0, TIMEOUT_MS) === 'ok');
   const answer: { readonly ran: Ran; readonly last: boolean } | undefined = receiveMessageOnPort(port1)?.message;
   port1.close();
   if (!answer || answer.last) {
