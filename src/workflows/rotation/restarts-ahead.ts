@@ -8,8 +8,9 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { withControlPlane } from './apply-phase.ts';
 import type { RotationRun } from './context.ts';
-import { type ApiReader, listForRotation, sortFindings } from './findings.ts';
+import { type ApiReader, listForRotation, sortFindings, workloadsOf } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
+import { workloadLabel } from './restart-workloads.ts';
 import { signingKeyOf } from './service-account.ts';
 import { nodeObject } from './survey.ts';
 import { surveyTokens } from './tokens.ts';
@@ -35,7 +36,7 @@ export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: 
   if (!isNotDeployed(journal) || isRollback(journal) || acceptLosses) return run;
   if (journal.subjects.includes('kubernetes') && pauseBefore !== 'trust' && pauseBefore !== 'issue')
     return decideOnCaClients(run, ask);
-  // otherwise it pauses before `distrust`, and the kubelets replace tokens in the meantime
+  // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
   if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs) return decideOnOldTokens(run, ask);
   return run;
 }
@@ -64,12 +65,12 @@ async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRu
   return workloads.length ? withRestarts(run) : run;
 }
 
-/** Does not reject the rotation: pods need no restart if the user waits, and Secrets can get a new token only after `sign`. */
+/** Asks or warns, but never rejects: the user may prefer to wait for new tokens, and Secrets can get one only after `sign`. */
 async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRun> {
   const key = signingKeyOf(run);
   const now = Date.now();
   const findings = (key && (await readApi(run, (reader) => surveyTokens({ ...reader, now }, key, now)))) ?? [];
-  const workloads = findings.flatMap(({ workload, object }) => (workload ? object : []));
+  const workloads = workloadsOf(findings).map(workloadLabel);
   const restarts =
     run.settings.restartWorkloads || (workloads.length > 0 && (await ask(workloads, 'once the new key signs tokens')));
   const left = findings.filter(({ workload }) => !(restarts && workload)).map(({ object }) => object);
@@ -90,7 +91,7 @@ async function findRestarts({ loaded }: RotationRun, reader: ApiReader): Promise
   const own = new Set(allNodes(loaded.cluster).map(({ name }) => name.toLowerCase()));
   const others = nodes.map(nameOf).filter((name) => !own.has(name));
   return {
-    workloads: findings.flatMap(({ workload, object }) => (workload ? object : [])),
+    workloads: workloadsOf(findings).map(workloadLabel),
     manual: [
       ...findings.flatMap(({ workload, object }) =>
         workload ? [] : `${object}: is not a Deployment, DaemonSet or StatefulSet`,
