@@ -186,7 +186,8 @@ function mapGrace(pod: StaticPod): unknown {
 function openLog(settings: MachineSettings, pod: StaticPod, container: string, attempt: number) {
   const path = `/var/log/pods/${pod.namespace}_${pod.name}_${pod.uid}/${container}/${attempt}.log`;
   mkdirSync(dirname(onNode(settings, path)), { recursive: true });
-  const file = openSync(onNode(settings, path), 'a', 0o640);
+  // a container never continues the log of an earlier one: the kubelet would skip that number (calcRestartCountByLogDir)
+  const file = openSync(onNode(settings, path), 'w', 0o640);
   const rest = { stdout: '', stderr: '' };
   const line = (stream: string, text: string) => {
     const time = new Date().toISOString().replace('Z', '000000Z');
