@@ -1,11 +1,13 @@
 import { execFileSync } from 'node:child_process';
-import { closeSync, openSync, readdirSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { closeSync, cpSync, openSync, readdirSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { apiClient } from './api-client.ts';
 import { listAt, textAt } from './json.ts';
 import type { WorldNode } from './node.ts';
 import { eventually, type World } from './world.ts';
+
+const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';
 
 export const dataOf = ({ root }: WorldNode): string => join(root, 'var/lib/etcd');
 
@@ -38,11 +40,36 @@ export async function damage(nodes: readonly WorldNode[], kind: keyof typeof DAM
 }
 
 /** @param starts of its etcd before */
+function hasCrashed(node: WorldNode, starts: number): boolean {
+  const now = node.pods()['etcd'];
+  return now !== undefined && now.starts > starts && !now.running;
+}
+
 export const awaitCrash = (node: WorldNode, starts: number): Promise<void> =>
-  eventually(`etcd fails on ${node.name}`, () => {
-    const now = node.pods()['etcd'];
-    return now !== undefined && now.starts > starts && !now.running;
+  eventually(`etcd fails on ${node.name}`, () => hasCrashed(node, starts));
+
+/**
+ * Restarts a machine with an older copy of its etcd data.
+ * @returns true when its API server can read from it again, false if its etcd fails
+ */
+export async function catchesUpFrom(world: World, node: WorldNode, copy: string): Promise<boolean> {
+  await node.kill();
+  const { starts = 0 } = node.pods()['etcd'] ?? {};
+  rmSync(dataOf(node), { recursive: true });
+  cpSync(copy, dataOf(node), { recursive: true });
+  await node.start();
+  let reads = false;
+  await eventually(`etcd fails or catches up on ${node.name}`, async () => {
+    if (hasCrashed(node, starts)) return true;
+    const answer = await world
+      .api(node.name)
+      .request(CONFIG_MAPS, { timeoutMs: 1000 })
+      .catch(() => undefined);
+    reads = answer?.status === 200;
+    return reads;
   });
+  return reads;
+}
 
 /** Restarts a machine without the files of a cluster. @param more other directories that are lost */
 export async function reinstall(node: WorldNode, ...more: readonly string[]): Promise<void> {
@@ -70,8 +97,6 @@ export async function callEtcd(world: World, path: string, body = {}) {
   const client = apiClient('127.0.0.1', world.ports('cp1').etcdClient, { ca, cert, key });
   return (await client.request(`/v3/${path}`, { method: 'POST', body })).body;
 }
-
-const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';
 
 /** Creates a ConfigMap, to find out later which data the cluster has. */
 export async function mark(world: World, name: string): Promise<void> {

@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, readdirSync, renameSync, rmSync } from 'node:fs';
+import { cpSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { parsed, run, sharedWorld } from '../../world/commands.ts';
-import { awaitCrash, callEtcd, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
+import { callEtcd, catchesUpFrom, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
@@ -58,23 +58,16 @@ describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
   });
 
   test('a member that returns from an older snapshot of its machine is rebuilt', async () => {
-    // a new leader would not know what it had acknowledged
-    const node = given().node(
-      listAt(parsed(run(given().dir, ['status', '-o', 'json'])), 'etcd', 'members')
-        .filter((member) => JSON.stringify(member).includes('"leader":false'))
-        .map((member) => textAt(member, 'name'))[0] ?? '',
-    );
-    const [data, { pid = 0, starts = 0 } = {}] = [dataOf(node), node.pods()['etcd']];
+    const node = given().node('cp2');
+    const [data, { pid = 0 } = {}] = [dataOf(node), node.pods()['etcd']];
     execFileSync('kill', ['-STOP', String(pid)]);
     cpSync(data, `${data}.old`, { recursive: true });
     execFileSync('kill', ['-CONT', String(pid)]);
     await mark(given(), 'b');
     await marksOn(given(), node.name);
-    await node.kill();
-    rmSync(data, { recursive: true });
-    renameSync(`${data}.old`, data);
-    await node.start();
-    await awaitCrash(node, starts);
+    // after an election, the new leader does not know what it had acknowledged, and sends it the missing entries
+    const fails = async () => !(await catchesUpFrom(given(), node, `${data}.old`));
+    await eventually('it returns without an election', fails, 120);
     // after each restart, it responds until the first heartbeat of the leader
     await eventually('it is reported', () => /it has returned with older data/.test(damagedIn(given()).join()));
     await eventually('it is rebuilt', () => run(given().dir, ['nodes', 'replace', node.name, '--yes']).status === 0);
