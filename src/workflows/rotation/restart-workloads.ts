@@ -22,12 +22,30 @@ export async function restartWorkloads(
   workloads: readonly Workload[],
   options: WaitOptions & { readonly since: number },
 ): Promise<{ readonly restarted: readonly Workload[]; readonly unready: readonly string[] }> {
-  const retry = retryFor(30, options.signal);
-  const outcomes = await mapConcurrent(workloads, (workload) => restart(api, workload, options.since, retry));
-  const restarted = workloads.filter((_, i) => outcomes[i] === 'restarted');
-  const rejections = outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone');
-  return { restarted, unready: [...rejections, ...(await waitForRollouts(api, restarted, options))] };
+  const restarted: Workload[] = [];
+  const unready: string[] = [];
+  const restartAll = async (some: readonly Workload[]) => {
+    const retry = retryFor(30, options.signal);
+    const outcomes = await mapConcurrent(some, (workload) => restart(api, workload, options.since, retry));
+    restarted.push(...some.filter((_, i) => outcomes[i] === 'restarted'));
+    unready.push(...outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone'));
+  };
+  await restartAll(workloads.filter((each) => !isCoreDns(each)));
+  // while kube-proxy restarts on a node, the node's rules would still lead to the old CoreDNS pods
+  unready.push(...(await waitForRollouts(api, restarted.filter(isProxy), options)));
+  await restartAll(workloads.filter(isCoreDns));
+  unready.push(
+    ...(await waitForRollouts(
+      api,
+      restarted.filter((each) => !isProxy(each)),
+      options,
+    )),
+  );
+  return { restarted, unready };
 }
+
+const isProxy = (workload: Workload): boolean => workloadLabel(workload) === 'DaemonSet kube-system/kube-proxy';
+const isCoreDns = (workload: Workload): boolean => workloadLabel(workload) === 'Deployment kube-system/coredns';
 
 /** Returns `restarted`, `gone`, or the reason for the failure. */
 async function restart(api: ObjectApi, workload: Workload, since: number, retry: RetryOptions) {

@@ -42,6 +42,23 @@ describe('restarted workloads', () => {
     });
   });
 
+  test('include CoreDNS only when the rollout of kube-proxy has ended, even without success', async () => {
+    const server = await objectsServer();
+    const dns: Workload = { kind: 'Deployment', namespace: 'kube-system', name: 'coredns' };
+    const dnsPath = '/apis/apps/v1/namespaces/kube-system/deployments/coredns';
+    server.put(PATH, daemonSet(1));
+    server.put(dnsPath, { metadata: { name: 'coredns' }, spec: { replicas: 0 } });
+    const isRestarted = () => below(server.stored.get(dnsPath)?.object, ...ANNOTATIONS) !== undefined;
+    const meanwhile = new Set<boolean>();
+    const { unready } = await restartWorkloads(
+      server.api,
+      [dns, proxy],
+      options(() => void meanwhile.add(isRestarted()), 2),
+    );
+    expect([[...meanwhile], isRestarted()]).toEqual([[false], true]);
+    expect(unready).toEqual(['DaemonSet kube-system/kube-proxy has 1 of 2 new pods']);
+  });
+
   test('are reported if they do not become ready, and skipped if they were deleted', async () => {
     const server = await objectsServer();
     server.put(PATH, daemonSet(1));
