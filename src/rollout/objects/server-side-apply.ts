@@ -19,13 +19,16 @@ export interface KeptField {
 }
 
 /**
- * Fields with the API endpoint. In a cluster created by kubeadm, kubeadm owns them but never updates them. If bootstrap did not
- * take them over, joining machines would be sent to an old endpoint.
+ * In a cluster created by kubeadm, kubeadm owns these fields but never updates them. If bootstrap did not take them over, joining
+ * machines would be sent to an old endpoint, and upgrades would keep the old images.
  */
-const INHERITED: ReadonlyMap<string, string> = new Map([
-  ['ConfigMap kube-public/cluster-info', '.data.kubeconfig'],
-  ['ConfigMap kube-system/kube-proxy', '.data.kubeconfig.conf'],
-  ['ConfigMap kube-system/kubeadm-config', '.data.ClusterConfiguration'],
+const INHERITED: ReadonlyMap<string, RegExp> = new Map([
+  ['ConfigMap kube-public/cluster-info', /^\.data\.kubeconfig$/],
+  ['ConfigMap kube-system/kube-proxy', /^\.data\.kubeconfig\.conf$/],
+  ['ConfigMap kube-system/kubeadm-config', /^\.data\.ClusterConfiguration$/],
+  // `fieldRef` conflicts only because the API server has added its default `apiVersion`
+  ['DaemonSet kube-system/kube-proxy', /\.(image|fieldRef)$/],
+  ['Deployment kube-system/coredns', /\.image$/],
 ]);
 
 /** The users, groups and service accounts of a binding. The list is atomic: any edit takes all of it from its previous manager. */
@@ -36,14 +39,14 @@ type Conflict = Pick<KeptField, 'field' | 'manager'>;
 /** Whether `applyOne` overwrites this field of another manager. */
 export const isOverwritten = (object: ClusterObject, { field, manager }: Conflict): boolean =>
   (object.hasExactSubjects === true && field === SUBJECTS_FIELD) ||
-  (manager === 'kubeadm' && field === INHERITED.get(objectName(object)));
+  (manager === 'kubeadm' && INHERITED.get(objectName(object))?.test(field) === true);
 
 /** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
 const MAX_ATTEMPTS = 5;
 
 /**
- * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's fields with the API
- * endpoint, and the subjects of bootstrap's own bindings, are overwritten.
+ * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's API endpoints and
+ * images, and the subjects of bootstrap's own bindings, are overwritten.
  * @param overrides whose fields are also overwritten
  * @returns the current object, or the result of the dry run
  * @throws BootstrapError `failed` with the kube-apiserver's error

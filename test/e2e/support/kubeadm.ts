@@ -1,8 +1,9 @@
 import { randomBytes } from 'node:crypto';
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { ENDPOINT, NAMES, NODE_ADDRESSES } from './cluster.ts';
-import { CLUSTER, VERSION } from './places.ts';
+import { bootstrap } from './bootstrap.ts';
+import { ENDPOINT, must, NAMES, NODE_ADDRESSES, sshToRig } from './cluster.ts';
+import { CLUSTER, HOME } from './places.ts';
 import { inHost, rig } from './rig.ts';
 
 const TOKEN = 'abcdef.0123456789abcdef';
@@ -16,9 +17,13 @@ ExecStart=
 ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS
 `;
 
-const configuration = (certificateKey: string, podSubnet: string): string => `apiVersion: kubeadm.k8s.io/v1beta4
+const configuration = (
+  certificateKey: string,
+  podSubnet: string,
+  version: string,
+): string => `apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
-kubernetesVersion: ${VERSION}
+kubernetesVersion: ${version}
 controlPlaneEndpoint: ${ENDPOINT}
 networking: {serviceSubnet: 10.32.0.0/16, podSubnet: ${podSubnet}}
 # as with kubeadm 1.34.0; this image has no etcdutl
@@ -66,7 +71,8 @@ export async function createWithKubeadm(
   afterInit?: () => Promise<unknown>,
 ): Promise<void> {
   const key = randomBytes(32).toString('hex');
-  await put('cp1', '/root/kubeadm.yaml', configuration(key, podSubnet));
+  const version = (await inHost('cp1', 'kubeadm version -o short')).trim();
+  await put('cp1', '/root/kubeadm.yaml', configuration(key, podSubnet, version));
   await inHost('cp1', 'kubeadm init --config /root/kubeadm.yaml --upload-certs --ignore-preflight-errors=all 2>&1');
   await rig('pull', 'cp1', '/etc/kubernetes/admin.conf', join(CLUSTER, 'admin.conf'));
   await afterInit?.();
@@ -75,4 +81,12 @@ export async function createWithKubeadm(
     const where = `--apiserver-advertise-address ${NODE_ADDRESSES[name]} --ignore-preflight-errors=all`;
     await inHost(name, `kubeadm join ${ENDPOINT} --token ${TOKEN} ${options} ${where} 2>&1`);
   }
+}
+
+/** Runs `init --from-cluster` with the admin.conf of kubeadm. */
+export async function initFromKubeadm() {
+  // `bootstrap` generates a different admin.conf in the cluster directory
+  const kubeconfig = join(HOME, 'kubeadm.conf');
+  renameSync(join(CLUSTER, 'admin.conf'), kubeconfig);
+  return must(await bootstrap('init', '--from-cluster', kubeconfig, '--set', `spec.ssh=${JSON.stringify(sshToRig())}`));
 }

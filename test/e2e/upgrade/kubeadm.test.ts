@@ -1,13 +1,12 @@
-import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
-import { must, NAMES, sshToRig } from '../support/cluster.ts';
+import { must, NAMES } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { allReady } from '../support/first-boot.ts';
 import { kubectl } from '../support/kube.ts';
-import { createWithKubeadm, newKubeadmHosts } from '../support/kubeadm.ts';
-import { CLUSTER, HOME } from '../support/places.ts';
+import { createWithKubeadm, initFromKubeadm, newKubeadmHosts } from '../support/kubeadm.ts';
+import { HOME } from '../support/places.ts';
 import { inHost } from '../support/rig.ts';
 
 const SCENARIO = 'kubeadm';
@@ -32,11 +31,7 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
     await kubectl('create', 'configmap', 'before', '--from-literal=a=b');
     await inHost('cp2', `sed -i 's/^    - --leader-elect=true/&\\n    - --v=3/' ${MANIFESTS}/kube-scheduler.yaml`);
     const before = await sums();
-    // `bootstrap` generates a different admin.conf in the cluster directory
-    const kubeconfig = join(HOME, 'kubeadm.conf');
-    renameSync(join(CLUSTER, 'admin.conf'), kubeconfig);
-    const set = `spec.ssh=${JSON.stringify(sshToRig())}`;
-    const read = must(await bootstrap('init', '--from-cluster', kubeconfig, '--set', set));
+    const read = await initFromKubeadm();
     figure(SCENARIO, '`init --from-cluster`', read.seconds, 's');
     expect(await sums()).toEqual(before);
   });
@@ -45,6 +40,7 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
     const { stderr, seconds } = must(await bootstrap('apply', '--yes'));
     figure(SCENARIO, '`apply`, which adopts the cluster', seconds, 's');
     expect(stderr).toContain('One at a time: ');
+    expect(stderr).not.toContain('fieldRef');
     expect(await kubectl('get', 'configmap', 'before', '-o', 'jsonpath={.data.a}')).toBe('b');
     expect(await inHost('cp2', `grep -c -- --v=3 ${MANIFESTS}/kube-scheduler.yaml`)).toBe('1\n');
     expect(await bootstrap('plan')).toMatchObject({ status: 0 });

@@ -150,6 +150,20 @@ describe('applying objects', () => {
     expect(below(stored.get(INFO)?.object, 'data', 'kubeconfig')).toContain('by-hand');
   });
 
+  it('updates the images that kubeadm has set', async () => {
+    const { api, stored, edit } = await objectsServer();
+    await applyObjects(api, await wanted());
+    const images = [
+      [COREDNS, 'coredns'],
+      ['/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy', 'kube-proxy'],
+    ] as const;
+    for (const [path, name] of images)
+      edit(path, ['spec', 'template', 'spec', 'containers', `[name="${name}"]`, 'image'], 'former:1', 'kubeadm');
+    expect((await diffObjects(api, await wanted())).changes).toHaveLength(2);
+    expect((await applyObjects(api, await wanted())).kept).toEqual([]);
+    for (const [path] of images) expect(JSON.stringify(stored.get(path)?.object)).not.toContain('former:1');
+  });
+
   it('removes subjects that are not desired, and changes no other object', async () => {
     const { api, stored, edit } = await objectsServer();
     const admins = (...users: readonly string[]) =>
