@@ -188,7 +188,8 @@ export const areWorkersFirst = ({ loadBalancer }: Pick<Cluster, 'loadBalancer'>)
   loadBalancer.type === 'local';
 
 /** The Deployment of CoreDNS is applied by the tasks in coredns.ts. */
-export const isCoreDns = ({ kind, name }: ClusterObject): boolean => kind === 'Deployment' && name === 'coredns';
+export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
+  kind === 'Deployment' && name === 'coredns';
 
 /** What the cluster needs in the API, and the record of its generation. */
 export function objectsOf(

@@ -1,11 +1,13 @@
 import { isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
+import { PROXY_DAEMON_SET } from '../../health/network/pods.ts';
 import { rolloutOf, type Workload, type WorkloadObject } from '../../health/workload-rollout.ts';
 import type { ApiPath } from '../../kubernetes/objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
+import { isCoreDns } from '../apply/api-objects.ts';
 
 /** The annotation that `kubectl rollout restart` sets. */
 const RESTARTED_AT = 'kubectl.kubernetes.io/restartedAt';
@@ -22,30 +24,25 @@ export async function restartWorkloads(
   workloads: readonly Workload[],
   options: WaitOptions & { readonly since: number },
 ): Promise<{ readonly restarted: readonly Workload[]; readonly unready: readonly string[] }> {
+  const retry = retryFor(30, options.signal);
   const restarted: Workload[] = [];
   const unready: string[] = [];
   const restartAll = async (some: readonly Workload[]) => {
-    const retry = retryFor(30, options.signal);
     const outcomes = await mapConcurrent(some, (workload) => restart(api, workload, options.since, retry));
     restarted.push(...some.filter((_, i) => outcomes[i] === 'restarted'));
     unready.push(...outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone'));
   };
+  const awaitRestarted = async (isMeant: (workload: Workload) => boolean) =>
+    unready.push(...(await waitForRollouts(api, restarted.filter(isMeant), options)));
   await restartAll(workloads.filter((each) => !isCoreDns(each)));
-  // while kube-proxy restarts on a node, the node's rules would still lead to the old CoreDNS pods
-  unready.push(...(await waitForRollouts(api, restarted.filter(isProxy), options)));
+  // while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
+  await awaitRestarted(isProxy);
   await restartAll(workloads.filter(isCoreDns));
-  unready.push(
-    ...(await waitForRollouts(
-      api,
-      restarted.filter((each) => !isProxy(each)),
-      options,
-    )),
-  );
+  await awaitRestarted((each) => !isProxy(each));
   return { restarted, unready };
 }
 
-const isProxy = (workload: Workload): boolean => workloadLabel(workload) === 'DaemonSet kube-system/kube-proxy';
-const isCoreDns = (workload: Workload): boolean => workloadLabel(workload) === 'Deployment kube-system/coredns';
+const isProxy = (workload: Workload): boolean => pathOf(workload) === PROXY_DAEMON_SET;
 
 /** Returns `restarted`, `gone`, or the reason for the failure. */
 async function restart(api: ObjectApi, workload: Workload, since: number, retry: RetryOptions) {
