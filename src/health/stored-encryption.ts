@@ -2,7 +2,7 @@ import type { CallOptions } from '../clients/api-client.ts';
 import { contentOf, keysBelow, keysHolding } from '../clients/etcd-client.ts';
 import type { HttpClient } from '../clients/https-client.ts';
 import { IDENTITY, keyNameOf, type Provider } from '../pki/encryption.ts';
-import type { SnapshotContents } from './snapshot-contents.ts';
+import type { SnapshotContents } from './etcd-data/contents.ts';
 
 const PREFIX = /^k8s:enc:([^:]{1,20}):v\d:([^:]{1,200}):/;
 

@@ -97,10 +97,12 @@ export interface NodeAgent {
   startRuntime(unit: string): Promise<void>;
   /** Removes the network devices of flannel, and makes the kubelet connect its pods again. */
   resetPodNetwork(): Promise<void>;
+  /** Removes flannel's routes to other pod ranges than these. */
+  removeRoutes(kept: readonly string[]): Promise<void>;
   /** Stops the etcd member and moves its data aside. @returns the new path of the data; undefined if it had none */
   discardMember(dataDir: string, time: string, damage: string): Promise<string | undefined>;
-  /** The SHA-256 of the etcd database. @throws BootstrapError `refused` if etcd is writing to it */
-  idleDatabase(dataDir: string): Promise<string>;
+  /** Reads a part of a snapshot or a database; less at its end, and nothing if the file does not exist. */
+  readPart(path: string, offset: number, bytes: number): Promise<Buffer>;
   /** Reads a snapshot or a database of any size. */
   giveSnapshot(path: string): AsyncIterable<Buffer>;
   /**
@@ -129,6 +131,10 @@ export interface NodeAgent {
   awaitRestore(sha256: string, time: string): Promise<void>;
   /** Restores a snapshot next to the etcd data, while etcd keeps running. */
   prepareRestore(sha256: string, how: RestoreOptions): Promise<void>;
+  /** Records that the control plane is about to stop for the prepared restore. From now on, it counts as interrupted until it ends. */
+  beginRestore(): Promise<void>;
+  /** Deletes a restore that has not replaced any data, with its copies of the snapshot. Also runs after an interruption. */
+  cancelRestore(): Promise<void>;
   /** Replaces the etcd data by the restored data. Its pod must have terminated. @returns the new path of the old data */
   placeRestored(): Promise<string | undefined>;
   /**

@@ -137,6 +137,8 @@ export interface RestoreFacts {
   readonly sha256: string;
   /** Its start, the same on all nodes. */
   readonly time: string;
+  /** The directory with the restored data, while that has not replaced the etcd data. */
+  readonly copy?: string;
 }
 
 export interface FileFacts {
@@ -281,9 +283,9 @@ function readBackup(fields: Fields | undefined): BackupFacts | undefined {
 const RESTORE_STATES = ['awaited', 'prepared', 'stopped', 'mixed', 'placed'] as const;
 
 function readRestore(fields: Fields | undefined): RestoreFacts | undefined {
-  const [word, sha256 = '', time = ''] = fields ?? [];
+  const [word, sha256 = '', time = '', copy] = fields ?? [];
   const state = RESTORE_STATES.find((each) => each === word);
-  return state && { state, sha256, time };
+  return state && { state, sha256, time, ...(copy && { copy }) };
 }
 
 /** States in which a kubelet does not start at boot; '' and unknown states do not count. */

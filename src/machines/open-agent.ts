@@ -56,8 +56,8 @@ const TIMEOUT_SECONDS = {
   'restart-processes': STOPPING_SECONDS,
   'start-runtime': 150,
   'reset-pod-network': 150,
+  'remove-routes': 150,
   'discard-member': STOPPING_SECONDS,
-  'idle-database': 600,
   'give-snapshot': 600,
   logs: 30,
   'container-logs': 30,
@@ -73,6 +73,9 @@ const TIMEOUT_SECONDS = {
   'close-open': 60,
   'await-restore': 30,
   'prepare-restore': 900,
+  'begin-restore': 30,
+  // waits for an interrupted `prepare-restore`
+  'cancel-restore': 300,
   'place-restored': 60,
   manifests: STOPPING_SECONDS,
   apiserver: STOPPING_SECONDS,
@@ -103,6 +106,7 @@ const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set([
   'apiserver',
   'restart-processes',
   'manifests',
+  'cancel-restore',
   'open',
   'close-open',
 ]);
@@ -235,8 +239,10 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     restartProcesses: (pods) => change('restart-processes', node.toLowerCase(), ...pods),
     startRuntime: (unit) => change('start-runtime', unit),
     resetPodNetwork: () => change('reset-pod-network'),
+    removeRoutes: (kept) => change('remove-routes', ...kept),
     discardMember: async (...args) => String(await call('discard-member', [token, ...args])).trimEnd() || undefined,
-    idleDatabase: async (dataDir) => String(await call('idle-database', [dataDir])).trimEnd(),
+    readPart: (path, offset, bytes) =>
+      call('give-snapshot', [path, String(offset), String(bytes), 'optional'], undefined, bytes + MEBIBYTE),
     async *giveSnapshot(path) {
       for (let offset = 0; ; offset += PART_BYTES) {
         const part = await call('give-snapshot', [path, String(offset), String(PART_BYTES)]);
@@ -283,6 +289,8 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       ];
       return change('prepare-restore', sha256, how.dataDir, how.time, ...flags);
     },
+    beginRestore: () => change('begin-restore'),
+    cancelRestore: () => change('cancel-restore'),
     placeRestored: async () => String(await call('place-restored', [token])).trimEnd() || undefined,
     moveManifests: (how, paths) => change('manifests', how, ...paths),
     apiServer: (what) => change('apiserver', what),

@@ -1,8 +1,8 @@
 import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/formats.ts';
+import { contentsOf } from '../health/etcd-data/contents.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
-import { contentsOf } from '../health/snapshot-contents.ts';
 import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/stored-encryption.ts';
 import type { SnapshotFile } from '../machines/agent.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';

@@ -81,8 +81,9 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     isEndpointFailing ||
     Boolean(podNetwork?.findings.length) ||
     ofApi.flat().some(({ cause }) => cause === 'admin-denied');
-  const [damaged, changed = [], balancerError] = await Promise.all([
-    observeDamage(quick ? [] : controlPlane, etcd),
+  const members = cluster.controlPlaneNodes.map(({ name }) => name);
+  const [data, changed = [], balancerError] = await Promise.all([
+    quick ? undefined : observeDamage(connections, members, etcd, nodes),
     api && hasSymptoms && !quick ? changedObjects(input, api) : undefined,
     isEndpointFailing && !quick ? errorOfBalancer(cluster, connections) : undefined,
   ]);
@@ -93,9 +94,9 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     name: cluster.name,
     kubernetesVersion: cluster.version.text,
     endpoint: endpointOf(cluster),
-    members: cluster.controlPlaneNodes.map(({ name }) => name),
+    members,
     kubeconfig: space.show(join(space.dir, 'admin.conf')),
-    ...{ cluster, nodes, etcd, damaged, podNetwork, flannel, balancerError },
+    ...{ cluster, nodes, etcd, ...(data && { data }), podNetwork, flannel, balancerError },
     ...(looks && { looks }),
     findings: [...(writes?.findings ?? []), ...ofApi.flat(), ...changed],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],

@@ -1,20 +1,16 @@
-import { readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
-import type { Damage } from '../health/etcd-damage.ts';
-import { renderInMemory } from '../operation/cluster-directory.ts';
+import type { Damage } from '../health/etcd-data/damage.ts';
 import { refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
-import { type ConnectedCluster, withChange } from '../operation/open-cluster.ts';
+import { withChange, withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../pki/generation.ts';
 import { openPkiStore } from '../pki/store.ts';
 import { unconfirmedIn } from '../rollout/plan/has-changes.ts';
-import { removeFiles, writeFileAtomic } from '../util/atomic-file.ts';
+import { removeFiles } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
-import { withSlowHint } from '../util/timeouts.ts';
 import { rejectSkippedCharts } from './apply/addons.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import { createCoreDns, updateCoreDns } from './apply/coredns.ts';
@@ -26,43 +22,55 @@ import { verifyCluster } from './apply/result.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
-import { availableSnapshots, fetchChecked, firstUsable, newestSnapshot } from './backup/choose-snapshot.ts';
-import { byInstance, choiceLines, type Instance, instanceIn } from './backup/instances.ts';
+import { choiceLines, type Instance, instanceIn } from './backup/instances.ts';
 import { checkForEarlierCluster, instanceTask, planBucketTest, recordInstance, testBucket } from './backup/tasks.ts';
 import { recordsOn } from './backup/upload-directory.ts';
 import { providersOn, unreadable } from './encryption-status.ts';
-import { removeSaved, saveBestMember } from './etcd/best-member.ts';
-import { type CheckedSnapshot, noteOf, readSnapshotFile } from './etcd/check-snapshot.ts';
-import { type EtcdDataState, etcdDataState, startLateMembers } from './etcd/data-state.ts';
+import { readMembers } from './etcd/candidates.ts';
+import { type CheckedSnapshot, readSnapshotFile } from './etcd/check-snapshot.ts';
+import {
+  type EtcdDataState,
+  etcdDataState,
+  holdersIn,
+  isAlive,
+  rejectIfImproved,
+  unfinishedRestore,
+} from './etcd/data-state.ts';
+import { judgeData, observeMembers, startLateMembers } from './etcd/observe-data.ts';
 import { discardDamaged, discardMembers, type RebuildRequest } from './etcd/rebuild-members.ts';
-import { findUnfinishedRestore, type RestorePoint, restore } from './etcd/restore.ts';
-import { makeFolderOf, readNote, SNAPSHOT_FOLDERS, snapshotsIn, takenAt, timeInName } from './etcd/snapshot.ts';
+import { type RestorePoint, restore, restorePointOf, statusesOf } from './etcd/restore.ts';
+import { isMarkedRestored, markRestored, unmarkRestored } from './etcd/restored-mark.ts';
+import { fetchChecked, type Selected, type Selecting, selectNamed, selectNewest } from './etcd/select-data.ts';
+import { readNote, snapshotsIn, takenAt, timeInName } from './etcd/snapshot.ts';
 import { preflightTask, runPreflightChecks } from './preflight.ts';
 import { withVerifiedRepair } from './repaired.ts';
 
 export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
-  /** The snapshot to restore, as in `etcd snapshots`; undefined for the newest one. */
+  /** The snapshot to restore, as in `etcd snapshots`, or the database of a member; undefined for the newest data. */
   readonly from: string | undefined;
   /** Called with the state of the data. */
   readonly tell: (state: EtcdDataState) => void;
   /** Asks the user before etcd is started on nodes that have its data, but not its manifest. @throws if the answer is no */
   readonly confirmStart: (nodes: readonly string[]) => Promise<void>;
-  /** Shows what would be lost and asks the user. @throws if the answer is no */
-  readonly confirmLoss: (loss: RestorePoint) => Promise<void>;
+  /** Shows what would be lost and which other data exists, and asks the user. @throws if the answer is no */
+  readonly confirmLoss: (loss: RestorePoint, others: readonly string[]) => Promise<void>;
 }
 
 /** What `recover` has found before it changes anything. */
 interface Found {
+  readonly observed: Awaited<ReturnType<typeof observeMembers>>;
   readonly state: EtcdDataState;
   readonly instance: Instance | undefined;
+  /** Of the members that respond. */
+  readonly clusterIds: readonly string[];
 }
 
 type Kept = ReadonlyMap<string, string>;
 
 /**
  * Recovers a cluster whose etcd has lost its quorum or has damaged data: from the other members if they have a quorum, else from the
- * most up-to-date undamaged member, else from a snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock
- * of the cluster directory.
+ * newest intact database or snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock of the cluster
+ * directory.
  * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
  *   `failed` if the control plane is not healthy in the end
  */
@@ -75,74 +83,88 @@ export async function recover(run: Run, request: RecoverRequest): Promise<Applie
       hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`; then run `bootstrap recover`',
     });
   }
-  const found = await withChange(run, { space, loaded }, async ({ connections }): Promise<Found> => {
-    await refreshAll(connections);
-    await startLateMembers(run, connections, request.confirmStart);
-    const state = await run.step('checking the etcd data', () => etcdDataState(loaded.cluster, connections));
-    return { state, instance: instanceIn([...(await recordsOn(connections.controlPlane)).values()]) };
-  });
+  const found = await observe(run, request);
   const { state } = found;
-  const isResumed = state.kind === 'none' && from !== undefined && restoredLately(space) === from;
+  const isResumed = state.kind === 'none' && from !== undefined && isMarkedRestored(space, from, found.clusterIds);
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
-  else if (from !== undefined && (state.kind === 'none' || state.kind === 'quorum'))
-    throw await restoresNothing(run, request, found, from);
+  else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
   request.tell(state);
+  const finishOnce = async () => {
+    const applied = await finish().catch(async (error: unknown) => {
+      // only an interrupted run is resumed
+      if (!run.signal.aborted && error instanceof BootstrapError && error.code === 'failed')
+        await unmarkRestored(space);
+      throw error;
+    });
+    await unmarkRestored(space);
+    return applied;
+  };
   if (state.kind === 'none') {
+    await cancelRestores(run, request, found);
     // the undamaged members may only need to be started; the damaged ones fail
-    if (state.damaged.size && !state.hasQuorum) await applyCluster(run, request).catch(ignoreFailure(run));
-    const kept = state.hasQuorum || state.damaged.size ? await discardDamaged(run, request) : new Map();
-    const applied = await finish();
-    await removeFiles([markOf(space)]);
-    return { ...applied, kept };
+    if (state.damaged.size && !state.canRebuild) await applyCluster(run, request).catch(ignoreFailure(run));
+    const kept = state.canRebuild || state.damaged.size ? await discardDamaged(run, request) : new Map();
+    return { ...(await finishOnce()), kept };
   }
-  const checked = await chooseData(run, request, found, state);
-  run.note(`restoring ${space.show(checked.file)}`);
+  const checked = await confirmedData(run, request, found, state);
   const { kept, first } = await restoreChosen(run, request, state, checked);
-  if (from !== undefined) await markRestored(space, from);
+  if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
   // the objects in the snapshot can name other addresses and CAs
-  const applied = await finish();
-  await removeFiles([markOf(space)]);
+  const applied = await finishOnce();
   return { ...(first ?? applied), unreached: applied.unreached, restored: checked.file, kept };
+}
+
+function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Promise<Found> {
+  return withChange(run, { space, loaded }, async ({ connections }) => {
+    await refreshAll(connections);
+    await startLateMembers(run, connections, confirmStart);
+    return run.step('checking the etcd data', async () => {
+      const observed = await observeMembers(loaded.cluster, connections);
+      const state = unfinishedRestore(observed) ?? etcdDataState(observed, await judgeData(connections, observed));
+      const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
+      const statuses = observed.members.length ? await statusesOf(connections) : [];
+      return { observed, state, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
+    });
+  });
+}
+
+const runningClusterId = (run: Run, { space, loaded }: RecoverRequest): Promise<string> =>
+  withCluster(run, { space, loaded }, async ({ connections }) => {
+    await refreshAll(connections);
+    return (await statusesOf(connections))[0]?.clusterId ?? '';
+  });
+
+/** Deletes what restores have left that were interrupted before they replaced any data. */
+async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { observed }: Found): Promise<void> {
+  const names = [...observed.facts].filter(([, { restore }]) => restore?.copy !== undefined).map(([name]) => name);
+  if (!names.length) return;
+  await withChange(run, { space, loaded }, ({ connections }) =>
+    Promise.all(
+      connections.controlPlane.filter(({ name }) => names.includes(name)).map(({ agent }) => agent.cancelRestore()),
+    ),
+  );
+  run.note(`an interrupted restore had not replaced any data; its copies on ${listed(names)} were deleted`);
 }
 
 const ignoreFailure = (run: Run) => (error: unknown) => {
   if (run.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
 };
 
-/** Between the restore and the end of `recover --from`, this file has the snapshot: the same command must resume, and not fail. */
-const markOf = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');
-
-/** Milliseconds after which the same command is a new request. */
-const RESUMED_MS = 864e5;
-
-async function markRestored(space: Workspace, from: string): Promise<void> {
-  await makeFolderOf(markOf(space), space.dir);
-  await writeFileAtomic(markOf(space), from, 0o600);
-}
-
-function restoredLately(space: Workspace): string | undefined {
-  const since = statSync(markOf(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
-  return Date.now() - since < RESUMED_MS ? readFileSync(markOf(space), 'utf8') : undefined;
-}
-
-/** The error for `--from` while members have data, with the commands that would restore it. */
+/** The error for `--from` while members have data, with the commands that would restore it. @param newer those without a quorum */
 async function restoresNothing(
   run: Run,
   request: RecoverRequest,
-  { state, instance }: Found,
+  { instance }: Found,
   from: string,
+  newer: readonly string[],
 ): Promise<BootstrapError> {
   const command = (source: string) => `\`bootstrap etcd restore ${shellQuoted(source)}\``;
   const groups = isS3Url(from) ? snapshotsAt(await listBackups(run, request, from), instance) : [];
   if (isS3Url(from) && !groups.length) return noSnapshotAt(from);
   const commands = groups.length ? choiceLines(groups, ({ url }) => command(url)) : [command(from)];
-  const [why, first] =
-    state.kind === 'quorum'
-      ? [
-          `${listed(state.holders)} still ${state.holders.length > 1 ? 'have' : 'has'} undamaged etcd data`,
-          'Afterwards, this',
-        ]
-      : ['etcd has enough undamaged data for its quorum', 'This'];
+  const [why, first] = newer.length
+    ? [`${listed(newer)} still ${newer.length > 1 ? 'have' : 'has'} undamaged etcd data`, 'Afterwards, this']
+    : ['etcd has enough undamaged data for its quorum', 'This'];
   const hint = [
     '`bootstrap recover` without --from repairs the cluster with that data.',
     `${first} replaces it by the snapshot:`,
@@ -154,37 +176,61 @@ async function restoresNothing(
 
 type Lost = Exclude<EtcdDataState, { kind: 'none' }>;
 
-/** The data that the cluster continues with, as a snapshot that has passed the checks. */
-async function chooseData(
+/**
+ * The data that the cluster continues with, after the user has confirmed it. Of all files that were copied to the cluster directory to find
+ * it, only that one stays.
+ */
+async function confirmedData(run: Run, request: RecoverRequest, found: Found, state: Lost): Promise<CheckedSnapshot> {
+  const { space, loaded } = request;
+  const fetched = new Set<string>();
+  try {
+    const { checked, source, others } = await withChange(run, { space, loaded }, (opened) =>
+      selectData(run, request, found, state, { opened, fetched }),
+    );
+    run.note(`restoring ${source}`);
+    await request.confirmLoss(restorePointOf(space.dir, checked), others);
+    if (state.kind !== 'unfinished')
+      await withCluster(run, { space, loaded }, async ({ connections }) =>
+        rejectIfImproved(found.observed, await observeMembers(loaded.cluster, connections)),
+      );
+    fetched.delete(checked.file);
+    return checked;
+  } finally {
+    await removeFiles([...fetched]);
+  }
+}
+
+async function selectData(
   run: Run,
   request: RecoverRequest,
-  { instance }: Found,
+  found: Found,
   state: Lost,
-): Promise<CheckedSnapshot> {
-  const { space, loaded, from } = request;
-  const own = await renderInMemory({ space, loaded });
-  if (from !== undefined) return fetchChecked(run, own, from);
-  if (state.kind === 'all') return newestSnapshot(run, own, instance);
-  if (state.kind === 'unfinished') return fetchChecked(run, own, await unfinishedSnapshot(space, state));
-  const backups = (await availableSnapshots(run, own)).filter((each) => each.instance === (instance ?? ''));
-  const best = await withChange(run, { space, loaded }, async (opened: ConnectedCluster) => {
-    await refreshAll(opened.connections);
-    return saveBestMember(run, opened, state.holders, instance ?? '');
-  });
-  // the member may have been off for days, or its disk may be from an older snapshot of its machine
-  const backup = await firstUsable(run, own, byInstance(backups, instance)[0]?.slice(0, 1) ?? []).catch(
-    (error: unknown) => {
-      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      run.warn(
-        `the newest snapshot could not be compared with the data of the members: ${error.message}`,
-        withSlowHint(error.timedOut),
-      );
-    },
-  );
-  if (!backup || backup.contents.revision <= best.revision) return fetchChecked(run, own, best.file);
-  run.note(`the data of ${listed(state.holders)} (revision ${best.revision}) is older than the newest snapshot`);
-  await removeSaved([best]);
-  return backup;
+  { opened, fetched }: Pick<Selecting, 'opened' | 'fetched'>,
+): Promise<Selected> {
+  const { space, from } = request;
+  const { observed, instance } = found;
+  if (state.kind === 'unfinished') {
+    const source = from ?? space.show(await unfinishedSnapshot(space, state));
+    const checked = await fetchChecked(run, opened, source, fetched);
+    const replacesQuorum = isAlive(observed) && state.restore.state !== 'awaited';
+    if (replacesQuorum && checked.snapshot.sha256 !== state.restore.sha256)
+      throw await restoresNothing(run, request, found, source, []);
+    return { checked, source, others: [] };
+  }
+  await refreshAll(opened.connections);
+  const holders = holdersIn(observed);
+  const sound = state.kind === 'quorum' ? state.holders.filter((name) => !state.disputed.includes(name)) : [];
+  const silent = sound.filter((name) => !observed.found.view.etcd.answering.has(name));
+  const selecting = {
+    opened,
+    fetched,
+    instance,
+    members: await readMembers(run, opened, { holders, silent }, instance),
+  };
+  if (from === undefined) return selectNewest(run, selecting);
+  const named = await selectNamed(run, selecting, from, sound);
+  if ('newer' in named) throw await restoresNothing(run, request, found, from, named.newer);
+  return named;
 }
 
 async function unfinishedSnapshot(
@@ -207,11 +253,11 @@ async function restoreChosen(
   state: Lost,
   checked: CheckedSnapshot,
 ): Promise<{ kept: Kept; first?: Applied }> {
-  const { space, loaded, confirmLoss: confirm } = request;
+  const { space, loaded } = request;
   const { file, snapshot, unread, newer } = checked;
-  const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm };
+  const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
   if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
-    const isAnew = state.isShort || !findUnfinishedRestore([...state.begun.values()], snapshot.sha256);
+    const isAnew = !state.isResumable || snapshot.sha256 !== state.restore.sha256;
     // restoring only some of the members would create a second cluster
     const nodes = new Set([...state.begun.keys(), ...(isAnew ? state.holders : [])]);
     return { kept: await restore(run, { ...restored, nodes, isAnew }) };
@@ -220,7 +266,6 @@ async function restoreChosen(
   const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, replaced) : new Map();
   if (!kept) return { kept: await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true }) };
-  if (!replaced.size) await confirm(restorePointOf(space, checked));
   // workers may have these too
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
@@ -229,7 +274,7 @@ async function restoreChosen(
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
       '`bootstrap encryption rotate --apply` rewrites them',
     );
-  await restore(run, { ...restored, confirm: async () => undefined });
+  await restore(run, restored);
   return { kept, first };
 }
 
@@ -242,7 +287,7 @@ const OUTDATED: Damage = { kind: 'outdated', evidence: 'there is a newer snapsho
  */
 function discardUnlessRestorable(
   run: Run,
-  { space, loaded, confirmLoss }: RecoverRequest,
+  { space, loaded }: RecoverRequest,
   checked: CheckedSnapshot,
   replaced: ReadonlyMap<string, Damage>,
 ): Promise<Kept | undefined> {
@@ -254,18 +299,9 @@ function discardUnlessRestorable(
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );
-    await confirmLoss(restorePointOf(space, checked));
     return discardMembers(run, connections, replaced);
   });
 }
-
-/** While no etcd member runs. */
-const restorePointOf = ({ dir }: Workspace, { file, snapshot, contents }: CheckedSnapshot): RestorePoint => ({
-  time: noteOf(dir, file, snapshot.sha256)?.time ?? (takenAt(file) || undefined),
-  revision: contents.revision,
-  keys: contents.values.size,
-  living: undefined,
-});
 
 /** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
 function emptyClusterTasks(sha256: string): TasksFor {

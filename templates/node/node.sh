@@ -32,6 +32,7 @@
 #   upload, uploaded   time of the newest snapshot in the bucket and error of the last upload; the URLs of the uploaded snapshots
 #   restore            the snapshot that is being restored: SHA-256, time, since when a new etcd cluster is created for it (or `no`),
 #                      whether data of an earlier snapshot is already in use, and the data directory
+#   restore-step       the time of that restore, and how far it has come on this node: prepared, stopping or placing
 # Output: lines with tab-separated fields. Exit status: 0 success, 1 failed, 64 usage, 69 etcd's programs are missing, 75 locked by
 # another process, 76 rejected.
 # shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317 # `a && b || c` runs c also if b fails; functions are called by name

@@ -1,6 +1,6 @@
 import { utimesSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
-import { damageIn } from '../../src/health/etcd-damage.ts';
+import { reportIn } from '../../src/health/etcd-data/damage.ts';
 import { recorded } from '../recorded/recorded.ts';
 import { makeBox } from '../support/node-box.ts';
 
@@ -14,7 +14,7 @@ async function damageAfter(version: string, situation: string, isOld = false) {
   const { stderr } = recorded(`etcd-${version}`, situation);
   box.write(LOG, stderr.replace(/^(?=.)/gm, '2026-12-29T06:55:04.165534000Z stderr F '));
   if (isOld) utimesSync(box.at(LOG), 1, 1);
-  return damageIn(await box.agent().damage('/var/lib/etcd'))?.kind;
+  return reportIn(await box.agent().damage('/var/lib/etcd'))?.kind;
 }
 
 const DAMAGES = [

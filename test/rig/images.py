@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """images.py DIR: creates the images of the rig whose programs are in DIR.
 
-Each image has the user, entrypoint, file capabilities and programs of its upstream Dockerfile, and no more: a manifest that works here
-must work with the real image. Of a base like Debian or Alpine, only the shell and the listed programs are included. Programs that are
-linked dynamically also get their libraries. Tags are those that `bootstrap` and kubeadm use for the Kubernetes version in DIR, so only the
+Each image has the layers, user, entrypoint, file capabilities and programs of its upstream Dockerfile, and no more: a manifest that works
+here must work with the real image. Of a base like Debian or Alpine, only the shell and the listed programs are included. Programs that
+are linked dynamically also get their libraries. Tags are those that `bootstrap` and kubeadm use for the Kubernetes version in DIR, so only the
 tags of Kubernetes itself are the versions of the programs."""
 import json, os, re, sys, tempfile
 
@@ -14,22 +14,35 @@ WELCOME = b"<!DOCTYPE html>\n<html><head><title>Welcome to nginx!</title></head>
 USERS = {"root": 0, "haproxy": 99, "nonroot": 65532, "nobody": 65534}
 
 
+def step(name):
+    """A layer whose files nothing here reads."""
+    return {f"usr/share/doc/{name}/copyright": file(b"")}
+
+
 def certificates():
     return {"etc/ssl/certs/ca-certificates.crt": copy(f"{ROOT}/etc/ssl/certs/ca-certificates.crt", 0o644)}
 
 
 def distroless():
-    return certificates() | {
-        "etc/passwd": file("".join(f"{name}:x:{id}:{id}::/:/sbin/nologin\n" for name, id in USERS.items()).encode()),
-        "etc/group": file("".join(f"{name}:x:{id}:\n" for name, id in USERS.items()).encode()),
-        "etc/nsswitch.conf": file(b"hosts: files dns\n"),
-        "root": directory(0o700),
-        "tmp": directory(0o1777),
-    }
+    """GoogleContainerTools/distroless: static/static.bzl, a layer for each package and for each generated file."""
+    return [
+        *map(step, ["base-files", "netbase", "tzdata", "media-types", "rootfs"]),
+        {"etc/passwd": file("".join(f"{name}:x:{id}:{id}::/:/sbin/nologin\n" for name, id in USERS.items()).encode())},
+        {"root": directory(0o700)},
+        {"etc/group": file("".join(f"{name}:x:{id}:\n" for name, id in USERS.items()).encode())},
+        {"tmp": directory(0o1777)},
+        {"etc/nsswitch.conf": file(b"hosts: files dns\n")},
+        step("os-release"),
+        certificates(),
+    ]
+
+
+def flat(*layers):
+    return {path: entry for layer in layers for path, entry in layer.items()}
 
 
 def alpine():
-    return distroless() | busybox(f"{RIG}/bin/busybox")
+    return [flat(*distroless(), busybox(f"{RIG}/bin/busybox"))]
 
 
 def netfilter():
@@ -38,21 +51,27 @@ def netfilter():
 
 
 def distroless_iptables():
-    return distroless() | netfilter() | from_hosts("/usr/sbin/conntrack", "/usr/sbin/ipset", "/usr/sbin/modprobe")
+    # its last stage copies everything into one layer
+    return [flat(*distroless(), netfilter(), from_hosts("/usr/sbin/conntrack", "/usr/sbin/ipset", "/usr/sbin/modprobe"))]
+
+
+def flannel():
+    return [*alpine(), step("apk-upgrade"), netfilter(), step("wireguard-tools")]
 
 
 def haproxy():
-    entrypoint = {"usr/local/bin/docker-entrypoint.sh": file(b'#!/bin/sh\nexec "$@"\n', 0o755), "bin/sh": link("/usr/bin/dash")}
-    return distroless() | entrypoint | from_hosts("/usr/bin/dash", "/usr/sbin/haproxy")
+    debian = flat(*distroless(), {"bin/sh": link("/usr/bin/dash")}, from_hosts("/usr/bin/dash"))
+    entrypoint = {"usr/local/bin/docker-entrypoint.sh": file(b'#!/bin/sh\nexec "$@"\n', 0o755)}
+    return [debian, step("ca-certificates"), step("useradd"), from_hosts("/usr/sbin/haproxy"), entrypoint, {"var/lib/haproxy": directory()}]
 
 
 def keepalived():
     # curl is removed after the build, so `wget` and `ip` are those of BusyBox; Debian's keepalived does not start without its options
-    return alpine() | from_hosts("/usr/sbin/keepalived", "/etc/keepalived/keepalived.config-opts")
+    return [*alpine(), from_hosts("/usr/sbin/keepalived", "/etc/keepalived/keepalived.config-opts")]
 
 
 def nginx():
-    return distroless() | {"usr/share/nginx/html/index.html": file(WELCOME)}
+    return [flat(*distroless()), {"usr/share/nginx/html/index.html": file(WELCOME)}]
 
 
 def has_etcdutl(tag):
@@ -61,11 +80,12 @@ def has_etcdutl(tag):
     return patch > {5: 21, 6: 4}.get(minor, -1)
 
 
-def image(repository, source, base, programs, entrypoint=None, *, cmd=None, user=None, setcap=None, tags=(), when=lambda tag: True):
-    """programs: their paths in the image, or PATH=NAME if the name in DIR differs. setcap: the one with cap_net_bind_service=+ep."""
+def image(repository, source, base, programs, entrypoint=None, *, cmd=None, user=None, setcap=None, above=(), tags=(), when=lambda tag: True):
+    """base: returns its layers. programs: their paths in the image, or PATH=NAME if the name in DIR differs; each is a layer, unless a comma
+    joins them. setcap: the one with cap_net_bind_service=+ep. above: the layers after the programs."""
     config = {"Entrypoint": entrypoint and [entrypoint], "Cmd": cmd and [cmd], "User": user}
-    names = {path.split("=")[0]: re.split("[/=]", path)[-1] for path in programs.split()}
-    return repository, source, base, names, {key: value for key, value in config.items() if value}, setcap, tags, when
+    copies = [{path.split("=")[0]: re.split("[/=]", path)[-1] for path in layer.split(",")} for layer in programs.split()]
+    return repository, source, base, copies, {key: value for key, value in config.items() if value}, setcap, above, tags, when
 
 
 K8S = "registry.k8s.io"
@@ -81,25 +101,28 @@ PAUSE = tuple(dict.fromkeys(["3.8", *(each["pause"] for each in VERSIONS["kubern
 # repository, upstream Dockerfile, base, programs, entrypoint
 IMAGES = [
     image(f"{K8S}/kube-apiserver", "kubernetes/kubernetes: build/server-image/kube-apiserver/Dockerfile",
-          distroless, f"{BIN}/kube-apiserver {RUNNER}", "/go-runner", setcap="kube-apiserver"),
+          distroless, f"{RUNNER} {BIN}/kube-apiserver", "/go-runner", setcap="kube-apiserver"),
     image(f"{K8S}/kube-controller-manager", SERVER,
-          distroless, f"{BIN}/kube-controller-manager {RUNNER}", "/go-runner"),
+          distroless, f"{RUNNER} {BIN}/kube-controller-manager", "/go-runner"),
     image(f"{K8S}/kube-scheduler", SERVER,
-          distroless, f"{BIN}/kube-scheduler {RUNNER}", "/go-runner"),
+          distroless, f"{RUNNER} {BIN}/kube-scheduler", "/go-runner"),
     image(f"{K8S}/kube-proxy", f"{SERVER}, on kubernetes/release: images/build/distroless-iptables",
-          distroless_iptables, f"{BIN}/kube-proxy {RUNNER}", "/go-runner"),
+          distroless_iptables, f"{RUNNER} {BIN}/kube-proxy", "/go-runner"),
     image(f"{K8S}/pause", "kubernetes/kubernetes: build/pause/Dockerfile",
-          dict, "/pause", "/pause", user="65535:65535", tags=PAUSE),
+          list, "/pause", "/pause", user="65535:65535", tags=PAUSE),
     image(f"{K8S}/etcd", "etcd-io/etcd: Dockerfile",
-          distroless, f"{BIN}/etcd {BIN}/etcdctl {BIN}/etcdutl", cmd=f"{BIN}/etcd", when=has_etcdutl),
+          distroless, f"{BIN}/etcd {BIN}/etcdctl {BIN}/etcdutl", cmd=f"{BIN}/etcd", when=has_etcdutl,
+          above=[{"var/etcd": directory()}, {"var/lib/etcd": directory()}]),
     image(f"{K8S}/etcd", "kubernetes/kubernetes: cluster/images/etcd, until 1.34",
-          distroless, f"{BIN}/etcd {BIN}/etcdctl", when=lambda tag: not has_etcdutl(tag)),
+          lambda: [*distroless(), step("go-runner"), step("bash-static")], f"{BIN}/etcd,{BIN}/etcdctl", above=[step("cp"), step("migrate")],
+          when=lambda tag: not has_etcdutl(tag)),
     image(f"{K8S}/coredns/coredns", "coredns/coredns: Dockerfile",
-          distroless, "/coredns", "/coredns", user="nonroot:nonroot", setcap="coredns"),
+          lambda: [*distroless(), certificates()], "/coredns", "/coredns", user="nonroot:nonroot", setcap="coredns"),
     image("ghcr.io/kube-vip/kube-vip", "kube-vip/kube-vip: Dockerfile",
-          certificates, "/kube-vip", "/kube-vip", tags=TAGS["kube-vip"]),
+          lambda: [certificates()], "/kube-vip", "/kube-vip", tags=TAGS["kube-vip"]),
     image("ghcr.io/flannel-io/flannel", "flannel-io/flannel: images/Dockerfile",
-          lambda: alpine() | netfilter(), "/opt/bin/flanneld /opt/bin/install-conf", "/opt/bin/flanneld", tags=TAGS["flannel"]),
+          flannel, "/opt/bin/flanneld /opt/bin/install-conf", "/opt/bin/flanneld", tags=TAGS["flannel"],
+          above=[step("mk-docker-opts"), step("iptables-wrapper"), step("iptables-check"), step("iptables-links")]),
     image("ghcr.io/flannel-io/flannel-cni-plugin", "flannel-io/flannel: Documentation/kube-flannel.yml, which copies /flannel with `cp`",
           alpine, "/flannel", tags=TAGS["flannel-cni-plugin"]),
     image("docker.io/library/haproxy", "docker-library/haproxy: Dockerfile.template",
@@ -114,7 +137,7 @@ IMAGES = [
     image(f"{K8S}/metrics-server/metrics-server", "kubernetes-sigs/metrics-server: Dockerfile",
           distroless, "/metrics-server", "/metrics-server", user="65534", tags=("v0.8.0",)),
     image("docker.io/rancher/local-path-provisioner", "rancher/local-path-provisioner: package/Dockerfile",
-          certificates, "/usr/bin/local-path-provisioner", cmd="/usr/bin/local-path-provisioner", tags=("v0.0.37",)),
+          lambda: [certificates()], "/usr/bin/local-path-provisioner", cmd="/usr/bin/local-path-provisioner", tags=("v0.0.37",)),
     image("docker.io/library/busybox", "docker-library/busybox: Dockerfile",
           alpine, "", cmd="sh", tags=("1.37.0",)),
     image(f"{K8S}/kms-plugin", "none: any KMS v2 plugin",
@@ -138,16 +161,18 @@ def main(programs):
     used = used_by_default(programs)
     if any(name.startswith(f"{K8S}/etcd:3.6.") for name in used):
         used.append(f"{K8S}/etcd:3.6.4-0")  # that of kubeadm 1.34.0
-    for repository, _, base, names, config, setcap, tags, when in IMAGES:
+    for repository, _, base, copies, config, setcap, above, tags, when in IMAGES:
         tags = tags or sorted({name.split(":")[1] for name in used if name.startswith(f"{repository}:")})
         tags = list(filter(when, tags))
-        if not tags or not all(os.path.exists(f"{programs}/{name}") for name in names.values()):
+        if not tags or not all(os.path.exists(f"{programs}/{name}") for name in flat(*copies).values()):
             continue
-        files = base()
-        for path, name in names.items():
+
+        def program(path, name):
             source = f"{programs}/{name}"
-            files |= libraries(source) | {path[1:]: copy(source, attributes=NET_BIND_SERVICE if name == setcap else None)}
-        write_image(f"{os.path.basename(repository)}:{tags[-1]}", [f"{repository}:{tag}" for tag in tags], files, config)
+            return libraries(source) | {path[1:]: copy(source, attributes=NET_BIND_SERVICE if name == setcap else None)}
+
+        layers = [*base(), *(flat(*(program(*each) for each in layer.items())) for layer in copies), *above]
+        write_image(f"{os.path.basename(repository)}:{tags[-1]}", [f"{repository}:{tag}" for tag in tags], layers, config)
 
 
 if __name__ == "__main__":

@@ -80,8 +80,8 @@ def layer_of(files):
     return layer.getvalue()
 
 
-def write_image(key, references, files, config):
-    """Writes the layout $RIG/images/KEY. The registry serves it at once."""
+def write_image(key, references, layers, config):
+    """Writes the layout $RIG/images/KEY, with these file systems as its layers, the lowest first. The registry serves it at once."""
     layout = f"{RIG}/images/{key}"
     shutil.rmtree(layout, ignore_errors=True)
     os.makedirs(f"{layout}/blobs/sha256")
@@ -102,11 +102,11 @@ def write_image(key, references, files, config):
         return {"io.containerd.image.name": reference, "org.opencontainers.image.ref.name": reference.rsplit(":", 1)[1]}
 
     platform = {"architecture": "amd64", "os": "linux"}
-    layer = blob("layer.v1.tar", layer_of(files))
-    rootfs = {"type": "layers", "diff_ids": [layer["digest"]]}
+    blobs = [blob("layer.v1.tar", layer_of(files)) for files in layers]
+    rootfs = {"type": "layers", "diff_ids": [layer["digest"] for layer in blobs]}
     settings = blob("config.v1+json", as_json({**platform, "config": {"Env": [PATH], "WorkingDir": "/", **config}, "rootfs": rootfs}))
     header = {"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json"}
-    manifest = blob("manifest.v1+json", as_json({**header, "config": settings, "layers": [layer]}))
+    manifest = blob("manifest.v1+json", as_json({**header, "config": settings, "layers": blobs}))
     manifests = [{**manifest, "platform": platform, "annotations": names(reference)} for reference in references]
     write("oci-layout", as_json({"imageLayoutVersion": "1.0.0"}))
     write("index.json", as_json({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests}))

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { type DamagedMembers, damageText } from '../../health/etcd-damage.ts';
+import { type DamagedMembers, damageText } from '../../health/etcd-data/damage.ts';
 import { renderInMemory } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -7,11 +7,11 @@ import { makeDirectory } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { isS3Url, listBackups, snapshotAt } from '../../workflows/backup/bucket.ts';
-import { fetchChecked } from '../../workflows/backup/choose-snapshot.ts';
 import { directoryFor, downloadDirectory } from '../../workflows/backup/directory.ts';
 import { type ProvenBackup, proofOf, proveBucket, rejectIncomplete } from '../../workflows/backup/prove-backup.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
 import type { EtcdDataState } from '../../workflows/etcd/data-state.ts';
+import { fetchChecked } from '../../workflows/etcd/select-data.ts';
 import { moveNodes } from '../../workflows/nodes/change-nodes.ts';
 import { recover as recoverNow } from '../../workflows/recover.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -63,8 +63,8 @@ export async function recover(options: RecoverOptions): Promise<number> {
         ask(
           `The etcd manifest is missing on ${listed(late)}, but the data exists. The manifest will be restored, which starts etcd.`,
         ),
-      confirmLoss: (loss) => ask(restoreSummary(loss, nodes)),
-      confirmDiscard: (damaged) => ask(discardText(damaged)),
+      confirmLoss: (loss, others) => ask(restoreSummary(loss, nodes, others)),
+      confirmDiscard: (damaged, waiting) => ask(discardText(damaged, waiting)),
     }),
   );
 }
@@ -116,30 +116,35 @@ const damageLines = (damaged: DamagedMembers) =>
   [...damaged].map(([node, damage]) => `${node}: etcd: ${damageText(damage)}`);
 
 /** What happens to damaged members while the others have a quorum. */
-export const discardText = (damaged: DamagedMembers): string =>
+export const discardText = (damaged: DamagedMembers, waiting: readonly string[]): string =>
   [
     ...damageLines(damaged),
     'That data is moved aside, and a new member on the same machine gets the data of the others. Pods keep running.',
+    ...(waiting.length
+      ? [`etcd starts again on ${listed(waiting)}, whose data is right. Until then, the API may be unavailable.`]
+      : []),
   ].join('\n');
 
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {
     case 'quorum': {
-      const { holders, lost, elsewhere, damaged } = state;
+      const { holders, disputed, lost, elsewhere, damaged } = state;
       const gone = lost.length ? `${listed(lost)} ${lost.length === 1 ? 'has' : 'have'} no data, ` : '';
       const others = `etcd also has the members ${listed(elsewhere)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`;
       return [
         ...damageLines(damaged),
-        `etcd has lost its quorum: ${gone}${listed(holders)} still ${holders.length === 1 ? 'has' : 'have'} data.`,
+        disputed.length
+          ? `The etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right.`
+          : `etcd has lost its quorum: ${gone}${listed(holders)} still ${holders.length === 1 ? 'has' : 'have'} data.`,
         ...(elsewhere.length ? [others] : []),
-        'A new etcd cluster starts with the most up-to-date data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
+        'A new etcd cluster starts with the newest intact data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
       ];
     }
     case 'all':
       return state.damaged.size
         ? [
             ...damageLines(state.damaged),
-            'No control-plane node has undamaged etcd data, so a snapshot is restored. The damaged data is moved aside.',
+            'No member can continue with its data, so the newest intact database or snapshot is restored. The damaged data is moved aside.',
           ]
         : [
             'No control-plane node has etcd data. First check that their disks are mounted.',

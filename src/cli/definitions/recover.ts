@@ -4,7 +4,7 @@ import { APPLYING, CONTROL_PLANE_ROLLOUT, NEW_MACHINES, nodeOption, YES } from '
 
 export const RECOVER_OPTIONS = {
   '--from <file>':
-    'snapshot to restore if no node has usable etcd data: a file, NODE:PATH or s3://BUCKET/PREFIX, which also restores a lost cluster directory (default: the newest)',
+    'the snapshot or database to restore if etcd cannot continue: a file, NODE:PATH or s3://BUCKET/PREFIX, which also restores a lost cluster directory (default: the newest intact data)',
   '--dry-run': 'with --from: only check that the backup can be restored; needs no machine',
   '--address <name=address>': { text: "the address of a node's new machine (repeatable)", list: collect },
   ...APPLYING,

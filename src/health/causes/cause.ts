@@ -47,6 +47,7 @@ export type ProblemCode =
 export const CLUSTER_PARTS = [
   'quorum',
   'peers',
+  'agreement',
   'api-service',
   'writes',
   'endpoint',
@@ -66,7 +67,10 @@ export const OWN_PODS = [
   'keepalived',
 ] as const;
 
-/** What a problem can break, and another one can follow from. `node` is the Node object, `space` the kubelet's file system, `api-service` the Service `kubernetes`. */
+/**
+ * What a problem can break, and another one can follow from. `node` is the Node object, `space` the kubelet's file system, `api-service` the Service `kubernetes`,
+ * `agreement` that all etcd members have the same data.
+ */
 export type Part =
   | (typeof OWN_PODS)[number]
   | (typeof CLUSTER_PARTS)[number]

@@ -23,11 +23,24 @@ export const ETCD_CAUSES = {
     repair: ({ source }, { node }) => {
       const kept = 'the damaged data is moved aside';
       if (source === 'best-copy')
-        return `\`bootstrap recover\` restores etcd from the best undamaged member, or else from the newest snapshot; ${kept}`;
+        return `\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
       const command = source === 'members' ? `nodes replace ${node}` : 'recover';
       return `\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
     },
-    breaks: ['etcd', 'writes'],
+    breaks: ['etcd', 'writes', 'agreement'],
+  }),
+  'etcd-disputed': cause<{ readonly detail: string }>({
+    code: 'etcd-damaged',
+    what: ({ detail }) => `${detail}, and no majority shows which of them is right`,
+    repair: () => '`bootstrap recover` compares all copies, and lets you choose one; do not delete any data',
+    breaks: ['etcd', 'writes', 'agreement'],
+  }),
+  'etcd-blocked': cause<{ readonly detail: string }>({
+    code: 'component',
+    what: ({ detail }) => `it does not start, because ${detail}`,
+    repair: () => '`bootstrap recover` compares the members, and starts those whose data is right',
+    breaks: ['etcd'],
+    follows: ['agreement'],
   }),
   'etcd-data-missing': cause<{ readonly others: readonly string[]; readonly hasRevision: boolean }>({
     code: ({ hasRevision }) => (hasRevision ? 'component' : 'never-applied'),

@@ -26,6 +26,11 @@ export const FILE_CAUSES = {
     repair: () => '`bootstrap recover` resumes it',
     breaks: WHOLE_NODE,
   }),
+  'restore-cancelled': cause<{ readonly time: string; readonly copy: string }>({
+    code: 'unfinished',
+    what: ({ time, copy }) => `an etcd restore ended before it replaced any data (${time}), and has left ${copy}`,
+    repair: () => '`bootstrap recover` deletes that copy; the cluster keeps its data',
+  }),
   'never-applied': cause<{ readonly running: readonly string[] }>({
     code: 'never-applied',
     what: ({ running }) =>

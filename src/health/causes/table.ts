@@ -27,6 +27,8 @@ export const CAUSES = {
     'quota-exceeded': ETCD_CAUSES['quota-exceeded'],
     'alarm-orphaned': ETCD_CAUSES['alarm-orphaned'],
     'etcd-damaged': damaged,
+    'etcd-disputed': ETCD_CAUSES['etcd-disputed'],
+    'etcd-blocked': ETCD_CAUSES['etcd-blocked'],
     'etcd-data-missing': dataMissing,
     'etcd-removed': removed,
   },

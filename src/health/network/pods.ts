@@ -1,4 +1,4 @@
-import { isSuccess } from '../../clients/api-client.ts';
+import { type ApiClient, isSuccess } from '../../clients/api-client.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { DaemonSet, Node, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isReady, namespaceOf, nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
@@ -21,6 +21,17 @@ export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' }
 export const PROXY_DAEMON_SET = PATHS.daemonSets.named('kube-system', 'kube-proxy');
 export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
 export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
+
+/** Their DaemonSet or Deployment replaces them. @returns the deleted pods */
+export async function deletePods(
+  api: ApiClient,
+  { path, labelSelector }: typeof DNS_PODS,
+  isMeant: (pod: Pod) => boolean,
+) {
+  const pods = (await api.list(path, { query: { labelSelector } })).filter(isMeant);
+  for (const pod of pods) await api.delete(PATHS.pods.named(namespaceOf(pod), nameOf(pod)));
+  return pods;
+}
 
 type PodsInput = Pick<NetworkInput, 'api' | 'signal' | 'settleMs'>;
 

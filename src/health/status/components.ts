@@ -2,7 +2,7 @@ import type { NodeFacts } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { Health } from '../component-health.ts';
-import { type Damage, damageText } from '../etcd-damage.ts';
+import { type DataVerdict, damageText, NO_DAMAGE } from '../etcd-data/damage.ts';
 import { digestIn, nameOnNode } from '../manifest.ts';
 import type { NodeState } from '../node-state.ts';
 import type { MirrorPod } from '../pods/mirror-pod.ts';
@@ -31,6 +31,8 @@ type Cause =
   | 'starting'
   | 'unchecked'
   | 'etcd-damaged'
+  | 'etcd-blocked'
+  | 'etcd-disputed'
   | 'etcd-removed'
   | 'quota-exceeded'
   | 'member-isolated';
@@ -56,7 +58,7 @@ export function componentsOf(
   node: NodeState,
   etcd: EtcdObservation,
   now: number,
-  damage?: Damage,
+  data: DataVerdict = NO_DAMAGE,
 ): readonly ComponentStatus[] {
   const pods = node.isWorker
     ? []
@@ -65,12 +67,17 @@ export function componentsOf(
     { component: 'kubelet', ...kubeletVerdict(node), restarts: undefined },
     ...pods.map((component) => ({
       component,
-      ...(component === 'etcd' && damage
-        ? failing(damageText(damage), 'etcd-damaged')
-        : componentVerdict(node, component, etcd, now)),
+      ...((component === 'etcd' && dataVerdict(node.node, data)) || componentVerdict(node, component, etcd, now)),
       restarts: node.pods?.get(component)?.restarts,
     })),
   ];
+}
+
+function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict): ComponentVerdict | undefined {
+  const damage = damaged.get(node);
+  if (damage) return failing(damageText(damage), 'etcd-damaged');
+  if (disputed.includes(node)) return failing('the members disagree on their data', 'etcd-disputed');
+  return blocked.includes(node) ? failing('it has found different data on another member', 'etcd-blocked') : undefined;
 }
 
 function kubeletVerdict(node: NodeState): ComponentVerdict {

@@ -1,4 +1,5 @@
 import { contains, familyOf, parseCidr } from '../../kubernetes/addresses.ts';
+import type { Node } from '../../kubernetes/objects.ts';
 import type { Records } from '../../machines/node-script.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
@@ -15,21 +16,28 @@ export const addressesOf = (machine: Records) =>
     address: oneLine(cidr.replace(/\/.*/, ''), 60),
   }));
 
-/** flannel sets a node up only when its pod starts. It does not notice if that is undone, or if the Node is created again. */
-export function flannelFindings(
-  { node, machine, object, contact }: ReachedNode,
-  { cluster, flannel }: ClusterObservation,
-): readonly Finding[] {
-  if (cluster?.networking.plugin !== 'flannel' || !object || object === 'missing') return [];
-  for (const range of object.spec?.podCIDRs ?? []) {
+/** A device of flannel whose address is not in the pod range of its Node. */
+export function outdatedRange(machine: Records, { spec }: Node) {
+  for (const range of spec?.podCIDRs ?? []) {
     const cidr = parseCidr(range);
     if ('error' in cidr) continue;
     const own = addressesOf(machine).filter(
       ({ device, address }) => /^(cni0|flannel(-v6)?\.1)$/.test(device) && familyOf(address) === cidr.family,
     );
     const old = own.find(({ address }) => !contains(cidr, address));
-    if (old) return [finding('error', 'pod-range-changed', { ...old, range: oneLine(range) })];
+    if (old) return { ...old, range: oneLine(range) };
   }
+  return undefined;
+}
+
+/** flannel sets a node up only when its pod starts. It does not notice if that is undone, or if the Node is created again. */
+export function flannelFindings(
+  { node, machine, object, contact }: ReachedNode,
+  { cluster, flannel }: ClusterObservation,
+): readonly Finding[] {
+  if (cluster?.networking.plugin !== 'flannel' || !object || object === 'missing') return [];
+  const old = outdatedRange(machine, object);
+  if (old) return [finding('error', 'pod-range-changed', old)];
   const since = flannel?.get(node.toLowerCase());
   if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
   const isAnnotated = object.metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'] !== undefined;

@@ -139,13 +139,13 @@ function readersOf({ path, what }: Drift, wanted: NodeFiles | undefined): readon
 
 const PRESSURES = { DiskPressure: 'disk space', MemoryPressure: 'memory', PIDPressure: 'process IDs' } as const;
 
+export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigIn(files), 'registerNode') !== false;
+
 /** The state of its Node in the API. */
 function objectFindings({ object, contact }: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   if (!object || contact.facts.transaction) return [];
   if (object === 'missing')
-    return wanted && below(kubeletConfigIn(wanted), 'registerNode') === false
-      ? []
-      : [finding('error', 'node-missing', undefined)];
+    return wanted && !registersNode(wanted) ? [] : [finding('error', 'node-missing', undefined)];
   const ready = conditionOf(object, 'Ready');
   const message = oneLine(ready?.message || 'the kubelet has not reported its state');
   const unready =
@@ -164,7 +164,10 @@ function objectFindings({ object, contact }: ReachedNode, wanted: NodeFiles | un
 
 function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {
   const restore = begunRestore(contact.facts);
-  if (!restore || lock?.live) return [];
+  if (lock?.live) return [];
+  const { time = '', copy } = contact.facts.restore ?? {};
+  if (!restore)
+    return copy === undefined ? [] : [finding('warning', 'restore-cancelled', { time, copy: oneLine(copy) })];
   return [finding('error', 'restore-interrupted', { time: restore.time, isAwaited: restore.state === 'awaited' })];
 }
 

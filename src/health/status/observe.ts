@@ -5,13 +5,14 @@ import type { Finding } from '../causes/table.ts';
 import { BALANCER_PODS } from '../containers.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
-import { type DamagedMembers, findDamage } from '../etcd-damage.ts';
+import { type DataVerdict, NO_DAMAGE } from '../etcd-data/damage.ts';
+import { findDamage, type MemberAccess, reportOf } from '../etcd-data/members.ts';
 import { etcdReports } from '../etcd-report.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../generations.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import type { PodNetwork } from '../network/findings.ts';
 import type { NodeClient } from '../node-client.ts';
-import { type NodeParts, type NodeState, readNodeState } from '../node-state.ts';
+import { isReached, type NodeParts, type NodeState, readNodeState } from '../node-state.ts';
 import { type EtcdView, etcdView } from '../quorum.ts';
 import type { ClusterSummary, Note } from './status.ts';
 
@@ -24,7 +25,7 @@ export interface ClusterObservation extends ClusterSummary {
   /** Names of all control-plane nodes in the cluster file, even if not selected. */
   readonly members: readonly string[];
   readonly etcd: EtcdObservation;
-  readonly damaged?: DamagedMembers;
+  readonly data?: DataVerdict;
   /** The ID of the last generation of the cluster directory; only if the cluster has a bucket. */
   readonly generationForBucket?: string | undefined;
   /** The cluster directory belongs to a different cluster, or is out of date. */
@@ -97,10 +98,20 @@ export async function observeEtcd(
   };
 }
 
-/** Nodes that cannot be read are reported separately. */
-export async function observeDamage(nodes: readonly ManagedNode[], etcd: EtcdObservation): Promise<DamagedMembers> {
-  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return new Map();
+/** Nodes that cannot be read are reported separately. @param names all control-plane nodes */
+export async function observeDamage(
+  access: MemberAccess,
+  names: readonly string[],
+  etcd: EtcdObservation,
+  nodes: readonly NodeState[],
+): Promise<DataVerdict> {
+  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return NO_DAMAGE;
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
-  const found = await Promise.all(nodes.map((node) => findDamage([node], members).catch(() => [])));
-  return new Map(found.flatMap((each) => [...each]));
+  const reports = await Promise.all(access.controlPlane.map((node) => reportOf(node, members).catch(() => [])));
+  const empty = nodes.filter((each) => isReached(each) && !each.contact.facts.etcdData.length).map(({ node }) => node);
+  return findDamage(
+    access,
+    names.filter((name) => !empty.includes(name)),
+    new Map(reports.flat()),
+  );
 }

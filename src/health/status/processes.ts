@@ -2,7 +2,7 @@ import { MANIFESTS } from '../../render/layout.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { BALANCER_PODS } from '../containers.ts';
-import { haveQuorumWithout } from '../etcd-damage.ts';
+import { canRebuild, NO_DAMAGE } from '../etcd-data/damage.ts';
 import { nameOnNode } from '../manifest.ts';
 import { isReached, type NodeState } from '../node-state.ts';
 import { endsWithoutError, fatalMessage, lastMessage } from '../pods/problems.ts';
@@ -30,7 +30,7 @@ export function processFindings(status: NodeStatus, seen: NodeState, observed: C
 function componentFinding(
   { component, state, cause, detail }: ComponentStatus,
   seen: NodeState,
-  { etcd, damaged = new Map() }: ClusterObservation,
+  { etcd, members: nodes, data = NO_DAMAGE }: ClusterObservation,
 ): Finding | undefined {
   const on = { component };
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
@@ -42,14 +42,13 @@ function componentFinding(
     case 'etcd-removed':
       return finding('error', cause, undefined, on);
     case 'etcd-damaged': {
-      const fromMembers = damaged.size > 1 ? 'members-for-several' : 'members';
-      return finding(
-        'error',
-        cause,
-        { detail, source: haveQuorumWithout(damaged, members) ? fromMembers : 'best-copy' },
-        on,
-      );
+      const fromMembers = data.damaged.size > 1 ? 'members-for-several' : 'members';
+      const source = canRebuild(data, members, nodes.length) ? fromMembers : 'best-copy';
+      return finding('error', cause, { detail, source }, on);
     }
+    case 'etcd-blocked':
+    case 'etcd-disputed':
+      return finding('error', cause, { detail }, on);
     case 'quota-exceeded':
       return finding('error', cause, { quota: members.find(({ name }) => name === seen.node)?.dbSizeQuota }, on);
     default:

@@ -136,7 +136,7 @@ function nothingApplied(nodes: readonly NodeState[]): Finding {
 
 function nodeStatus(
   observed: NodeState,
-  { etcd, damaged }: ClusterObservation,
+  { etcd, data }: ClusterObservation,
   wanted: NodeFiles | undefined,
   now: number,
 ): NodeStatus {
@@ -148,7 +148,7 @@ function nodeStatus(
     role: isWorker ? 'worker' : 'control-plane',
     isThroughApi: contact.kind === 'api',
     unreachable: contact.kind === 'unreachable' ? oneLine(contact.why) : undefined,
-    components: componentsOf(observed, etcd, now, damaged?.get(node)),
+    components: componentsOf(observed, etcd, now, data),
     revision: revisionStatus(observed, wanted),
     drift: drift.map(({ path, detail, what }) => ({ path: oneLine(path), detail: oneLine(detail || what) })),
     strays: strays.map((path) => oneLine(path)),

@@ -1,6 +1,6 @@
 import { closeSync, createReadStream, openSync, readSync } from 'node:fs';
 import { ReadableStream, TransformStream } from 'node:stream/web';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, systemErrorCode } from '../../util/errors.ts';
 import { AGE_FILE, decrypterFor, encrypterFor, type Identity } from './age.ts';
 
 /** Age files that can be larger than memory. */
@@ -42,6 +42,9 @@ export async function encrypting<T>(
   }
 }
 
+/** Its header was decrypted, so the identity is right. */
+export class DamagedAgeFile extends BootstrapError {}
+
 /**
  * Reads a file and decrypts it if it is encrypted, by `bootstrap` or `age`.
  * @param identities called only if the file is encrypted
@@ -58,17 +61,25 @@ export async function* readDecrypted(
     return;
   }
   const decrypter = await decrypterFor(await identities());
+  let isOurs = false;
   try {
     const content = ReadableStream.from<Uint8Array>(begin.startsWith('-') ? withoutArmor(pieces) : pieces);
-    for await (const piece of await decrypter.decrypt(content)) yield Buffer.from(piece);
+    const decrypted = await decrypter.decrypt(content);
+    isOurs = true;
+    for await (const piece of decrypted) yield Buffer.from(piece);
   } catch (cause) {
-    throw new BootstrapError('failed', `${file}: is not encrypted for your identity, or damaged`, {
-      cause,
-      hint: [
-        'try a different identity with BOOTSTRAP_AGE_IDENTITY=FILE, such as an old pki/identity.age,',
-        'or a different snapshot with `bootstrap recover --from FILE`',
-      ].join('\n  '),
-    });
+    const isDamaged = isOurs && systemErrorCode(cause) === undefined;
+    throw new (isDamaged ? DamagedAgeFile : BootstrapError)(
+      'failed',
+      `${file}: is not encrypted for your identity, or damaged`,
+      {
+        cause,
+        hint: [
+          'try a different identity with BOOTSTRAP_AGE_IDENTITY=FILE, such as an old pki/identity.age,',
+          'or a different snapshot with `bootstrap recover --from FILE`',
+        ].join('\n  '),
+      },
+    );
   }
 }
 

@@ -21,6 +21,7 @@ import {
   uploadDirectoryAfterChange,
   uploadDirectoryBeforeChange,
 } from '../backup/tasks.ts';
+import { resetRestoredNetwork, verifyRestoredNetwork } from '../etcd/restored-network.ts';
 import { checkMirrors, runPreflightChecks } from '../preflight.ts';
 import { installAddons, installCilium, rejectSkippedCharts } from './addons.ts';
 import {
@@ -120,6 +121,7 @@ export const APPLY: TasksFor = (cluster) => [
   ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
   setLabelsAndTaints,
   updateCoreDns,
+  resetRestoredNetwork,
   upgradeInstalledPackages,
   deleteRemovedNodes,
   deleteUntrustedRevisions,
@@ -132,6 +134,7 @@ export const APPLY: TasksFor = (cluster) => [
   verifyKubelets,
   rejectSkippedCharts,
   awaitFirstPods,
+  verifyRestoredNetwork,
   verifyCluster,
 ];
 

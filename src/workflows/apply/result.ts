@@ -1,10 +1,8 @@
-import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { isInBackOff, type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import { DNS_PODS, FLANNEL_PODS, PROXY_PODS } from '../../health/network/pods.ts';
+import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../health/network/pods.ts';
 import { mirrorPodOf } from '../../health/pods/mirror-pod.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import { namespaceOf, nodeNameOf, PATHS, type Pod } from '../../kubernetes/objects.ts';
+import { nodeNameOf } from '../../kubernetes/objects.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { groupByKey } from '../../util/text.ts';
@@ -141,14 +139,4 @@ function crashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonl
     ...(!proxy.disabled && fails('kube-proxy') ? [PROXY_PODS] : []),
     ...(networking.plugin === 'flannel' && fails('no-pod-network', 'no-sandbox', 'packets-lost') ? [FLANNEL_PODS] : []),
   ];
-}
-
-/** Their DaemonSet or Deployment replaces them. */
-async function deletePods(
-  api: ApiClient,
-  { path, labelSelector }: typeof DNS_PODS,
-  isMeant: (pod: Pod) => boolean,
-): Promise<void> {
-  const pods = await api.list(path, { query: { labelSelector } });
-  for (const pod of pods.filter(isMeant)) await api.delete(PATHS.pods.named(namespaceOf(pod), nameOf(pod)));
 }

@@ -1,11 +1,18 @@
+import { createHash } from 'node:crypto';
 import { basename, join, resolve } from 'node:path';
+import { DamagedDatabase } from '../../health/etcd-data/bbolt.ts';
+import { DATABASE, readDatabase } from '../../health/etcd-data/members.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { refreshAll } from '../../operation/connections.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
-import { withCluster } from '../../operation/open-cluster.ts';
+import { type ConnectedCluster, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { SNAPSHOT_FOLDERS, snapshotEnding, writeSnapshot } from '../etcd/snapshot.ts';
-import { downloadSnapshot, isS3Url } from './bucket.ts';
+import { SNAPSHOT_FOLDERS, snapshotEnding, timeInName, writeSnapshot } from '../etcd/snapshot.ts';
+import { clusterIdOf, downloadSnapshot, isS3Url } from './bucket.ts';
+import { instanceOn, originText } from './instances.ts';
 
 /** Splits `NODE:/PATH`; undefined for a file or a URL. */
 export function parseNodePath(source: string): { readonly node: string; readonly path: string } | undefined {
@@ -13,22 +20,54 @@ export function parseNodePath(source: string): { readonly node: string; readonly
   return node === undefined || path === undefined ? undefined : { node, path };
 }
 
-/** Copies a snapshot from a bucket or a node to the cluster directory. @param source as in `etcd snapshots`. @returns its path */
+/**
+ * Copies a snapshot from a bucket or a node to the cluster directory. The database of a member becomes a snapshot.
+ * @param source as in `etcd snapshots`
+ * @returns its path
+ */
 export async function fetchSnapshot(run: Run, { space, loaded }: ClusterDirectory, source: string): Promise<string> {
   if (isS3Url(source)) return downloadSnapshot(run, { space, loaded }, source);
   const place = parseNodePath(source);
   if (!place) return resolve(source);
   const machines = new Set([nodeNamed(loaded.cluster, place.node).name]);
-  const name = basename(place.path).replace(/\.db$/, '') + snapshotEnding(space.dir);
-  const file = join(space.dir, SNAPSHOT_FOLDERS[0], name);
-  await withCluster(run, { space, loaded, machines, needed: machines }, async ({ connections }) => {
-    const [holder] = connections.controlPlane;
+  const file = await withCluster(run, { space, loaded, machines, needed: machines }, async (opened) => {
+    const [holder] = opened.connections.controlPlane;
     if (!holder) throw new BootstrapError('usage', `${place.node} is not a control-plane node`);
-    const copy = async (take: (piece: Buffer) => Promise<void>) => {
-      for await (const piece of holder.agent.giveSnapshot(place.path)) await take(piece);
-    };
-    await run.step(`copying the snapshot from ${place.node}`, () => writeSnapshot(space.dir, file, copy));
+    const copy = place.path.endsWith(DATABASE) ? copyDatabase : copySnapshot;
+    return run.step(`copying it from ${place.node}`, () => copy(opened, holder, place.path));
   });
   run.note(`copied ${source} to ${space.show(file)}`);
   return file;
+}
+
+const fileNamed = (dir: string, name: string): string => join(dir, SNAPSHOT_FOLDERS[0], name + snapshotEnding(dir));
+
+async function copySnapshot({ space: { dir } }: ConnectedCluster, { agent }: ManagedNode, path: string) {
+  const file = fileNamed(dir, basename(path).replace(/\.db$/, ''));
+  await writeSnapshot(dir, file, async (take) => {
+    for await (const piece of agent.giveSnapshot(path)) await take(piece);
+  });
+  return file;
+}
+
+/** A snapshot is a database, followed by its SHA-256. */
+async function copyDatabase({ space, rendered, connections }: ConnectedCluster, node: ManagedNode, path: string) {
+  const origin = originText({ clusterId: clusterIdOf(rendered), instance: (await instanceOn([node])) ?? '' });
+  const file = fileNamed(space.dir, `${node.name}-database-${origin}-${timeInName(Date.now())}`);
+  await refreshAll(connections);
+  try {
+    await readDatabase(connections, node, path, (produce, isSnapshot) =>
+      writeSnapshot(space.dir, file, async (take) => {
+        const hash = createHash('sha256');
+        await produce((piece) => take(piece).then(() => void hash.update(piece)));
+        if (!isSnapshot) await take(hash.digest());
+      }),
+    );
+    return file;
+  } catch (error) {
+    await removeFiles([file]);
+    throw error instanceof DamagedDatabase
+      ? new BootstrapError('refused', `${path}: ${error.message}`, { node: node.name })
+      : error;
+  }
 }

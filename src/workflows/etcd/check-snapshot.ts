@@ -1,10 +1,12 @@
 import { createHash } from 'node:crypto';
+import { DamagedDatabase } from '../../health/etcd-data/bbolt.ts';
+import { contentsOf, readContents, type SnapshotContents } from '../../health/etcd-data/contents.ts';
 import type { DirectoryTrust } from '../../health/generations.ts';
-import { contentsOf, type SnapshotContents } from '../../health/snapshot-contents.ts';
 import type { SnapshotFile } from '../../machines/agent.ts';
 import { type RenderedCluster, rosterEntry } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
+import type { Take } from '../../pki/age/stream.ts';
 import { type ResourceEncryption, readAlso } from '../../pki/encryption.ts';
 import { compareGenerations, endsWithState, type Generation, readGenerations } from '../../pki/generation.ts';
 import { inMemory, openPkiStore } from '../../pki/store.ts';
@@ -21,29 +23,44 @@ export class UnusableSnapshot extends BootstrapError {
 
 /** Reads a snapshot, which ends with the SHA-256 of everything before it. It may be encrypted, also by `age` itself. */
 export async function readSnapshotFile(file: string, shown: string): Promise<SnapshotFile> {
+  return { read: () => readOpened(file), ...(await verifyChecksum(readOpened(file), shown, async () => {})) };
+}
+
+/** Like `readSnapshotFile` and `objectsIn`, in one pass. */
+export async function inspectSnapshot(pieces: AsyncIterable<Buffer>, shown: string) {
+  let sha256 = '';
+  const contents = readContents(async (take) => {
+    ({ sha256 } = await verifyChecksum(pieces, shown, take));
+  });
+  return { contents: await rejectIfEmpty(contents, shown), sha256 };
+}
+
+async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take: Take) {
   const [whole, store] = [createHash('sha256'), createHash('sha256')];
   let last: Buffer = Buffer.alloc(0);
   let size = 0;
   try {
-    for await (const piece of readOpened(file)) {
+    for await (const piece of pieces) {
       const all = Buffer.concat([last, piece]);
       store.update(all.subarray(0, Math.max(0, all.length - 32)));
       last = all.subarray(Math.max(0, all.length - 32));
       whole.update(piece);
       size += piece.length;
+      await take(piece);
     }
   } catch (error) {
-    if (error instanceof BootstrapError) throw error;
+    if (error instanceof BootstrapError || error instanceof DamagedDatabase) throw error;
     throw new BootstrapError('usage', `${shown}: cannot be read: ${systemErrorReason(error)}`);
   }
-  if (store.digest().equals(last)) return { read: () => readOpened(file), size, sha256: whole.digest('hex') };
-  const message = `${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`;
-  throw new UnusableSnapshot(message);
+  if (store.digest().equals(last)) return { size, sha256: whole.digest('hex') };
+  throw new UnusableSnapshot(`${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`);
 }
 
 /** Finds the metadata next to the snapshot, or in the cluster directory if the snapshot was moved. */
-export const noteOf = (dir: string, file: string, sha256: string): SnapshotNote | undefined =>
-  [file, ...snapshotsIn(dir, /\.json$/)].map(readNote).find((note) => note?.sha256 === sha256);
+export function noteOf(dir: string, file: string, sha256: string): SnapshotNote | undefined {
+  const found = [file, ...snapshotsIn(dir, /\.json$/)].find((each) => readNote(each)?.sha256 === sha256);
+  return found === undefined ? undefined : readNote(found);
+}
 
 /** A snapshot that this cluster directory can restore. */
 export interface CheckedSnapshot {
@@ -66,8 +83,7 @@ export function checkSnapshot(run: Run, own: RenderedCluster, file: string, show
   return run.step('checking the snapshot', async () => {
     const snapshot = await readSnapshotFile(file, shown);
     const contents = await objectsIn(snapshot, shown);
-    const note = noteOf(space.dir, file, snapshot.sha256);
-    const newer = rejectOtherCluster(own, contents, note, 'never', originOf(file, note)?.clusterId);
+    const newer = rejectOtherSnapshot(own, file, snapshot.sha256, contents);
     const lists = rendered.identities.encryption?.providers ?? new Map();
     const unread = await unreadable(loaded.cluster, rendered, snapshot, [lists]);
     await readAlso(inMemory(openPkiStore(space.dir)), unread);
@@ -76,12 +92,21 @@ export function checkSnapshot(run: Run, own: RenderedCluster, file: string, show
 }
 
 /** @throws BootstrapError `refused` if it is not an etcd database with objects */
-export async function objectsIn(snapshot: SnapshotFile, shown: string): Promise<SnapshotContents> {
-  const contents = await contentsOf(snapshot).catch((error: unknown) => {
-    if (!(error instanceof RangeError)) throw error;
+export const objectsIn = (snapshot: SnapshotFile, shown: string): Promise<SnapshotContents> =>
+  rejectIfEmpty(contentsOf(snapshot), shown);
+
+async function rejectIfEmpty(reading: Promise<SnapshotContents>, shown: string): Promise<SnapshotContents> {
+  const contents = await reading.catch((error: unknown) => {
+    throw error instanceof DamagedDatabase ? new UnusableSnapshot(`${shown}: is damaged: ${error.message}`) : error;
   });
-  if (contents?.values.size) return contents;
+  if (contents.values.size) return contents;
   throw new UnusableSnapshot(`${shown}: is damaged, or contains no objects`);
+}
+
+/** Like `rejectOtherCluster`, for commands that accept no snapshot of an unknown cluster. */
+export function rejectOtherSnapshot(own: RenderedCluster, file: string, sha256: string, contents: SnapshotContents) {
+  const note = noteOf(own.space.dir, file, sha256);
+  return rejectOtherCluster(own, contents, note, 'never', originOf(file, note)?.clusterId);
 }
 
 interface OwnCluster {
@@ -109,8 +134,11 @@ export function rejectOtherCluster(
   if (!known.length) {
     if (acceptsUnknown === true || (namedId !== undefined && generations[0]?.id.startsWith(namedId))) return undefined;
     const message = 'neither the snapshot nor its metadata contains the cluster that it is from';
-    const option = acceptsUnknown === 'never' ? '`bootstrap etcd restore FILE --accept-unknown`' : '--accept-unknown';
-    throw new BootstrapError('refused', message, { hint: `if you are sure that it is this one: ${option}` });
+    const hint =
+      acceptsUnknown === 'never'
+        ? 'put the .json file that was written with it next to it. `bootstrap etcd open FILE` shows what it contains, and changes nothing'
+        : 'if you are sure that it is this one: --accept-unknown';
+    throw new BootstrapError('refused', message, { hint });
   }
   const { kind } = compareGenerations(generations, known);
   if (kind === 'same' || kind === 'ahead') return undefined;

@@ -1,156 +1,202 @@
-import { basename } from 'node:path';
-import type { Cluster } from '../../config/cluster.ts';
-import { type DamagedMembers, findDamage, haveQuorumWithout } from '../../health/etcd-damage.ts';
-import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { canRebuild, type DamagedMembers, type DataVerdict, haveQuorumWithout } from '../../health/etcd-data/damage.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
-import { begunRestore, hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/node-facts.ts';
-import { type Connections, refreshAll } from '../../operation/connections.ts';
-import type { Run } from '../../operation/run.ts';
-import { desiredMembers, isAt } from '../../rollout/control-plane/members.ts';
-import { type Survey, type SurveyedNode, survey } from '../../rollout/survey.ts';
-import { pause } from '../../util/concurrency.ts';
+import { hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/node-facts.ts';
+import { isAt } from '../../rollout/control-plane/members.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { scaled } from '../../util/timeouts.ts';
-import { checkResult, waitFor } from '../../util/wait.ts';
 
-/** The state of the etcd data, read from the machines without the API. */
+/** What was read from the machines, without the API. */
+export interface ObservedEtcd {
+  /** All control-plane nodes in the cluster file. */
+  readonly nodes: readonly string[];
+  /** Of the reachable ones. */
+  readonly facts: ReadonlyMap<string, Pick<NodeFacts, 'etcdData' | 'restore'>>;
+  /** The desired peer URLs of each of their members. */
+  readonly peerUrls: readonly (readonly string[])[];
+  /** Empty if no member returns the list. */
+  readonly members: readonly EtcdMemberView[];
+  readonly leader: string | undefined;
+  /** Milliseconds since 1970. */
+  readonly now: number;
+}
+
 export type EtcdDataState =
-  /** There is a quorum, or enough members have undamaged data to form one. */
-  | { readonly kind: 'none'; readonly damaged: DamagedMembers; readonly hasQuorum: boolean }
-  /** Too few members have undamaged data for a quorum. */
+  /** There is a quorum, or enough members have undamaged data to form one. `canRebuild`: the damaged ones can be replaced now. */
+  | { readonly kind: 'none'; readonly damaged: DamagedMembers; readonly canRebuild: boolean }
+  /** Too few members have undamaged data for a quorum, or it is unknown which ones do. */
   | {
       readonly kind: 'quorum';
       readonly damaged: DamagedMembers;
-      /** Nodes with undamaged data. */
+      /** Nodes with data that is not known to be damaged. */
       readonly holders: readonly string[];
+      readonly disputed: readonly string[];
       readonly lost: readonly string[];
       /** etcd members at addresses that are not in the cluster file: `cp2 (https://10.0.0.12:2380)`. */
       readonly elsewhere: readonly string[];
     }
   /** No member has undamaged data. */
   | { readonly kind: 'all'; readonly damaged: DamagedMembers }
-  /** An earlier run has started to restore a snapshot on these nodes, but was interrupted. */
-  | {
-      readonly kind: 'unfinished';
-      readonly begun: ReadonlyMap<string, RestoreFacts>;
-      readonly restore: RestoreFacts;
-      /** Nodes with etcd data. */
-      readonly holders: readonly string[];
-      /** The restored nodes are too few for a quorum: resuming the restore would not help. */
-      readonly isShort: boolean;
-    };
+  | UnfinishedRestore;
 
-/** Timeout in seconds for members to connect to each other. */
-const WAKE_SECONDS = scaled(30);
-
-/**
- * Starts members that did not start at boot because their disk was not mounted yet (templates/node/parts/boot.sh). If another
- * member's data is permanently lost, `apply` would wait for a quorum and never start them.
- * @param confirm asks the user first, and throws if the answer is no
- */
-export async function startLateMembers(
-  run: Run,
-  connections: Connections,
-  confirm: (nodes: readonly string[]) => Promise<void>,
-): Promise<void> {
-  const { controlPlane, nodeClients } = connections;
-  const looked = await Promise.all(
-    controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
-  );
-  const isLate = (facts: NodeFacts) =>
-    facts.current !== undefined &&
-    facts.transaction === undefined &&
-    !begunRestore(facts) &&
-    facts.etcdData.length > 0 &&
-    !facts.manifests.includes(basename(ETCD_MANIFEST));
-  const late = looked.flatMap(({ node, facts }) => (isLate(facts) ? [node] : []));
-  if (!late.length) return;
-  const names = late.map(({ name }) => name);
-  await confirm(names);
-  await run.step(`starting etcd on ${listed(names)}, whose disk was not mounted at boot`, async () => {
-    await Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST])));
-    const look = async () => {
-      await refreshAll(connections);
-      const seen = await Promise.all(names.map((name) => nodeClients.get(name)?.etcd('answers')));
-      return checkResult(seen.some((each) => each?.serves) ? [] : ['etcd has no quorum yet']);
-    };
-    // without a quorum, the next check finds out why
-    await waitFor(look, { seconds: WAKE_SECONDS, pauseMs: 500, signal: run.signal });
-  });
+/** An earlier run has started to restore a snapshot on these nodes, but was interrupted. */
+interface UnfinishedRestore {
+  readonly kind: 'unfinished';
+  readonly begun: ReadonlyMap<string, RestoreFacts>;
+  readonly restore: RestoreFacts;
+  /** Nodes with etcd data. */
+  readonly holders: readonly string[];
+  /** It can go on where it has stopped. Otherwise, the snapshot must be restored again. */
+  readonly isResumable: boolean;
 }
 
-/** @throws BootstrapError `refused` if a restore would create a second cluster, or might lose the data of an unreachable member */
-export async function etcdDataState(
-  cluster: Pick<Cluster, 'controlPlaneNodes'>,
-  connections: Pick<Connections, 'controlPlane' | 'observer' | 'unreachable' | 'signal'>,
-): Promise<EtcdDataState> {
-  const { controlPlane, observer, unreachable } = connections;
-  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
-  const found = await survey({ controlPlane, nodes, hasOwnEtcd: true }, observer);
-  const { members, leader } = found.view.etcd;
-  // a member that serves linearizable reads has a quorum, even if the other members are unreachable from here
-  const readers = members.filter(({ voter, healthy }) => voter && healthy).map(memberName);
-  const isAlive = leader !== undefined || readers.length > 0;
-  const voters = members.length ? members.filter(({ voter }) => voter).length : nodes.length;
-  const hasData = ({ facts }: SurveyedNode) => facts.etcdData.length > 0;
-  const holders = [...found.nodes].filter(([, node]) => hasData(node)).map(([name]) => name);
-  const away = nodes.filter((name) => unreachable.has(name));
-  const restores = [...found.nodes].flatMap(([name, node]) => {
-    const { restore } = node.facts;
-    return restore ? [{ name, restore, hasData: hasData(node) }] : [];
-  });
+export const holdersIn = ({ facts }: Pick<ObservedEtcd, 'facts'>): readonly string[] =>
+  [...facts].filter(([, { etcdData }]) => etcdData.length).map(([name]) => name);
+
+export const unreachableIn = ({ nodes, facts }: ObservedEtcd): readonly string[] =>
+  nodes.filter((name) => !facts.has(name));
+
+/** A member that serves linearizable reads has a quorum, even if the other members are unreachable from here. */
+const readersIn = ({ members }: ObservedEtcd) => members.filter(({ voter, healthy }) => voter && healthy);
+
+export const isAlive = (observed: ObservedEtcd): boolean =>
+  observed.leader !== undefined || readersIn(observed).length > 0;
+
+/** Milliseconds after which the empty cluster of an interrupted recovery may be in use. */
+const AWAITED_MS = 864e5;
+
+/**
+ * The restore that `recover` must finish, according to the records of the nodes. Pure.
+ * @throws BootstrapError `refused` if a node is unreachable, or if finishing it would replace the data of a quorum
+ */
+export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | undefined {
+  const [holders, alive] = [holdersIn(observed), isAlive(observed)];
+  const restores = [...observed.facts].flatMap(([name, { restore }]) => (restore ? [{ name, restore }] : []));
   // once a restored member is active, nodes without data join it as new members
   const isPlaced = restores.some(hasRestored);
   // includes nodes that were only prepared: all must get the same data
   const begun = restores.filter(
-    ({ restore: { state }, hasData: has }) => has || state === 'stopped' || (state === 'awaited' && !isPlaced),
+    ({ name, restore: { state } }) =>
+      holders.includes(name) || state === 'stopped' || (state === 'awaited' && !isPlaced),
   );
   // while there is a quorum, its data was not replaced, and `apply` restarts stopped members
-  const first = begun.find(({ restore: { state } }) => state !== 'prepared' && (state !== 'stopped' || !isAlive));
-  if (first && away.length) throw mayLive(away);
-  if (first) {
-    const each = new Map(begun.map(({ name, restore }) => [name, restore]));
-    const isShort = !isAlive && first.restore.state === 'placed' && holders.length < quorumOf(nodes.length);
-    return { kind: 'unfinished', begun: each, restore: first.restore, holders, isShort };
-  }
-  const damaged = await damagedMembers(connections, found);
+  const { restore } =
+    begun.find(({ restore: { state } }) => state !== 'prepared' && (state !== 'stopped' || !alive)) ?? {};
+  if (!restore) return undefined;
+  rejectIfUnreachable(observed);
+  const isShort = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
+  const records = begun.map((each) => each.restore);
+  const isResumable = !isShort && findUnfinishedRestore(records, restore.sha256) !== undefined;
+  const isRecent = observed.now - Date.parse(restore.time.replace(/T(..)(..)/, 'T$1:$2:')) < AWAITED_MS;
+  if (alive && !(restore.state === 'awaited' ? isRecent : isResumable)) throw keepsQuorum(restore);
+  return {
+    kind: 'unfinished',
+    begun: new Map(begun.map((each) => [each.name, each.restore])),
+    restore,
+    holders,
+    isResumable,
+  };
+}
+
+/**
+ * Finds an unfinished restore. All nodes are prepared in one run before anything stops, and a finished node no longer has a
+ * record of it. So a restore is resumed if it is active on any node, or prepared on all nodes.
+ */
+export function findUnfinishedRestore(
+  begun: readonly (RestoreFacts | undefined)[],
+  sha256: string,
+): RestoreFacts | undefined {
+  const known = begun.flatMap((each) => each ?? []);
+  const first = known.find(({ state }) => state === 'placed') ?? begun[0];
+  const isSame = known.every(
+    (each) =>
+      (each.state === 'placed' || each.state === 'stopped') && each.sha256 === sha256 && each.time === first?.time,
+  );
+  // no node can be finished before one is active
+  return isSame && (first?.state === 'placed' || known.length === begun.length) ? first : undefined;
+}
+
+/**
+ * Decides whether the members can continue with their data, if no restore is unfinished. Pure.
+ * @throws BootstrapError `refused` if a restore would create a second cluster, or might lose the data of an unreachable member
+ */
+export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): EtcdDataState {
+  const { nodes, members, leader, peerUrls } = observed;
+  const { damaged, disputed } = verdict;
+  const holders = holdersIn(observed);
   const sound = holders.filter((name) => !damaged.has(name));
+  const voters = members.length ? members.filter(({ voter }) => voter).length : nodes.length;
   const hasQuorum = damaged.size ? haveQuorumWithout(damaged, members) : leader !== undefined;
-  if (hasQuorum || sound.length >= quorumOf(voters)) return { kind: 'none', damaged, hasQuorum };
-  if (away.length) throw mayLive(away);
-  const places = controlPlane.flatMap((node) => desiredMembers(node).map(({ peerUrls }) => peerUrls));
+  if (!disputed.length && (hasQuorum || sound.length >= quorumOf(voters)))
+    return { kind: 'none', damaged, canRebuild: hasQuorum || canRebuild(verdict, members, nodes.length) };
+  rejectIfUnreachable(observed);
   const elsewhere = members.filter(
-    (member) => !holders.includes(member.name) && !places.some((urls) => isAt(member, urls)),
+    (member) => !holders.includes(member.name) && !peerUrls.some((urls) => isAt(member, urls)),
   );
   const shown = elsewhere.map((member) => `${memberName(member)} (${member.peerUrls.join(', ')})`);
-  // with the alarm CORRUPT, damaged members still vote
-  const isHeldByDamaged = !elsewhere.length && members.some(({ healthy, name }) => healthy && damaged.has(name));
-  if (isAlive && !isHeldByDamaged) throw livesOn(readers, shown);
+  const readers = readersIn(observed).map(memberName);
+  // members with wrong data still vote
+  const isHeldByWrong = !elsewhere.length && readers.some((name) => damaged.has(name) || disputed.includes(name));
+  if (isAlive(observed) && !isHeldByWrong) throw livesOn(readers, shown);
   if (!sound.length) return { kind: 'all', damaged };
   const names = members.filter((member) => !elsewhere.includes(member)).map(memberName);
   const lost = (members.length ? names : nodes).filter((name) => !holders.includes(name));
-  return { kind: 'quorum', damaged, holders: sound, lost, elsewhere: shown };
+  return { kind: 'quorum', damaged, holders: sound, disputed, lost, elsewhere: shown };
 }
 
-/** Milliseconds in which a member that has just been started fails because of its data. */
-const CRASH_MS = 3000;
+/**
+ * The damaged members whose data can be moved aside, because the others rebuild them. Pure.
+ * @param only the node that the user wants to replace; default: all
+ * @throws BootstrapError `refused` if their data may be needed, or another member must be rebuilt too
+ */
+export function membersToDiscard(
+  verdict: DataVerdict,
+  members: readonly EtcdMemberView[],
+  nodes: number,
+  only: string | undefined,
+): DamagedMembers {
+  const { damaged, blocked, disputed } = verdict;
+  const refused = (what: string, hint: string) =>
+    new BootstrapError('refused', `${what}; nothing was changed`, { hint });
+  if (disputed.length)
+    throw refused(
+      `the etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right`,
+      '`bootstrap recover` compares all copies, and lets you choose',
+    );
+  const names = [...damaged.keys()];
+  const what = `the etcd data of ${listed(names, 5)} is damaged`;
+  const forAll = '`bootstrap recover` rebuilds the damaged members';
+  if (only !== undefined && damaged.size && blocked.includes(only))
+    throw refused(`${what}, not that of ${only}`, forAll);
+  if (only === undefined ? !damaged.size : !damaged.has(only)) return new Map();
+  if (!canRebuild(verdict, members, nodes))
+    throw refused(
+      `${what}, and the other members have no quorum`,
+      only === undefined
+        ? '`bootstrap status` shows why the other members do not work'
+        : '`bootstrap recover` restores the newest intact data',
+    );
+  // etcd accepts no new member while another one is down
+  if (only !== undefined && damaged.size > 1) throw refused(what, forAll);
+  return damaged;
+}
 
-/** Like `findDamage`, for decisions. The kubelet may just be restarting a member, so one without evidence is checked again. */
-export async function damagedMembers(
-  { controlPlane, signal }: Pick<Connections, 'controlPlane' | 'signal'>,
-  { nodes, view: { etcd } }: Pick<Survey, 'nodes' | 'view'>,
-): Promise<DamagedMembers> {
-  const damaged = await findDamage(controlPlane, etcd.members);
-  const isUnexplained = ({ name }: ManagedNode) =>
-    nodes.get(name)?.facts.etcdData.length && !etcd.answering.has(name) && !damaged.has(name);
-  const silent = controlPlane.filter(isUnexplained);
-  if (!silent.length) return damaged;
-  await pause(CRASH_MS, signal);
-  return new Map([...damaged, ...(await findDamage(silent, etcd.members))]);
+/** A prompt can wait for hours. @throws BootstrapError `refused` if the cluster has a quorum again, or a disk has returned */
+export function rejectIfImproved(before: ObservedEtcd, now: ObservedEtcd): void {
+  const returned = holdersIn(now).filter((name) => !holdersIn(before).includes(name));
+  const hasQuorum = isAlive(now) && !isAlive(before);
+  if (!returned.length && !hasQuorum) return;
+  const what = hasQuorum ? 'etcd has a quorum again' : `the etcd data of ${listed(returned)} has returned`;
+  throw new BootstrapError('refused', `${what}, so nothing was restored`, { hint: 'run `bootstrap recover` again' });
 }
 
 const memberName = ({ name, id }: EtcdMemberView): string => name || id;
+
+function keepsQuorum({ time }: RestoreFacts): BootstrapError {
+  const message = `a restore was interrupted (${time}), but etcd has a quorum now: finishing it would discard the writes since then`;
+  const hint =
+    '`bootstrap etcd restore FILE` ends the interrupted restore with that snapshot. To keep the current data, take it with `bootstrap etcd snapshot` first';
+  return new BootstrapError('refused', message, { hint });
+}
 
 function livesOn(readers: readonly string[], elsewhere: readonly string[]): BootstrapError {
   const but = elsewhere.length
@@ -162,10 +208,12 @@ function livesOn(readers: readonly string[], elsewhere: readonly string[]): Boot
   return new BootstrapError('refused', message, { hint });
 }
 
-function mayLive(nodes: readonly string[]): BootstrapError {
+function rejectIfUnreachable(observed: ObservedEtcd): void {
+  const nodes = unreachableIn(observed);
+  if (!nodes.length) return;
   const [it, is, machine] =
     nodes.length === 1 ? ['it', 'it is', 'a new machine'] : ['them', 'they are', 'new machines'];
-  return new BootstrapError('refused', `${listed(nodes)} cannot be reached, and may have the missing data`, {
+  throw new BootstrapError('refused', `${listed(nodes)} cannot be reached, and may have the missing data`, {
     hint: `start ${it}: then etcd recovers automatically. If ${is} permanently lost, set up ${machine} with the same address, or change the cluster file; then run this command again`,
   });
 }

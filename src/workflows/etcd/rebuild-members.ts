@@ -1,17 +1,17 @@
-import { disarmWhere } from '../../clients/etcd-client.ts';
-import { type Damage, type DamagedMembers, haveQuorumWithout } from '../../health/etcd-damage.ts';
+import { disarmWhere, type EtcdAlarm } from '../../clients/etcd-client.ts';
+import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd-data/damage.ts';
 import type { NodeClient } from '../../health/node-client.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
-import { survey } from '../../rollout/survey.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { damagedMembers } from './data-state.ts';
+import { membersToDiscard } from './data-state.ts';
+import { awaitQuorum, judgeData, observeMembers } from './observe-data.ts';
 import { timeInName } from './snapshot.ts';
 
 export interface RebuildRequest extends ClusterDirectory {
@@ -20,75 +20,72 @@ export interface RebuildRequest extends ClusterDirectory {
   /** Nodes that must be reachable. */
   readonly needed: ReadonlySet<string>;
   readonly dryRun?: boolean | undefined;
-  /** Shows the damage, and asks the user. @throws if the answer is no */
-  readonly confirmDiscard: (damaged: DamagedMembers) => Promise<void>;
+  /** Shows the damage and the members that start afterwards, and asks the user. @throws if the answer is no */
+  readonly confirmDiscard: (damaged: DamagedMembers, waiting: readonly string[]) => Promise<void>;
 }
 
 const REMOVED: Damage = { kind: 'removed', evidence: 'the quorum does not list it' };
 
 /**
- * Stops damaged etcd members and moves their data aside, so that `apply` adds new members on the same machines. The caller must hold the
- * lock of the cluster directory.
+ * Stops damaged etcd members and moves their data aside, so that `apply` adds new members on the same machines. Starts the members that
+ * their wrong data has kept from starting. The caller must hold the lock of the cluster directory.
  * @returns by node: where its data was moved
- * @throws BootstrapError `refused` if the other members have no quorum
+ * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
  */
 export function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded, only, needed, dryRun } = request;
-  const nodes = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
   return withChange(
     run,
     { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) },
     async ({ connections }, { record }) => {
       const { controlPlane, observer } = connections;
       const look = async () => {
-        const found = await survey({ controlPlane, nodes, hasOwnEtcd: true }, observer);
-        const removed = outsiders(controlPlane, found).map((name) => [name, REMOVED] as const);
-        const damaged = new Map([...(await damagedMembers(connections, found)), ...removed]);
-        if (only === undefined ? damaged.size : damaged.has(only))
-          rejectIfNeeded(damaged, found.view.etcd.members, only);
-        return new Map([...damaged].filter(([name]) => name === (only ?? name)));
+        const observed = await observeMembers(loaded.cluster, connections);
+        const judged = await judgeData(connections, observed);
+        const removed = outsiders(controlPlane, observed.found).map((name) => [name, REMOVED] as const);
+        const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
+        const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, only);
+        const { answering } = observed.found.view.etcd;
+        const isFreed = damaged.size === verdict.damaged.size;
+        const stopped = [...new Set([...verdict.blocked, ...verdict.confirmed])].filter((name) => !answering.has(name));
+        return { damaged, waiting: isFreed ? stopped : [], isCompared: verdict.confirmed.length > 0, observed };
       };
       const planned = await run.step('checking the etcd data', look);
-      if (planned.size) await request.confirmDiscard(planned);
-      if (!planned.size || dryRun) return new Map();
+      if (planned.damaged.size) await request.confirmDiscard(planned.damaged, planned.waiting);
+      if ((!planned.damaged.size && !planned.waiting.length) || dryRun) return new Map();
       // the prompt may have waited for hours
-      const damaged = new Map([...(await look())].filter(([name]) => planned.has(name)));
-      return record(async () => {
+      const { damaged, waiting, isCompared, observed } = planned.damaged.size ? await look() : planned;
+      const [other] = [...damaged.keys()].filter((name) => !planned.damaged.has(name));
+      if (other !== undefined)
+        throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; nothing was changed`, {
+          hint: 'run the same command again',
+        });
+      const change = async () => {
         const { members } = (await observer.cluster()).etcd;
         for (const name of damaged.keys()) await observer.moveLeader(name);
         const kept = await discardMembers(run, connections, damaged);
+        await startMembers(run, connections, waiting);
         // the others accept writes again before the new members have joined
-        const ids = members.flatMap(({ id, name, alarms }) => (alarms.length && damaged.has(name) ? id : []));
-        if (ids.length)
-          await observer.changeMembers((etcd) => disarmWhere(etcd, ({ memberId }) => ids.includes(memberId)));
+        const ids = members.flatMap(({ id, name }) => (damaged.has(name) ? id : []));
+        const isOver = ({ memberId, alarm }: EtcdAlarm) => ids.includes(memberId) || (isCompared && alarm === CORRUPT);
+        if (isCompared || members.some(({ id, alarms }) => alarms.length && ids.includes(id)))
+          await observer.changeMembers((etcd) => disarmWhere(etcd, isOver));
         return kept;
-      });
+      };
+      return record(change, { lacksQuorum: observed.leader === undefined });
     },
   );
 }
 
-function rejectIfNeeded(
-  damaged: DamagedMembers,
-  members: Parameters<typeof haveQuorumWithout>[1],
-  only: string | undefined,
-) {
-  const names = listed([...damaged.keys()]);
-  if (!haveQuorumWithout(damaged, members))
-    throw new BootstrapError(
-      'refused',
-      `the etcd data of ${names} is damaged, and the other members have no quorum; nothing was changed`,
-      {
-        hint:
-          only === undefined
-            ? '`bootstrap status` shows why the other members do not work'
-            : '`bootstrap recover` uses the best undamaged member, or else a snapshot',
-      },
-    );
-  // etcd accepts no new member while another one is down
-  if (only !== undefined && damaged.size > 1)
-    throw new BootstrapError('refused', `the etcd data of ${names} is damaged; nothing was changed`, {
-      hint: '`bootstrap recover` rebuilds all of them',
-    });
+/** Ends the kubelet's back-off, and waits until they have a quorum. */
+async function startMembers(run: Run, connections: Connections, names: readonly string[]): Promise<void> {
+  if (!names.length) return;
+  await run.step(`starting etcd on ${listed(names)}`, async () => {
+    // an API server without etcd keeps a new kubelet from starting pods
+    for (const { name, agent } of connections.controlPlane)
+      if (names.includes(name)) await agent.restartProcesses(['kube-apiserver']);
+    await awaitQuorum(run, connections, names);
+  });
 }
 
 /** Stops these members and moves their data aside, without any check. @returns by node: where its data was moved */
@@ -97,6 +94,7 @@ export function discardMembers(
   { controlPlane, nodeClients }: Pick<Connections, 'controlPlane' | 'nodeClients'>,
   damaged: DamagedMembers,
 ): Promise<ReadonlyMap<string, string>> {
+  if (!damaged.size) return Promise.resolve(new Map());
   const time = timeInName(Date.now());
   const discard = async ({ name, node, agent }: (typeof controlPlane)[number]) => {
     const damage = damaged.get(name);

@@ -6,9 +6,9 @@ import { manifestsOf } from '../../health/pods/desired.ts';
 import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/process.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
 import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
-import type { RestoreFacts } from '../../machines/node-facts.ts';
+import { begunRestore } from '../../machines/node-facts.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi } from '../../operation/connections.ts';
+import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { openPkiStore } from '../../pki/store.ts';
@@ -17,13 +17,16 @@ import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } fro
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
-import { listed } from '../../util/text.ts';
+import { isoSeconds, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
 import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
 import { unhealthyComponents } from '../repaired.ts';
-import { noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
+import { type CheckedSnapshot, noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
+import { revisionAfterRestore } from './choose-data.ts';
+import { findUnfinishedRestore } from './data-state.ts';
+import { RESETTING, resetNetwork, scheduleNetworkReset, VERIFYING, verifyNetwork } from './restored-network.ts';
 import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
 
 export interface RestoreRequest extends ClusterDirectory {
@@ -42,12 +45,40 @@ export interface RestoreRequest extends ClusterDirectory {
 
 /** The state that the cluster is restored to. */
 export interface RestorePoint {
-  /** When the snapshot was taken; undefined if its metadata is lost. */
+  /** Of its last write, in ISO 8601; undefined if neither its contents nor its metadata show that. */
   readonly time: string | undefined;
   readonly revision: number;
   readonly keys: number;
   /** The current revision of the cluster; undefined if no member responds. */
   readonly living: number | undefined;
+}
+
+/** While no etcd member runs. */
+export function restorePointOf(
+  dir: string,
+  checked: Pick<CheckedSnapshot, 'file' | 'snapshot' | 'contents'>,
+): RestorePoint {
+  const { file, snapshot, contents } = checked;
+  // the name of a database has the time at which it was copied
+  const named = file.includes('-database-') ? undefined : takenAt(file) || undefined;
+  return {
+    time: contents.time ? isoSeconds(contents.time) : (noteOf(dir, file, snapshot.sha256)?.time ?? named),
+    revision: contents.revision,
+    keys: contents.values.size,
+    living: undefined,
+  };
+}
+
+/** `etcd restore`: like `restore`, and then resets the network of all nodes, which `recover` leaves to its `apply`. */
+export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
+  const { space, loaded } = request;
+  const kept = await restore(run, request);
+  await withChange(run, { space, loaded, needed: new Set() }, async (opened) => {
+    await refreshAll(opened.connections);
+    await run.step(RESETTING, () => resetNetwork(run, opened));
+    await run.step(VERIFYING, () => verifyNetwork(run, opened));
+  });
+  return kept;
 }
 
 /**
@@ -73,7 +104,10 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
     const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
     if (from) run.note(`resuming the restore of ${from.time}`);
-    else await prepare(run, request, opened, { snapshot, living });
+    else {
+      const canCancel = begun.every((restore) => !begunRestore({ restore }));
+      await prepare(run, request, opened, { snapshot, living, canCancel });
+    }
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
@@ -114,7 +148,10 @@ async function replaceData(
   instance: string | undefined,
 ): Promise<ReadonlyMap<string, string>> {
   const agents = connections.controlPlane.map(({ agent }) => agent);
-  await run.step('stopping the control plane', () => stopAll(run, connections.controlPlane));
+  await run.step('stopping the control plane', async () => {
+    await Promise.all(agents.map((agent) => agent.beginRestore()));
+    await stopAll(run, connections.controlPlane);
+  });
   const install = async (agent: NodeAgent) => {
     const place = await agent.placeRestored();
     return place === undefined ? [] : [[agent.node, place] as const];
@@ -131,6 +168,7 @@ async function replaceData(
     const next = newInstance('recovered', Date.now());
     await Promise.all(agents.map((agent) => agent.setInstance(next)));
   }
+  await scheduleNetworkReset(run, connections);
   await run.step('restarting the kubelets', () => Promise.all(agents.map((agent) => agent.endRestore())));
   await run.step('checking the control plane', () => awaitComponents(run, connections, POD_COMPONENTS));
   return kept;
@@ -149,22 +187,10 @@ async function checkMembers(connections: Connections, replaced: ReadonlySet<stri
   await disarmWhere(etcd, ({ memberId }) => !members.some(({ id }) => id === memberId));
 }
 
-/**
- * Finds an unfinished restore. All nodes are prepared in one run before anything stops, and a finished node no longer has a
- * record of it. So a restore is resumed if it is active on any node, or prepared on all nodes.
- */
-export function findUnfinishedRestore(
-  begun: readonly (RestoreFacts | undefined)[],
-  sha256: string,
-): RestoreFacts | undefined {
-  const known = begun.flatMap((each) => each ?? []);
-  const first = known.find(({ state }) => state === 'placed') ?? begun[0];
-  const isSame = known.every(
-    (each) =>
-      (each.state === 'placed' || each.state === 'stopped') && each.sha256 === sha256 && each.time === first?.time,
-  );
-  // no node can be finished before one is active
-  return isSame && (first?.state === 'placed' || known.length === begun.length) ? first : undefined;
+interface Preparing extends Pick<RestorePoint, 'living'> {
+  readonly snapshot: SnapshotFile;
+  /** False if an earlier restore has begun, which a failure must not make the nodes forget. */
+  readonly canCancel: boolean;
 }
 
 /** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. */
@@ -172,7 +198,7 @@ async function prepare(
   run: Run,
   { space, loaded, file, nodes, acceptsUnknown, confirm }: RestoreRequest,
   { rendered, connections: { controlPlane, observer } }: ConnectedCluster,
-  { snapshot, living }: { readonly snapshot: SnapshotFile; readonly living: number | undefined },
+  { snapshot, living, canCancel }: Preparing,
 ): Promise<void> {
   const [first] = controlPlane;
   if (!first) return;
@@ -194,8 +220,7 @@ async function prepare(
   );
   const store = openPkiStore(space.dir);
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
-  const { revision, keys } = tried;
-  await confirm({ time: note?.time ?? (takenAt(file) || undefined), revision, keys, living });
+  await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living });
   // kube-apiservers have its key now, but would lose it with the next `apply`
   const leaving = await keepReading(store, unread, present);
   if (leaving.length)
@@ -203,23 +228,30 @@ async function prepare(
       'the snapshot contains objects that are encrypted with a key that was about to be removed, so the key is kept',
       '`bootstrap encryption rotate --apply` rewrites all objects; then this key can be removed',
     );
-  // not before the user has confirmed
-  await run.step('copying the snapshot to the nodes', () =>
-    Promise.all(controlPlane.map(({ name, agent }) => agent.takeSnapshot(snapshot, sentTo(run, name, size)))),
-  );
   const now = Date.now();
   const shared = {
     time: timeInName(now),
     initialCluster: restored.flatMap((own) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
     clusterToken: `restored-${now}`,
-    // watchers request all changes after the last revision they received, so revisions must never repeat (etcd#16028). The clock
-    // grows faster than the number of writes, so a second restore of the same file ends at a higher revision than the first
-    bump: now,
+    bump: revisionAfterRestore(now, [tried.revision, living ?? 0]) - tried.revision,
   };
-  await run.step('restoring it next to the current data', () =>
-    Promise.all(members.map(({ agent, own }) => agent.prepareRestore(sha256, { ...own, ...shared }))),
-  );
+  try {
+    await run.step('copying the snapshot to the nodes', () =>
+      allEnded(controlPlane.map(({ name, agent }) => agent.takeSnapshot(snapshot, sentTo(run, name, size)))),
+    );
+    await run.step('restoring it next to the current data', () =>
+      allEnded(members.map(({ agent, own }) => agent.prepareRestore(sha256, { ...own, ...shared }))),
+    );
+    if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
+  } catch (error) {
+    // `status` reports what is left on a node that cannot be reached
+    if (canCancel) await Promise.allSettled(controlPlane.map(({ agent }) => agent.cancelRestore()));
+    throw error;
+  }
 }
+
+/** Like `Promise.all`, but nothing is still running when it fails. */
+const allEnded = (calls: readonly Promise<void>[]) => Promise.allSettled(calls).then(() => Promise.all(calls));
 
 type OwnMember = Pick<RestoreOptions, 'member' | 'peerUrls' | 'dataDir'>;
 
@@ -260,7 +292,7 @@ async function memberOn({ name, agent }: ManagedNode): Promise<OwnMember> {
 }
 
 /** Of the members that respond. */
-async function statusesOf({ nodeClients }: Connections) {
+export async function statusesOf({ nodeClients }: Connections) {
   const answers = await Promise.allSettled(
     [...nodeClients.values()].map(async (client) => endpointStatus(await client.etcdClient())),
   );

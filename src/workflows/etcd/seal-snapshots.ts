@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
+import { PIECE_SECONDS } from '../../health/etcd-data/members.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { readOpened } from '../../pki/age/keys.ts';
@@ -10,7 +11,7 @@ import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atom
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
-import { PIECE_SECONDS, SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
+import { SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
 
 /** The result of encrypting or decrypting the snapshots in a cluster directory. */
 export interface SealedSnapshots {

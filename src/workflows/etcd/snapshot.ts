@@ -2,7 +2,8 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
-import { CORRUPT } from '../../health/etcd-damage.ts';
+import { CORRUPT } from '../../health/etcd-data/damage.ts';
+import { PIECE_SECONDS } from '../../health/etcd-data/members.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd-report.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
@@ -68,9 +69,6 @@ export const snapshotsIn = (dir: string, ending = ENDING): readonly string[] =>
     .filter((path) => ending.test(path));
 
 const KEPT_SNAPSHOTS = 5;
-
-/** Timeout in seconds between two chunks of a snapshot. */
-export const PIECE_SECONDS = 30;
 
 /** Takes an etcd snapshot before a change that could damage the data. If that fails, it only warns. Keeps the newest five. */
 export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void> {

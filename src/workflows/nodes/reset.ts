@@ -117,8 +117,9 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     await refreshAll(connections);
     if (isAll && !keepData && toReset.some(({ found }) => found.data.size))
       await takeSnapshot(run, { space, loaded, rendered, connections });
-    // after `--all`, no API is left that could record the end
-    await withNodeLocks(toReset, run.who, () => record(remove));
+    // if no API is left afterwards, the end is recorded in advance, and replaced by the error of a reset that fails before that
+    const recordFirst = () => record(async () => {}, { onFailure: connections.onFailure }).then(remove);
+    await withNodeLocks(toReset, run.who, () => (isEverywhere ? recordFirst() : record(remove)));
     return result;
   });
 }

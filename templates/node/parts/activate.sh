@@ -13,6 +13,8 @@ do_activate() {
   # the restored data was lost with its disk: the next member is a new one
   [ ! -f "$state/restore" ] || (read_restore && [ -n "$place" ] && [ ! -d "$data/restored/member" ] && [ ! -d "$data/member/wal" ]) &&
     rm -f -- "$state/restore"
+  # the member continues with its own data
+  cancel_restore || fail "$(describe_error 'the data of a cancelled restore cannot be deleted' "$state")"
   revision=$state/revisions/$2
   from=$revision/files
   spot=$state # the file system that error messages are about

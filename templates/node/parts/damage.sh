@@ -1,30 +1,22 @@
 # Uses: pods transaction kubelet apiserver rollback
 
-# DATA_DIR POD: prints signs that the data of the etcd member is damaged (src/health/etcd-damage.ts). Changes nothing.
+# DATA_DIR POD: prints signs that the data of the etcd member is damaged (src/health/etcd-data/damage.ts). Changes nothing.
 do_damage() {
   [ $# = 2 ] || usage
   member=$root$1/member
   [ -d "$member" ] || return 0
-  [ ! -f "$state/damaged" ] || printf 'recorded\t%s\n' "$(cat -- "$state/damaged")"
+  # what was found before the data last changed does not count: it may have been repaired, or etcd has run on it
+  changed=$(stat -c %Z -- "$member" "$member"/snap/db "$member"/wal/*.wal 2>/dev/null | sort -n | tail -n 1)
+  [ ! -f "$state/damaged" ] || [ "$changed" -gt "$(stat -c %Y -- "$state/damaged")" ] || printf 'recorded\t%s\n' "$(cat -- "$state/damaged")"
   # bbolt needs one of its first two pages, whose size is the machine's page size
   magic=$(for offset in 16 4112 16400 65552; do od -An -tx4 -j "$offset" -N 4 -- "$member/snap/db"; done 2>/dev/null)
   case $magic in '' | *ed0cdaed*) ;; *) printf 'no-header\n' ;; esac
   # shellcheck disable=SC2012 # newest first, which no glob does
   log=$(ls -1t -- "$root/var/log/pods/kube-system_$2"_*/etcd/*.log 2>/dev/null | head -n 1)
   [ -n "$log" ] || return 0
-  # the data may have been repaired since that start
-  changed=$(stat -c %Z -- "$member" "$member"/snap/db "$member"/wal/*.wal 2>/dev/null | sort -n | tail -n 1)
   [ "$changed" -le "$(stat -L -c %Y -- "$log")" ] || return 0
   grep -aE -m 40 ' F (panic: |fatal error: |go\.etcd\.io/bbolt|.* C \| |.*"level":"(panic|fatal)")' -- "$log" | cut -d ' ' -f 4- |
     sed "s/,\"stacktrace\":.*/}/; s/$tab/ /g; s/^/log$tab/" | cut -c -2000
-}
-
-# DATA_DIR: prints the SHA-256 of the database of a member that writes nothing. In a cluster with a quorum, Leases change every 2 s.
-do_idle_database() {
-  [ $# = 1 ] || usage
-  cd -- "$root$1/member/snap" || exit 1
-  sum=$(sums db) && sleep 5 && [ "$sum" = "$(sums db)" ] || refuse 'its database is changing, so its member may be part of a quorum'
-  printf '%s\n' "${sum%% *}"
 }
 
 # TOKEN DATA_DIR TIME DAMAGE: stops the API server and the etcd member, and moves its data aside. Prints its new place. As after a boot
@@ -39,6 +31,7 @@ do_discard_member() {
   set_hidden "$ETCD"
   pod_of "$hidden"
   ! find_process etcd || fail 'etcd still runs: check that the kubelet is running there, then run the same command again'
+  put "$state/damaged" "$4" || : # etcd may have written to its files until now
   wal=$(sed -n "s/.*--wal-dir=\([^\"']*\).*/\1/p" "$hidden" 2>/dev/null)
   for place in ${wal:+"$root$wal"} "$data/member"; do
     [ ! -e "$place" ] || try rename "$place" "$place.$suffix" || fail "$(describe_error 'the damaged data cannot be moved' "$data")"

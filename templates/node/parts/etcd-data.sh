@@ -62,31 +62,49 @@ cannot_read_data() {
   [ -f "$1" ] && find_foreign_data "$1" && [ -n "$foreign" ] && [ "$whose$bare" != 0:0 ]
 }
 
-# Sets the fields of the record `restore`, $data to the directory on this machine, and $before to where the previous data is kept.
+# Sets the fields of the record `restore`, $data to the directory on this machine, $before to where the previous data is kept, and $step to
+# how far the restore has come: prepared, stopping or placing.
 read_restore() {
   IFS=$tab read -r sha at new_since mixed place <"$state/restore" || fail "$(shown "$state/restore") cannot be read"
   data=$root$place
   before=$data/member.before-$at
+  set_hidden "$root/etc/kubernetes/manifests/etcd.yaml"
+  { IFS=$tab read -r step_at step <"$state/restore-step"; } 2>/dev/null && [ "$step_at" = "$at" ] || step=
+  # earlier releases recorded no step, and may have continued since
+  [ ! -d "$before" ] || step=placing
+  step=${step:-stopping}
 }
 
-# ETCD_DATA_DIR: prints the state of the restore in progress, its snapshot and start time.
+# ETCD_DATA_DIR: prints the state of the restore in progress, its snapshot, its start time, and where its unused data is.
 facts_restore() {
   read_restore
-  set_hidden "$root/etc/kubernetes/manifests/etcd.yaml"
-  # the disk is missing or not mounted
-  [ -d "$data/restored/member" ] || [ -d "$data/member/wal" ] || place=
-  if [ -n "$place" ] && [ ! -d "$data/restored/member" ]; then
+  copy=
+  [ -z "$place" ] || [ ! -d "$data/restored/member" ] || copy=$place/restored
+  # without `member/wal`, the disk is missing or not mounted
+  if [ "$step$copy" = placing ] && [ -n "$place" ] && [ -d "$data/member/wal" ]; then
     set -- placed
   elif [ "$mixed" = yes ] && [ -d "$root${place:-$1}/member" ]; then
     set -- mixed
-  elif [ -n "$place" ] && [ -f "$hidden" ]; then
+  elif [ "$step" != prepared ] && [ -n "$copy" ] && [ -f "$hidden" ]; then
     set -- stopped
   elif [ "$new_since" != no ] && is_younger "$root${place:-$1}/member" "$new_since"; then
     set -- awaited
   else
     set -- prepared
   fi
-  printf 'restore\t%s\t%s\t%s\n' "$1" "$sha" "$at"
+  printf 'restore\t%s\t%s\t%s\t%s\n' "$1" "$sha" "$at" "$copy"
+}
+
+# Deletes the data of a restore that has replaced nothing, and its record, unless that is also about an earlier restore or a new cluster.
+cancel_restore() {
+  [ -f "$state/restore" ] || return 0
+  read_restore
+  [ "$step" != placing ] || [ -z "$place" ] || { [ -d "$data/restored/member" ] && [ ! -d "$before" ]; } || return 0
+  if [ "$new_since$mixed" = nono ]; then
+    try rm -f -- "$state/restore" "$state/restore-step"
+  else
+    put "$state/restore" "$sha$tab$at$tab$new_since$tab$mixed"
+  fi && { [ -z "$place" ] || try rm -rf -- "$data/restored" "$data/.restoring" "$state/snapshots/$sha"; }
 }
 
 # DIRECTORY SECONDS: whether it was created after that time or is missing. Data on a disk that was mounted late is older. etcd modifies the

@@ -12,15 +12,15 @@ no_programs() { failure="$1: install $2 in /usr/local/bin there"; say "$failure"
 find_etcd() {
   said='etcd has no manifest'
   ! { read_etcd_image && mount_image "$image" && has_etcd_programs "$mounted"; } || return 0
-  reason=${said##*"$nl"}
+  why=$(reason)
   pod_of "$root/etc/kubernetes/manifests/etcd.yaml"
   [ -n "$as_stopped" ] || ! { find_process etcd && has_etcd_programs "/proc/$process/root"; } || return 0
   ! { { find_program etcdutl || find_program etcdctl; } && programs=${tool%/*} && has_etcd_programs; } || return 0
   if [ -n "$image" ]; then
     ! { pull_image "$image" && mount_image "$image" && has_etcd_programs "$mounted"; } || return 0
-    [ "${said##*"$nl"}" = "$reason" ] || reason="$reason; ${said##*"$nl"}"
+    [ "$(reason)" = "$why" ] || why="$why; $(reason)"
   fi
-  no_programs "the programs of the etcd image are not available ($reason)" 'etcd, etcdctl and etcdutl'
+  no_programs "the programs of the etcd image are not available ($why)" 'etcd, etcdctl and etcdutl'
 }
 
 # [ROOT of an image]: sets $programs.
@@ -42,15 +42,15 @@ find_restorer() {
     restorer=$tool
     return 0
   fi
-  reason='its etcd image has no etcdutl'
-  [ -n "$image" ] || no_programs "$reason" etcdutl
+  why='its etcd image has no etcdutl'
+  [ -n "$image" ] || no_programs "$why" etcdutl
   image=${image%@*}
   case ${image##*/} in *:*) image=${image%:*} ;; esac
   image=$image:$TAG_WITH_ETCDUTL
   mount_image "$image" || { pull_image "$image" && mount_image "$image"; } ||
-    no_programs "$reason, and $image is not available (${said##*"$nl"})" etcdutl
+    no_programs "$why, and $image is not available ($(reason))" etcdutl
   restorer=$mounted/usr/local/bin/etcdutl
-  [ -x "$restorer" ] || no_programs "$reason, and neither has $image" etcdutl
+  [ -x "$restorer" ] || no_programs "$why, and neither has $image" etcdutl
 }
 
 # Sets $image to the one in etcd's manifest.
@@ -82,8 +82,9 @@ pull_image() {
   fi
 }
 
-# IMAGE: mounts it at $mounted until the script exits, as the file system of a container that never starts. `ctr images mount` always fails
-# with containerd 2.2.1 (containerd#12549), and with 2.3 if a path is used again. Each mount is named after its process.
+# IMAGE: provides its programs in $mounted/usr/local/bin until the script exits, from the file system of a container that never starts. `ctr
+# images mount` always fails with containerd 2.2.1 (containerd#12549), and with 2.3 if a path is used again. Each mount is named after its
+# process.
 mount_image() {
   find_ctr || return 1
   unmount_images ended
@@ -94,9 +95,36 @@ mount_image() {
   case $1 in *[.:]*/* | localhost/*) ;; *) set -- "docker.io/$1" ;; esac
   set -- "$(printf '%s' "$1" | sed 's/:[^:/@]*@/@/')" "$(container_of "$mounted")"
   try mkdir -p -- "$mounted" && try timeout 300 "$ctr" containers create "$1" "$2" && try "$ctr" snapshots mounts "$mounted" "$2" || return 1
-  # read-only, in the same way as containerd (core/mount, readonlyMounts)
-  try sh -ec "$(printf '%s\n' "$said" | sed '/^mount /!d; s/workdir=[^,]*,//; s/upperdir=\([^,]*\),lowerdir=/lowerdir=\1:/')"
+  # ctr prints `mount -t TYPE SOURCE TARGET -o OPTIONS`, without quotes
+  said=${said##*mount -t }
+  type=${said%% *} layers=${said#* } options=${said##*"$mounted" -o }
+  layers=${layers%% "$mounted"*}
+  # the container's own, empty directory becomes a layer too, because a read-only overlay needs two
+  [ "$type" != overlay ] || layers=$(printf %s "$options" | sed 's/.*upperdir=\([^,]*\),lowerdir=\([^,]*\).*/\1:\2/')
+  try mount_layers || link_programs
 }
+
+# Mounts $layers read-only. The kernel accepts 4096 bytes of options, so the paths are relative, as in containerd. util-linux 2.39 and later
+# uses other system calls by default, which accept only 255 bytes (util-linux#2287).
+mount_layers() {
+  [ "$type" = overlay ] || { mount -t "$type" "$layers" "$mounted" -o "$options"; return; }
+  cd -- "${layers%%/snapshots/[0-9]*}/snapshots" || return 1
+  LIBMOUNT_FORCE_MOUNT2=always mount -t overlay overlay "$mounted" -o "ro,lowerdir=$(printf %s "$layers" | sed 's|[^:]*/snapshots/||g')"
+}
+
+# The second way needs no mount: links each program in the highest of $layers that has it. Fails with the error of the first way.
+link_programs() {
+  said=$(reason)
+  mkdir -p -- "$mounted/usr/local/bin" && : >"$mounted/linked" || return 1
+  IFS=:
+  for layer in $layers; do ln -s -t "$mounted/usr/local/bin" -- "$layer"/usr/local/bin/* 2>/dev/null; done
+  words
+  for each in "$mounted"/usr/local/bin/*; do [ ! -x "$each" ] || return 0; done
+  return 1
+}
+
+# Prints the line of $said that explains a failure. Programs log before it; `mount` adds a hint after it, and Go a stack trace.
+reason() { printf '%s\n' "$said" | grep -m 1 -E '^(mount|ctr|Error|panic|fatal error): ' || printf '%s' "${said##*"$nl"}"; }
 
 container_of() { printf 'bootstrap-%s' "${1##*/}" | tr : .; }
 
@@ -106,7 +134,7 @@ unmount_images() {
     [ -d "$each" ] || continue
     case ${1:-}/${each##*/} in "/$me:"*) ;; *) ! is_alive "${each##*/}" || continue ;; esac
     [ -n "${ctr:-}" ] || find_ctr || return 0
-    umount -l "$each"
+    if [ -f "$each/linked" ]; then rm -rf -- "${each:?}"/*; else umount -l "$each"; fi
     timeout 30 "$ctr" containers delete "$(container_of "$each")"
     rmdir -- "$each"
   done >/dev/null 2>&1

@@ -75,7 +75,7 @@ do_serve_open() {
   spawn proxy nsenter -t 1 -n systemd-socket-activate -l "127.0.0.1:$1" nsenter -t $$ -n "$proxy" 127.0.0.1:6443
   until [ -f started ]; do check_processes; done
   find_restorer
-  try gently "$restorer" snapshot restore db --data-dir=data || fail "the snapshot cannot be restored: ${said##*"$nl"}"
+  try gently "$restorer" snapshot restore db --data-dir=data || fail "the snapshot cannot be restored: $(reason)"
   rm db
   spawn_from etcd "$2"
   until "$mounted/usr/local/bin/etcdctl" --command-timeout=1s get health >/dev/null 2>&1; do check_processes; done
@@ -93,7 +93,7 @@ spawn() {
 
 # NAME IMAGE
 spawn_from() {
-  mount_image "$2" || fail "$2 cannot be mounted: ${said##*"$nl"}"
+  mount_image "$2" || fail "$2 cannot be mounted: $(reason)"
   spawn "$1" sh "$1.sh" "$mounted/usr/local/bin/$1"
 }
 

@@ -132,3 +132,15 @@ do_reset_pod_network() {
   find_program ip || fail 'ip is not installed, so the network devices cannot be removed: reboot the node'
   for device in cni0 flannel.1 flannel-v6.1; do "$tool" link delete "$device" 2>/dev/null; done
 }
+
+# TOKEN RANGE…: removes flannel's routes to other pod ranges than these. It never removes those of a previous run.
+do_remove_routes() {
+  [ $# -ge 1 ] || usage
+  begin_change "$1"
+  find_program ip || return 0
+  for device in -4:flannel.1 -6:flannel-v6.1; do
+    "$tool" "${device%:*}" route show dev "${device#*:}" 2>/dev/null | while read -r range how _; do
+      case "$how $* " in via*" $range "*) ;; via*) "$tool" "${device%:*}" route delete "$range" dev "${device#*:}" ;; esac
+    done
+  done
+}

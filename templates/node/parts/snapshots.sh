@@ -29,10 +29,11 @@ has_room() {
   return 1
 }
 
-# PATH OFFSET BYTES: prints a part of a snapshot or a database.
+# PATH OFFSET BYTES [optional]: prints a part of a snapshot or a database.
 do_give_snapshot() {
-  [ $# = 3 ] && is_number "$2" && is_number "$3" || usage
-  [ -f "$root$1" ] || refuse "$1 does not exist"
+  [ $# -ge 3 ] && is_number "$2" && is_number "$3" || usage
+  [ -f "$root$1" ] || [ $# = 4 ] || refuse "$1 does not exist"
+  [ -f "$root$1" ] || return 0
   dd if="$root$1" bs=1M iflag=skip_bytes,count_bytes skip="$2" count="$3" status=none || exit 1
 }
 
@@ -48,7 +49,7 @@ do_try_snapshot() {
   find_restorer
   peer='tried=unix://peer:0'
   try gently "$restorer" snapshot restore db --data-dir=data --name=tried --initial-cluster="$peer" \
-    --initial-advertise-peer-urls="${peer#*=}" || fail "it cannot be restored: ${said##*"$nl"}"
+    --initial-advertise-peer-urls="${peer#*=}" || fail "it cannot be restored: $(reason)"
   GOMAXPROCS=1 nice "$programs/etcd" --data-dir=data --name=tried --initial-cluster="$peer" --unsafe-no-fsync \
     --initial-advertise-peer-urls="${peer#*=}" --listen-peer-urls="${peer#*=}" --heartbeat-interval=20 --election-timeout=200 \
     --listen-client-urls=unix://client:0 --advertise-client-urls=unix://client:0 >log 2>&1 &

@@ -31,7 +31,7 @@ def porter_certificate():
 
 def image(name, tag, files, **config):
     # the label gives each tag its own image ID, for tests that update the image of a container
-    write_image(f"conformance-{name}-{tag}", [f"registry.k8s.io/e2e-test-images/{name}:{tag}"], files, {"Labels": {"version": tag}, **config})
+    write_image(f"conformance-{name}-{tag}", [f"registry.k8s.io/e2e-test-images/{name}:{tag}"], [files], {"Labels": {"version": tag}, **config})
 
 
 BUSYBOX = busybox(f"{DIR}/busybox") | {

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import type { Cluster, EncryptionSettings } from '../../../src/config/cluster.ts';
-import { contentsOf } from '../../../src/health/snapshot-contents.ts';
+import { contentsOf } from '../../../src/health/etcd-data/contents.ts';
 import { snapshotWrittenWith } from '../../../src/health/stored-encryption.ts';
 import { ensureEncryption, keyNameOf, readAlso, retireOthers, writingOf } from '../../../src/pki/encryption.ts';
 import type { Pki } from '../../../src/pki/pki.ts';

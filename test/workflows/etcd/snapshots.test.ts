@@ -2,7 +2,8 @@ import { expect, test } from 'vitest';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
 import { rejectOtherCluster } from '../../../src/workflows/etcd/check-snapshot.ts';
-import { findUnfinishedRestore, rejectOthers } from '../../../src/workflows/etcd/restore.ts';
+import { findUnfinishedRestore } from '../../../src/workflows/etcd/data-state.ts';
+import { rejectOthers } from '../../../src/workflows/etcd/restore.ts';
 import { sourceOf } from '../../../src/workflows/etcd/snapshot.ts';
 
 const member = (node: string, id: number, index: number, serves: boolean, leader = 1): MemberReport => ({

@@ -1,6 +1,7 @@
 import { BootstrapError } from '../../../util/errors.ts';
+import { timeInWords } from '../../../util/text.ts';
 import { fetchSnapshot } from '../../../workflows/backup/fetch-snapshot.ts';
-import { type RestorePoint, restore } from '../../../workflows/etcd/restore.ts';
+import { type RestorePoint, restoreCluster } from '../../../workflows/etcd/restore.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_RESTORE_OPTIONS } from '../../definitions/etcd.ts';
 import { awaitNewMachines } from '../../new-machines.ts';
@@ -24,7 +25,7 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
   const command = 'bootstrap etcd restore';
   const file = await withRun(io, { command }, (run) => fetchSnapshot(run, { space, loaded }, source));
   const kept = await withRun(io, { command, locked: space, saying }, (run) =>
-    restore(run, {
+    restoreCluster(run, {
       space,
       loaded,
       file,
@@ -44,12 +45,21 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
   return 0;
 }
 
-export function restoreSummary({ time, revision, keys, living }: RestorePoint, nodes: readonly string[]): string {
-  const from = time === undefined ? 'an unknown time' : time.replace('T', ' ').replace('Z', ' UTC');
+/** @param others a line for each other candidate */
+export function restoreSummary(
+  { time, revision, keys, living }: RestorePoint,
+  nodes: readonly string[],
+  others: readonly string[] = [],
+): string {
+  const from =
+    time === undefined
+      ? 'an unknown time'
+      : `${time.replace('T', ' ').replace('Z', ' UTC')}, ${timeInWords(Date.now() - Date.parse(time))} ago`;
   return [
     `The cluster returns to its state at ${from}: revision ${revision}, ${keys} keys.`,
+    ...(others.length ? ['Other data, which is not used:', ...others.map((line) => `  ${line}`)] : []),
     living === undefined
-      ? 'Later changes are lost. Their number is unknown, because no etcd member responds.'
+      ? 'Later changes are lost, if there were any.'
       : `Later changes are lost; the current revision is ${living}.`,
     `etcd and the API servers on ${nodes.join(', ')} stop for about half a minute; pods keep running.`,
   ].join('\n');

@@ -1,5 +1,5 @@
 import type { ClusterNode } from '../../../config/cluster.ts';
-import type { DamagedMembers } from '../../../health/etcd-damage.ts';
+import type { DamagedMembers } from '../../../health/etcd-data/damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
@@ -51,8 +51,8 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
     const { cluster } = loaded;
     const needed = new Set(cluster.controlPlaneNodes.map((node) => node.name));
     if (isEdit || cluster.etcd.kind !== 'local' || !needed.has(name)) return undefined;
-    const confirmDiscard = async (damaged: DamagedMembers) => {
-      io.note(discardText(damaged));
+    const confirmDiscard = async (damaged: DamagedMembers, waiting: readonly string[]) => {
+      io.note(discardText(damaged, waiting));
       isDamaged = true;
       if (!options.dryRun) await confirm(io, 'Continue?', consentFor(space, cluster, needed, options.yes));
     };

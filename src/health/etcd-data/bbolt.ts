@@ -1,0 +1,170 @@
+/**
+ * Reads bbolt, the file format of etcd's database and snapshots. It consists of pages with a header (number, type, number of elements,
+ * number of further pages that belong to it), then their elements. Pages 0 and 1 contain the page size and the root of a tree of buckets,
+ * each of which is a tree of keys (bbolt, internal/common: page.go, meta.go, bucket.go).
+ */
+
+/** The file is not a complete database. */
+export class DamagedDatabase extends Error {}
+
+const HEADER_BYTES = 16;
+const ELEMENT_BYTES = 16;
+const BUCKET_HEADER_BYTES = 16;
+const [BRANCH, LEAF] = [1, 2];
+const MAGIC = 0xed0cdaed;
+/** The part of pages 0 and 1 before their checksum. */
+const META_BYTES = 56;
+/** The page size is that of the machine. */
+const PAGE_SIZES = [4096, 16384, 65536];
+/** Contains pages 0 and 1. */
+export const HEAD_BYTES = 2 * 65536;
+/** Far more than etcd accepts in a request. Anything longer only looks like a page. */
+const MAX_PAGE_BYTES = 256 * 1024 * 1024;
+
+const numberAt = (bytes: Buffer, at: number): number => Number(bytes.readBigUInt64LE(at));
+
+function fnv64a(bytes: Buffer): bigint {
+  return bytes.reduce((sum, byte) => BigInt.asUintN(64, (sum ^ BigInt(byte)) * 0x100000001b3n), 0xcbf29ce484222325n);
+}
+
+/** The last complete transaction. bbolt writes pages 0 and 1 in turns, and needs only one of them. @throws DamagedDatabase */
+export function metaIn(head: Buffer) {
+  const valid = [0, ...PAGE_SIZES].flatMap((offset) => {
+    const meta = head.subarray(offset + HEADER_BYTES, offset + HEADER_BYTES + META_BYTES + 8);
+    if (meta.length < META_BYTES + 8 || meta.readUInt32LE(0) !== MAGIC) return [];
+    const pageSize = meta.readUInt32LE(8);
+    const isValid = fnv64a(meta.subarray(0, META_BYTES)) === meta.readBigUInt64LE(META_BYTES);
+    if (!isValid || (offset && offset !== pageSize) || pageSize < 1024) return [];
+    return { pageSize, root: numberAt(meta, 16), transaction: numberAt(meta, 48) };
+  });
+  const [last] = valid.sort((a, b) => b.transaction - a.transaction);
+  if (!last) throw new DamagedDatabase('it has no valid header');
+  return last;
+}
+
+/** Converts a key and its value. It must copy what it keeps of them. */
+type ReadEntry<T> = (key: Buffer, value: Buffer) => T;
+
+interface Page<T> {
+  readonly children: readonly number[];
+  readonly entries: readonly T[];
+  /** By name: the number of its root, or its only page, which small buckets contain themselves. */
+  readonly buckets: readonly (readonly [string, number | Page<T>])[];
+}
+
+/** The length of a page with the pages that belong to it; 0 if it is not the page of a tree with this number. */
+function lengthOf(page: Buffer, number: number, pageSize: number): number {
+  const length = (1 + page.readUInt32LE(12)) * pageSize;
+  const isOfTree = numberAt(page, 0) === number && [BRANCH, LEAF].includes(page.readUInt16LE(8));
+  return isOfTree && length <= MAX_PAGE_BYTES ? length : 0;
+}
+
+/** @returns undefined if an element is not within the page */
+function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefined {
+  if (page.length < HEADER_BYTES) return undefined;
+  const [kind, end] = [page.readUInt16LE(8), HEADER_BYTES + page.readUInt16LE(10) * ELEMENT_BYTES];
+  if (end > page.length) return undefined;
+  const children: number[] = [];
+  const entries: T[] = [];
+  const buckets: Page<T>['buckets'][number][] = [];
+  for (let at = HEADER_BYTES; at < end; at += ELEMENT_BYTES) {
+    if (kind === BRANCH) {
+      children.push(numberAt(page, at + 8));
+      continue;
+    }
+    const keyAt = at + page.readUInt32LE(at + 4);
+    const valueAt = keyAt + page.readUInt32LE(at + 8);
+    const valueEnd = valueAt + page.readUInt32LE(at + 12);
+    if (keyAt < end || valueEnd > page.length) return undefined;
+    const [key, value] = [page.subarray(keyAt, valueAt), page.subarray(valueAt, valueEnd)];
+    if (!page.readUInt32LE(at)) {
+      entries.push(readEntry(key, value));
+      continue;
+    }
+    if (value.length < BUCKET_HEADER_BYTES) return undefined;
+    const root = numberAt(value, 0) || parsePage(value.subarray(BUCKET_HEADER_BYTES), readEntry);
+    if (!root) return undefined;
+    buckets.push([key.toString('latin1'), root]);
+  }
+  return { children, entries, buckets };
+}
+
+const invalidPage = (number: number) => new DamagedDatabase(`its page ${number} is missing or invalid`);
+
+/**
+ * Reads a database in one pass, so it can come from a stream. Free pages still contain old data: only those in a tree count.
+ * @param produce passes the file to `take`, in pieces of any size
+ * @returns the entries of each bucket, in the order of their keys
+ * @throws DamagedDatabase
+ */
+export async function readBuckets<T>(
+  produce: (take: (piece: Buffer) => Promise<void>) => Promise<void>,
+  readEntry: ReadEntry<T>,
+): Promise<ReadonlyMap<string, readonly T[]>> {
+  const pages = new Map<number, Page<T> | undefined>();
+  let held: Buffer[] = [];
+  let [heldBytes, needed, number] = [0, HEAD_BYTES, 0];
+  let meta: ReturnType<typeof metaIn> | undefined;
+  const parseHeld = (isEnd: boolean) => {
+    let rest = Buffer.concat(held);
+    meta ??= metaIn(rest);
+    const { pageSize } = meta;
+    // one page at a time: a free page can claim to continue over pages that are in use
+    for (needed = pageSize; rest.length >= pageSize; rest = rest.subarray(pageSize), number++) {
+      const length = lengthOf(rest, number, pageSize);
+      if (length > rest.length && !isEnd) {
+        needed = length;
+        break;
+      }
+      if (length && length <= rest.length) pages.set(number, parsePage(rest.subarray(0, length), readEntry));
+    }
+    [held, heldBytes] = [[rest], rest.length];
+    return meta;
+  };
+  await produce(async (piece) => {
+    held.push(piece);
+    heldBytes += piece.length;
+    if (heldBytes >= needed) parseHeld(false);
+  });
+  const leavesOf = (root: number | Page<T>): readonly Page<T>[] => {
+    const page = typeof root === 'number' ? pages.get(root) : root;
+    if (!page) throw invalidPage(Number(root));
+    // no page is in a tree twice
+    if (typeof root === 'number') pages.delete(root);
+    return page.children.length ? page.children.flatMap(leavesOf) : [page];
+  };
+  const buckets = leavesOf(parseHeld(true).root).flatMap((leaf) => leaf.buckets);
+  return new Map(buckets.map(([name, root]) => [name, leavesOf(root).flatMap(({ entries }) => entries)]));
+}
+
+/** Reads a part of a file; less at its end. */
+export type ReadPart = (offset: number, bytes: number) => Promise<Buffer>;
+
+/** Levels of a tree that would be larger than any disk. */
+const MAX_DEPTH = 16;
+
+/** The last entry of a bucket, from a few pages; undefined if it has none. @throws DamagedDatabase */
+export async function lastEntry<T>(readPart: ReadPart, bucket: string, readEntry: ReadEntry<T>) {
+  const { pageSize, root } = metaIn(await readPart(0, HEAD_BYTES));
+  const pageAt = async (number: number, depth: number): Promise<Page<T>> => {
+    const offset = number * pageSize;
+    const first = depth < MAX_DEPTH && Number.isSafeInteger(offset) ? await readPart(offset, pageSize) : undefined;
+    const length = first?.length === pageSize ? lengthOf(first, number, pageSize) : 0;
+    const page = first && length && parsePage(length > pageSize ? await readPart(offset, length) : first, readEntry);
+    if (!page) throw invalidPage(number);
+    return page;
+  };
+  const findBucket = async (number: number, depth: number): Promise<number | Page<T> | undefined> => {
+    const { children, buckets } = await pageAt(number, depth);
+    let found = buckets.find(([name]) => name === bucket)?.[1];
+    for (const child of children) found ??= await findBucket(child, depth + 1);
+    return found;
+  };
+  const lastBelow = async (at: number | Page<T>, depth: number): Promise<T | undefined> => {
+    const { children, entries } = typeof at === 'number' ? await pageAt(at, depth) : at;
+    const child = children.at(-1);
+    return child === undefined ? entries.at(-1) : lastBelow(child, depth + 1);
+  };
+  const found = await findBucket(root, 0);
+  return found === undefined ? undefined : lastBelow(found, 0);
+}
