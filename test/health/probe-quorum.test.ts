@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import type { EndpointStatus, EtcdMember } from '../../src/clients/etcd-client.ts';
 import { type MemberReport, unreachableMember } from '../../src/health/etcd-report.ts';
-import { etcdView, reasonsNotToStop } from '../../src/health/quorum.ts';
+import { etcdView, reasonsNotToAdd, reasonsNotToRemove, reasonsNotToStop } from '../../src/health/quorum.ts';
 
 /** What a member really is, and how it looks from here. */
 const STATES = ['healthy', 'dead', 'apart', 'hidden', 'lost', 'learner', 'unstarted'] as const;
@@ -251,4 +251,37 @@ describe('with one or two members', () => {
     expect(reasonsNotToStop(etcdView(reports(['healthy', 'healthy', 'dead'])), 'cp1', accept)).toHaveLength(2);
     expect(reasonsNotToStop(etcdView(reports(['healthy'], { raftAppliedIndex: 1 })), 'cp1', accept)).toHaveLength(1);
   });
+});
+
+describe('a change of the members', () => {
+  const NO_LEADER = 'etcd has no leader with a quorum';
+
+  test.each<[readonly State[], readonly string[]]>([
+    [['healthy', 'healthy', 'healthy'], []],
+    [['dead', 'healthy', 'healthy'], []],
+    [['healthy', 'healthy', 'dead'], ['only 1 of the 2 other members are healthy, but 2 are needed']],
+    [['healthy', 'healthy', 'learner', 'dead'], ['only 1 of the 2 other members are healthy, but 2 are needed']],
+    [['healthy', 'healthy', 'healthy', 'dead'], []],
+    [
+      ['dead', 'apart'],
+      [NO_LEADER, 'only 0 of the 1 other members are healthy, but 1 are needed'],
+    ],
+  ])('removes the first of %j only if the others have a quorum without it', (states, reasons) =>
+    expect(reasonsNotToRemove(etcdView(reports(states)), '1')).toEqual(reasons),
+  );
+
+  test.each<[readonly State[], readonly string[]]>([
+    [['healthy', 'healthy'], []],
+    [['healthy', 'healthy', 'learner'], []],
+    [['healthy', 'healthy', 'unstarted'], []],
+    [['healthy', 'learner'], ['etcd member cp2 is still a learner']],
+    [['healthy', 'dead', 'healthy', 'healthy'], ['etcd member cp2 is not healthy: connection refused']],
+    [
+      ['healthy', 'unstarted', 'healthy', 'healthy'],
+      ['etcd member https://10.0.0.2:2380 is not healthy: it has never started'],
+    ],
+    [['apart'], ['etcd member cp1 is not healthy: it has no leader', NO_LEADER]],
+  ])('adds a third member to %j only if all others are healthy voters', (states, reasons) =>
+    expect(reasonsNotToAdd(etcdView(reports(states)), ['https://10.0.0.3:2380'])).toEqual(reasons),
+  );
 });

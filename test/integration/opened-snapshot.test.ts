@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { pathOf } from '../support/bucket.ts';
+import { emptyDir } from '../support/cli.ts';
 import { startContainerd } from '../support/real-containerd.ts';
 import { done, HAS_TOOLS, TIMEOUT_MS } from '../support/rollout-faults.ts';
 import { running } from '../support/running.ts';
@@ -104,6 +105,14 @@ describe.runIf(HAS_TOOLS && TOOLS.every(needTool) && MAY_UNSHARE)(
       await damage([world.node('cp1')]);
       bootstrap(0, 'recover', '--yes');
       expect([await marksOn(world), leftovers()]).toEqual([['a'], []]);
+    });
+
+    test('they come from its layers if it cannot be mounted', () => {
+      const isRestorable = () => !existsSync(at('var/lib/bootstrap/unrestorable'));
+      const fails = emptyDir();
+      writeFileSync(join(fails, 'mount'), '#!/bin/sh\nexit 32\n', { mode: 0o755 });
+      takeScheduledSnapshot(world.node('cp1'), `${fails}:${process.env['PATH']}`);
+      expect([isRestorable(), leftovers()]).toEqual([true, []]);
     });
 
     test('`etcd open` serves a snapshot read-only, and deletes everything after Ctrl-C', async () => {

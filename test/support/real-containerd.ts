@@ -7,6 +7,9 @@ import { join } from 'node:path';
 import { eventually } from '../world/world.ts';
 import { pathOf } from './bucket.ts';
 
+/** The image of etcd has the 12 layers of distroless, and 5 of its own. Nodes must work with 40. */
+const [BASE_LAYERS, LAYERS] = [12, 40];
+
 /** Starts the real containerd without the CRI, in a temporary directory. Needs root. */
 export async function startContainerd() {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-containerd-'));
@@ -26,30 +29,36 @@ export async function startContainerd() {
     ctr,
     /** A `ctr` for a node, which uses this containerd and no registry. */
     script: `#!/bin/sh\n[ "$2" != pull ] || exit 1\nexec ${pathOf('ctr')} -a '${socket}' "$@"\n`,
-    /** Imports an image with these programs in /usr/local/bin. */
+    /** Imports an image with a layer for each of these programs in /usr/local/bin, between those of a base and of later steps. */
     addImage(name: string, programs: Readonly<Record<string, string>>): void {
       const folder = mkdtempSync(join(dir, 'image-'));
       const tar = (...args: readonly string[]) => execFileSync('tar', ['-cf', ...args], { cwd: folder });
       mkdirSync(join(folder, 'usr/local/bin'), { recursive: true });
-      for (const [program, text] of Object.entries(programs))
-        writeFileSync(join(folder, 'usr/local/bin', program), text, { mode: 0o755 });
-      tar('layer.tar', 'usr');
-      const layer = `sha256:${createHash('sha256')
-        .update(readFileSync(join(folder, 'layer.tar')))
-        .digest('hex')}`;
+      const files = Array.from({ length: LAYERS }, (_, i): readonly [string, string] => [`usr/step-${i}`, '']);
+      const own = Object.entries(programs).map(([program, text]) => [`usr/local/bin/${program}`, text] as const);
+      files.splice(BASE_LAYERS, own.length, ...own);
+      const layers = files.map(([path, text], i) => {
+        writeFileSync(join(folder, path), text, { mode: 0o755 });
+        tar(`${i}.tar`, path);
+        return `${i}.tar`;
+      });
+      const digestOf = (layer: string) =>
+        `sha256:${createHash('sha256')
+          .update(readFileSync(join(folder, layer)))
+          .digest('hex')}`;
       const architecture = process.arch === 'x64' ? 'amd64' : process.arch;
       const about = {
         architecture,
         os: 'linux',
         config: { Cmd: ['true'] },
-        rootfs: { type: 'layers', diff_ids: [layer] },
+        rootfs: { type: 'layers', diff_ids: layers.map(digestOf) },
       };
       writeFileSync(join(folder, 'config.json'), JSON.stringify(about));
       writeFileSync(
         join(folder, 'manifest.json'),
-        JSON.stringify([{ Config: 'config.json', RepoTags: [name], Layers: ['layer.tar'] }]),
+        JSON.stringify([{ Config: 'config.json', RepoTags: [name], Layers: layers }]),
       );
-      tar('image.tar', 'manifest.json', 'config.json', 'layer.tar');
+      tar('image.tar', 'manifest.json', 'config.json', ...layers);
       ctr('images', 'import', join(folder, 'image.tar'));
     },
     async stop() {

@@ -80,10 +80,10 @@ export async function reinstall(node: WorldNode, ...more: readonly string[]): Pr
 }
 
 /** Runs the service of the timer for snapshots, with the paths of the node. */
-export function takeScheduledSnapshot(node: WorldNode): void {
+export function takeScheduledSnapshot(node: WorldNode, PATH = process.env['PATH']): void {
   const unit = node.read('/etc/systemd/system/bootstrap-backup.service') ?? '';
   const [, , ...args] = (/^ExecStart=((?:.*\\\n)*.*)/m.exec(unit)?.[1] ?? '').split(/[\s\\]+/);
-  const env = { PATH: process.env['PATH'], BOOTSTRAP_NODE_ROOT: node.root };
+  const env = { PATH, BOOTSTRAP_NODE_ROOT: node.root };
   execFileSync('sh', [join(node.root, 'var/lib/bootstrap/node.sh'), ...args], { env, stdio: 'pipe' });
 }
 

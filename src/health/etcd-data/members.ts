@@ -7,7 +7,8 @@ import type { EtcdMemberView } from '../quorum.ts';
 import { DamagedDatabase, HEAD_BYTES } from './bbolt.ts';
 import { type Copy, type ReadData, readDataOf, withHashes } from './compare.ts';
 import { readContents } from './contents.ts';
-import { CORRUPT, type DataVerdict, judgeMembers, needsComparison, type Report, reportIn } from './damage.ts';
+import { CORRUPT, type Report, reportIn } from './damage.ts';
+import { type DataVerdict, judgeMembers, needsComparison } from './verdict.ts';
 
 /** The control-plane nodes, as far as they are connected. */
 export interface MemberAccess {

@@ -2,7 +2,7 @@ import { MANIFESTS } from '../../render/layout.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { BALANCER_PODS } from '../containers.ts';
-import { canRebuild, NO_DAMAGE } from '../etcd-data/damage.ts';
+import { canRebuild, NO_DAMAGE } from '../etcd-data/verdict.ts';
 import { nameOnNode } from '../manifest.ts';
 import { isReached, type NodeState } from '../node-state.ts';
 import { endsWithoutError, fatalMessage, lastMessage } from '../pods/problems.ts';

@@ -156,7 +156,7 @@ interface Restarts {
   readonly working: readonly string[];
 }
 
-function restartsOf(all: readonly Repair[]): readonly Restarts[] {
+export function restartsOf(all: readonly Repair[]): readonly Restarts[] {
   const own = all.filter(({ action }) => action !== 'start-runtime' && action !== 'restart-flannel');
   return [...groupByKey(own.map((each) => [each.node, each]))].map(([node, repairs]) => {
     const stopped = repairs.filter(({ action }) => action === 'restart-process').map(({ problem }) => problem);
@@ -239,7 +239,7 @@ export const REPAIR_SECONDS = scaled(90);
 const PATIENCE_SECONDS = scaled(10);
 
 /** Restarts in parallel what does no work, because etcd members may need each other. Then the rest, one node at a time with the usual checks. */
-async function restartAll(input: TaskInput, context: TaskContext, all: readonly Restarts[]): Promise<void> {
+export async function restartAll(input: TaskInput, context: TaskContext, all: readonly Restarts[]): Promise<void> {
   const { controlPlane, connections, loaded } = input;
   const needsChecks = ({ working }: Restarts) => controlPlane?.plan.mode === 'rolling' && working.length > 0;
   const take = async (planned: Restarts, hasChecks: boolean) => {

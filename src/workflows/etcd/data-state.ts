@@ -1,4 +1,5 @@
-import { canRebuild, type DamagedMembers, type DataVerdict, haveQuorumWithout } from '../../health/etcd-data/damage.ts';
+import type { DamagedMembers } from '../../health/etcd-data/damage.ts';
+import { canRebuild, type DataVerdict, haveQuorumWithout } from '../../health/etcd-data/verdict.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
 import { hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/node-facts.ts';
 import { isAt } from '../../rollout/control-plane/members.ts';

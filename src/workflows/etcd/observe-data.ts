@@ -1,7 +1,7 @@
 import { basename } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import type { DataVerdict } from '../../health/etcd-data/damage.ts';
 import { findDamage, reportOf } from '../../health/etcd-data/members.ts';
+import type { DataVerdict } from '../../health/etcd-data/verdict.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { begunRestore, type NodeFacts } from '../../machines/node-facts.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';

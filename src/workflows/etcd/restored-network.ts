@@ -6,7 +6,7 @@ import { diagnose, type Problem, withSubject } from '../../health/causes/diagnos
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { observePodNetwork } from '../../health/network/findings.ts';
-import { deletePods, FLANNEL_PODS, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
+import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
 import { withoutPodNetwork } from '../../health/network/probe.ts';
 import { questionsFor } from '../../health/preflight/probes.ts';
 import { outdatedRange } from '../../health/status/flannel.ts';
@@ -65,7 +65,8 @@ export async function resetNetwork(run: Run, { loaded: { cluster }, rendered, co
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
   await waitFor<Pending>(() => look().catch(pendingIfSilent), { ...options, pauseMs: 500, onPending });
-  if (!cluster.dns.disabled && !(await lacksNetwork(api, cluster))) {
+  const dnsPods = await api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal });
+  if (!cluster.dns.disabled && dnsPods.some(({ status }) => status?.phase === 'Running')) {
     const coreDns = { kind: 'Deployment', namespace: 'kube-system', name: 'coredns' } as const;
     await restartWorkloads(api, [coreDns], { ...options, since: Date.now() });
   }

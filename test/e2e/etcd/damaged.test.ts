@@ -13,6 +13,7 @@ import {
   reinstallHosts,
   waitUntilHealthy,
 } from '../support/cluster.ts';
+import { damage, damagedMembers, overwriteText } from '../support/damage.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { leftovers, open } from '../support/opened-snapshot.ts';
@@ -20,18 +21,6 @@ import { CLUSTER, OLDER, OLDER_BIN, VERSION } from '../support/places.ts';
 import { inHost, rig } from '../support/rig.ts';
 import { withTestClients } from '../support/test-clients.ts';
 import { until } from '../support/until.ts';
-
-/** Overwrites the first two pages of the databases, like a power failure can, and waits until `status` has found it. @returns its advice */
-async function damage(...nodes: readonly string[]): Promise<string> {
-  for (const node of nodes) await inHost(node, 'kill -STOP $(pidof etcd)');
-  const zeros = 'dd if=/dev/zero of=/var/lib/etcd/member/snap/db bs=4k count=2 conv=notrunc status=none';
-  for (const node of nodes) await inHost(node, `${zeros} && kill -KILL $(pidof etcd)`);
-  return until('`status` names the damage', async () => {
-    const { problems } = JSON.parse((await bootstrap('status', '-o', 'json')).stdout);
-    const found = problems.filter(({ code }: { code: string }) => code === 'etcd-damaged');
-    return found.length === nodes.length ? found[0].hint : undefined;
-  });
-}
 
 /** Afterwards, the kubelet has never reached an API server, so it terminates no pod. */
 async function powerCycle(node: string): Promise<void> {
@@ -79,6 +68,13 @@ describe.each(['2.2.1', '2.3.4'])('three nodes with containerd %s', { timeout: 2
   });
   afterAll(() => bucket?.stop());
 
+  test('the etcd image has many layers, and its scheduled snapshots count as restorable', async () => {
+    const mounts = await inHost('cp1', 'grep " / / " /proc/$(pidof etcd)/mountinfo');
+    expect(mounts.match(/snapshots\/\d+\/fs/g)?.length).toBeGreaterThan(15);
+    expect(await inHost('cp1', 'ls /var/lib/bootstrap')).not.toContain('unrestorable');
+    expect((await bootstrap('status')).stdout).toContain('No problems found');
+  });
+
   test('`etcd open` and `upgrade --rehearse` work, and leave nothing behind', async () => {
     const { running, inSnapshot } = await open(FOLDER);
     expect(await inSnapshot('get', 'secrets')).toContain('first');
@@ -91,7 +87,7 @@ describe.each(['2.2.1', '2.3.4'])('three nodes with containerd %s', { timeout: 2
   if (version === '2.3.4')
     test('one damaged member is rebuilt while clients write and its workloads run', async () => {
       const { did, written } = await withTestClients(async () => {
-        expect(await damage('cp2')).toContain('`bootstrap nodes replace cp2`');
+        expect(await damage(['cp2'])).toContain('`bootstrap nodes replace cp2`');
         return must(await bootstrap('nodes', 'replace', 'cp2', '--yes'));
       });
       figure(scenario, '`nodes replace` of a damaged member', did.seconds, 's');
@@ -110,7 +106,7 @@ describe.each(['2.2.1', '2.3.4'])('three nodes with containerd %s', { timeout: 2
     await write('second');
     await backUp('cp3');
     await write('later');
-    expect(await damage(...NAMES)).toContain('`bootstrap recover`');
+    expect(await damage(NAMES)).toContain('`bootstrap recover`');
     figure(scenario, '`recover` of three damaged members', must(await bootstrap('recover', '--yes')).seconds, 's');
     expect(await secrets()).toBe('secret/first\nsecret/second\n');
     expect(await workloadOn('cp2')).toBe(workload);
@@ -120,8 +116,40 @@ describe.each(['2.2.1', '2.3.4'])('three nodes with containerd %s', { timeout: 2
   });
 
   if (version === '2.3.4')
+    test('if one byte has changed on one member, the two that then fail their check keep their data', async () => {
+      await kubectl('create', 'configmap', 'account', '--from-literal=a=balance-1000');
+      const db = '/var/lib/etcd/member/snap/db';
+      await until('cp3 has written it', () => inHost('cp3', `grep -c balance-1000 ${db}`));
+      await inHost('cp3', overwriteText(db, 'balance-1000', 'balance-9'));
+      for (const node of ['cp1', 'cp2']) {
+        await inHost(node, 'kill $(pidof etcd)');
+        await until('it fails', () => inHost(node, 'grep -l "data inconsistency" /var/log/pods/*_etcd-*/etcd/*.log'));
+        expect((await damagedMembers()).map((each) => each.node)).toEqual(['cp3']);
+      }
+      expect((await bootstrap('nodes', 'replace', 'cp1', '--yes')).status).toBe(76);
+      const { seconds } = must(await bootstrap('nodes', 'replace', 'cp3', '--yes'));
+      figure(scenario, '`nodes replace` of the minority, without a quorum', seconds, 's');
+      for (const node of NAMES)
+        expect(await inHost(node, `grep -ao 'balance-.000' ${db} | sort -u`)).toBe('balance-1000\n');
+      await waitUntilHealthy();
+    });
+
+  if (version === '2.3.4')
+    test('`recover` loses nothing if only the logs are damaged', async () => {
+      await kubectl('create', 'configmap', 'after-snapshot');
+      for (const node of NAMES)
+        await until('it is written', () => inHost(node, 'grep -c after-snapshot /var/lib/etcd/member/snap/db'));
+      await damage(NAMES, 'log');
+      const { seconds, stderr } = must(await bootstrap('recover', '--yes'));
+      figure(scenario, '`recover` of three damaged logs', seconds, 's');
+      expect(stderr).toMatch(/returns to its state at .* UTC, \d+ (s|minutes) ago/);
+      await kubectl('get', 'configmap', 'after-snapshot');
+      await waitUntilHealthy();
+    });
+
+  if (version === '2.3.4')
     test('a member is rebuilt after a power failure has damaged it', async () => {
-      await damage('cp1');
+      await damage(['cp1']);
       await powerCycle('cp1');
       const { seconds } = must(await bootstrap('nodes', 'replace', 'cp1', '--yes'));
       figure(scenario, '`nodes replace` after a power failure', seconds, 's');
@@ -170,7 +198,7 @@ describe('a single node', { timeout: 20 * 60_000 }, () => {
       await inHost('cp1', 'systemctl start bootstrap-backup');
       expect((await bootstrap('status')).stdout).not.toMatch(/restored/);
       await write('later');
-      await damage('cp1');
+      await damage(['cp1']);
       await powerCycle('cp1');
       const { seconds } = must(await bootstrap('recover', '--yes'));
       figure(`damaged data, containerd ${version}`, '`recover` of a single node', seconds, 's');

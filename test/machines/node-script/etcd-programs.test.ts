@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
@@ -16,15 +16,31 @@ const SHA = createHash('sha256').update(SNAPSHOT).digest('hex');
 const RESTORE = `for word; do case $word in --data-dir=*) mkdir -p "\${word#*=}/member/snap"; : >"\${word#*=}/member/snap/db" ;; esac; done
 echo "\${0##*/}" >>"$BOOTSTRAP_NODE_ROOT/restored"`;
 
-/** Images are the directories below /images; `pull` copies them from /registry. test/integration/opened-snapshot.test.ts uses the real one. */
+/**
+ * Images are the directories below /images; `pull` copies them from /registry. Each becomes the lowest of 40 layers, on a disk with a long
+ * path. The line of `mounts` is that of containerd's overlayfs snapshotter; test/integration/opened-snapshot.test.ts uses the real one.
+ */
 const CTR = `cd "$BOOTSTRAP_NODE_ROOT"
 for last; do :; done
+at="$PWD/mnt/a second disk/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots"
 case $2 in
   create) [ -d "images/$3" ] || { echo "ctr: image \\"$3\\": not found" >&2; exit 1; }; echo "$3" >"container-$4" ;;
-  mounts) echo "mount $PWD/images/$(cat "container-$4") $3" ;;
+  mounts)
+    lowest=$(cksum <"container-$4" | cut -d ' ' -f 1)
+    mkdir -p "$at/$lowest" && ln -sfn "$PWD/images/$(cat "container-$4")" "$at/$lowest/fs"
+    echo "mount -t overlay overlay $3 -o index=off,workdir=$at/2000/work,upperdir=$at/2000/fs,lowerdir=$(seq -f "$at/%g/fs:" 1039 -1 1001 | tr -d '\\n')$at/$lowest/fs" ;;
   delete) rm "container-$3" ;;
   pull) [ -d "registry/$last" ] || { echo 'ctr: failed to resolve reference' >&2; exit 1; }; cp -R "registry/$last" "images/$last" ;;
 esac`;
+
+/** What the `mount` of util-linux 2.41 prints. */
+const MOUNT_FAILS = `echo "mount: $4: wrong fs type, bad option, bad superblock on overlay, missing codepage or helper program, or other error." >&2
+echo '       dmesg(1) may have more information after failed mount system call.' >&2; exit 32`;
+
+/** With the limits of the kernel for the old system call and for the new ones. */
+const MOUNT = `[ "\${LIBMOUNT_FORCE_MOUNT2:-}" = always ] && most=4095 || most=255
+[ \${#6} -le $most ] || { ${MOUNT_FAILS}; }
+cp -R "\${6##*:}/." "$4" && echo "$4" >>"$BOOTSTRAP_NODE_ROOT/mounted"`;
 
 /** A node of a kubeadm cluster, whose etcd image contains only etcd and etcdctl. */
 function nodeWith(etcdctl: '3.5.30' | '3.6.13', image = 'example.com:5000/etcd:old') {
@@ -34,7 +50,7 @@ function nodeWith(etcdctl: '3.5.30' | '3.6.13', image = 'example.com:5000/etcd:o
   box.write(`${MANIFESTS}/etcd.yaml`, `spec:\n  containers:\n  - name: etcd\n    image: ${image}\n`);
   writeFileSync(box.at('/snapshot'), SNAPSHOT);
   install('/usr/bin/ctr', CTR);
-  program(join(box.dir, 'bin/mount'), 'cp -R "$1/." "$2"');
+  program(join(box.dir, 'bin/mount'), MOUNT);
   program(join(box.dir, 'bin/umount'), 'rm -rf "$2/usr"');
   // containerd stores an image with a digest without its tag
   const stored = image.replace(/:[^:]+@/, '@');
@@ -108,4 +124,21 @@ test('a node that cannot restore snapshots keeps backups whose checksum is right
   box.write('/snapshot', 'x'.repeat(64));
   expect(await backup()).toMatchObject({ status: 1, stderr: expect.stringContaining('does not end with its SHA-256') });
   expect(readdirSync(box.at(FOLDER)).map((name) => readFileSync(box.at(`${FOLDER}/${name}`)))).toEqual([SNAPSHOT]);
+});
+
+test('an image with 40 layers is mounted; if that fails, its programs come from the layers', async () => {
+  const node = nodeWith('3.5.30');
+  await node.restore();
+  expect(node.box.has('/mounted')).toBe(true);
+  program(join(node.box.dir, 'bin/mount'), MOUNT_FAILS);
+  await node.restore();
+  expect([node.restoredBy(), readdirSync(node.box.state('images'))]).toEqual([['etcdctl', 'etcdctl'], []]);
+  expect(readdirSync(node.box.at('/images/example.com:5000/etcd:old/usr/local/bin'))).toEqual(['etcd', 'etcdctl']);
+});
+
+test('if both ways fail, the error quotes the line with the reason', async () => {
+  const node = nodeWith('3.5.30');
+  program(join(node.box.dir, 'bin/mount'), MOUNT_FAILS);
+  rmSync(node.box.at('/images/example.com:5000/etcd:old/usr'), { recursive: true });
+  await expect(node.restore()).rejects.toThrow(/not available \(mount: \S+: wrong fs type/);
 });

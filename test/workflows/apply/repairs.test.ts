@@ -1,8 +1,11 @@
 import { describe, expect, test } from 'vitest';
+import { diagnose } from '../../../src/health/causes/diagnose.ts';
+import { finding } from '../../../src/health/causes/table.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { ClusterObservation } from '../../../src/health/status/observe.ts';
-import { repairsFor } from '../../../src/workflows/apply/repairs.ts';
-import { CHANGE, planNothing } from '../../support/control-plane-fixtures.ts';
+import { repairsFor, restartAll, restartsOf } from '../../../src/workflows/apply/repairs.ts';
+import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
+import { CHANGE, fakeCluster, planNothing } from '../../support/control-plane-fixtures.ts';
 import { BLOCKED, FREED, FROZEN, FULL, problemsOf } from '../../support/incident-fixtures.ts';
 import { NAMES, wellCluster } from '../../support/status-fixtures.ts';
 
@@ -23,4 +26,23 @@ describe('`apply`', () => {
 
   test('does not restart a pod whose manifest it replaces', () =>
     expect(repairs(FREED, machines, (node) => ({ ...planNothing(node), changes: [CHANGE] }))).toEqual([]));
+});
+
+test('etcd members that work are restarted one at a time, each only if the quorum allows it', async () => {
+  const { controlPlane, context, instead, view, calls } = fakeCluster();
+  const stale = { path: '/etc/kubernetes/pki/etcd', areFilesMissing: false };
+  const problems = diagnose(NAMES.map((node) => finding('warning', 'stale-mount', stale, { node, component: 'etcd' })));
+  const client = { etcd: async () => ({ serves: true }), health: async () => ({ ok: true, failing: [] }) };
+  const input = {
+    controlPlane: { plan: { mode: 'rolling' }, survey: { stuck: new Set() } },
+    connections: { controlPlane, nodeClients: new Map(NAMES.map((name) => [name, client])) },
+    loaded: { cluster: { controlPlaneNodes: controlPlane } },
+  } as unknown as TaskInput;
+  const running = { ...context, gateSeconds: 0, run: context, times: context } as unknown as TaskContext;
+  const degraded = { ...view, etcd: { ...view.etcd, mayNotLose: () => ['etcd member cp1 is behind'] } };
+  instead.set('cp1 restart', async () => void instead.set('all cluster', async () => degraded));
+  await expect(restartAll(input, running, restartsOf(repairsFor(problems, controlPlane)))).rejects.toThrow(
+    'cp1 is behind',
+  );
+  expect(calls.filter((call) => call.includes(' restart '))).toEqual(['cp1 restart kube-vip kube-apiserver etcd']);
 });

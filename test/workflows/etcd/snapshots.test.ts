@@ -2,7 +2,6 @@ import { expect, test } from 'vitest';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
 import { generationsText } from '../../../src/pki/generation.ts';
 import { rejectOtherCluster } from '../../../src/workflows/etcd/check-snapshot.ts';
-import { findUnfinishedRestore } from '../../../src/workflows/etcd/data-state.ts';
 import { rejectOthers } from '../../../src/workflows/etcd/restore.ts';
 import { sourceOf } from '../../../src/workflows/etcd/snapshot.ts';
 
@@ -81,20 +80,4 @@ test('a snapshot is matched to its cluster by its content or its metadata; if bo
   expect(() => rejectOtherCluster(own, holding(''), undefined, true)).not.toThrow();
   const newer = generationsText([...generations, ...(third ? [third] : [])]);
   expect(() => rejectOtherCluster(own, holding(newer), undefined, false)).toThrow('which is out of date');
-});
-
-test('a restore is resumed if it is active on any node, or prepared everywhere with etcd stopped; otherwise it starts again', () => {
-  const ready = { sha256: 'x', time: '1', state: 'stopped' } as const;
-  const placed = { ...ready, state: 'placed' } as const;
-  expect(findUnfinishedRestore([undefined, undefined], 'x')).toBeUndefined();
-  expect(findUnfinishedRestore([ready, ready], 'x')).toBe(ready);
-  expect(findUnfinishedRestore([ready, { ...ready, state: 'prepared' }], 'x')).toBeUndefined();
-  expect(findUnfinishedRestore([ready, undefined], 'x')).toBeUndefined();
-  expect(findUnfinishedRestore([ready, { ...ready, time: '2' }], 'x')).toBeUndefined();
-  // the last one is already finished
-  expect(findUnfinishedRestore([ready, placed, undefined], 'x')).toBe(placed);
-  expect(findUnfinishedRestore([placed, placed], 'another')).toBeUndefined();
-  // one node has other data, or none
-  for (const other of [{ ...placed, sha256: 'y' }, { ...ready, state: 'prepared' } as const])
-    expect(findUnfinishedRestore([placed, other], 'x')).toBeUndefined();
 });

@@ -1,0 +1,76 @@
+import { listed } from '../../util/text.ts';
+import { type EtcdMemberView, quorumOf } from '../quorum.ts';
+import { type Copy, differ, findMinority, isIntact } from './compare.ts';
+import type { Damage, DamagedMembers, Report } from './damage.ts';
+
+/** What the reports of the members and the comparison of their data have shown. */
+export interface DataVerdict {
+  readonly damaged: DamagedMembers;
+  /** Members that were compared, and whose data is right. */
+  readonly confirmed: readonly string[];
+  /** Members that have exited because of a disagreement, and were not found to be wrong. They start when the wrong member is gone. */
+  readonly blocked: readonly string[];
+  /** Members that disagree while no majority shows which of them is right. */
+  readonly disputed: readonly string[];
+}
+
+export const NO_DAMAGE: DataVerdict = { damaged: new Map(), confirmed: [], blocked: [], disputed: [] };
+
+/** The alarm CORRUPT does not show who is wrong either: a corrupt leader raises it for a follower (etcd, etcdserver/corrupt.go). */
+const isDisagreement = ({ kind }: Report): boolean => kind === 'disagreement' || kind === 'different';
+
+export const needsComparison = (reports: ReadonlyMap<string, Report>): boolean =>
+  [...reports.values()].some(isDisagreement);
+
+/**
+ * Decides which members are damaged. Pure.
+ * @param reports by node
+ * @param copies the data of all members if `needsComparison`, otherwise none
+ */
+export function judgeMembers(reports: ReadonlyMap<string, Report>, copies: readonly Copy[]): DataVerdict {
+  const nameOf = ({ member = '' }: Copy) => member;
+  const damaged = new Map<string, Damage>();
+  for (const copy of copies)
+    if (copy.data.kind === 'damaged') damaged.set(nameOf(copy), { kind: 'database', evidence: copy.data.why });
+  const minority = findMinority(copies);
+  for (const [copy, { revision, members }] of minority)
+    damaged.set(nameOf(copy), { kind: 'different', evidence: `${listed(members, 5)} agree at revision ${revision}` });
+  const others = copies.filter(isIntact).filter((copy) => !minority.has(copy));
+  const disputed = others.filter((copy) => others.some((other) => differ(copy, other))).map(nameOf);
+  // if the difference was not found, it has been compacted, or is in a member that could not be read
+  const isExplained = damaged.size > 0 || disputed.length > 0;
+  for (const [name, report] of reports) {
+    if (report.kind === 'disagreement' || (report.kind === 'different' && isExplained)) continue;
+    const isUnsure = copies.some(({ member, data }) => member !== name && data.kind === 'unreadable');
+    if (report.kind === 'different' && isUnsure) disputed.push(name);
+    else damaged.set(name, report);
+  }
+  const isCleared = (name: string) => !damaged.has(name) && !disputed.includes(name);
+  const exited = [...reports].filter(([, { kind }]) => kind === 'disagreement').map(([name]) => name);
+  return { damaged, confirmed: others.map(nameOf).filter(isCleared), blocked: exited.filter(isCleared), disputed };
+}
+
+/** Whether the undamaged members have a quorum now. */
+export function haveQuorumWithout(damaged: Pick<DamagedMembers, 'has'>, members: readonly EtcdMemberView[]): boolean {
+  const voters = members.filter(({ voter }) => voter);
+  const sound = voters.filter(({ healthy, endpointNode = '' }) => healthy && !damaged.has(endpointNode));
+  return sound.length >= quorumOf(voters.length);
+}
+
+/**
+ * Whether the damaged members can be replaced: the others have a quorum, or will have one as soon as the wrong members are gone.
+ * @param nodes the number of control-plane nodes, for a cluster in which no member returns the member list
+ */
+export function canRebuild(
+  { damaged, confirmed, disputed }: DataVerdict,
+  members: readonly EtcdMemberView[],
+  nodes: number,
+): boolean {
+  if (disputed.length) return false;
+  if (!members.length) return confirmed.length >= quorumOf(nodes);
+  const isRight = ({ healthy, endpointNode = '' }: EtcdMemberView) => healthy || confirmed.includes(endpointNode);
+  return haveQuorumWithout(
+    damaged,
+    members.map((member) => ({ ...member, healthy: isRight(member) })),
+  );
+}

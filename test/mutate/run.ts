@@ -1,0 +1,110 @@
+import { execFileSync } from 'node:child_process';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { parse } from 'yaml';
+
+/**
+ * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members and gates, one place at a time, and runs
+ * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if a reason is no longer needed.
+ */
+const DECISIONS = [
+  'src/health/etcd-data/compare.ts',
+  'src/health/etcd-data/verdict.ts',
+  'src/health/quorum.ts',
+  'src/rollout/control-plane/gates.ts',
+  'src/rollout/control-plane/members.ts',
+  'src/workflows/etcd/choose-data.ts',
+  'src/workflows/etcd/data-state.ts',
+];
+
+/** The last one that runs on Node 20. It is installed on first use, so that `npm ci` does not need its 170 packages. */
+const VERSION = '9.6.1';
+const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const HOME = join(ROOT, `node_modules/.cache/stryker-${VERSION}`);
+const PACKAGES = join(HOME, 'node_modules/@stryker-mutator');
+const REPORT = join(HOME, 'report.json');
+
+interface Place {
+  readonly line: number;
+  readonly column: number;
+}
+
+interface Mutant {
+  readonly status: string;
+  readonly replacement: string;
+  readonly location: { readonly start: Place; readonly end: Place };
+}
+
+type Report = { readonly files: Record<string, { readonly source: string; readonly mutants: readonly Mutant[] }> };
+
+function mutate(files: readonly string[]): Report {
+  const run = (program: string, ...args: readonly string[]) =>
+    execFileSync(program, args, { cwd: ROOT, stdio: 'inherit' });
+  const packages = ['core', 'vitest-runner'].map((name) => `@stryker-mutator/${name}@${VERSION}`);
+  // the runner uses the vitest of this project
+  if (!existsSync(join(PACKAGES, 'vitest-runner')))
+    run(
+      'npm',
+      'install',
+      '--prefix',
+      HOME,
+      '--legacy-peer-deps',
+      '--ignore-scripts',
+      '--no-audit',
+      '--no-fund',
+      ...packages,
+    );
+  const config = {
+    mutate: files,
+    plugins: [join(PACKAGES, 'vitest-runner/dist/src/index.js')],
+    testRunner: 'vitest',
+    vitest: { configFile: 'test/mutate/vitest.config.ts', related: false },
+    // most are the words of messages, and the compiler checks the others
+    mutator: { excludedMutations: ['StringLiteral'] },
+    // Stryker would read it with the API of TypeScript 5
+    tsconfigFile: 'none',
+    disableTypeChecks: false,
+    ignorePatterns: ['/dist', '/release', '/test/support/bin'],
+    tempDirName: '.stryker',
+    cleanTempDir: 'always',
+    concurrency: '100%',
+    reporters: ['progress-append-only', 'json'],
+    jsonReporter: { fileName: REPORT },
+  };
+  writeFileSync(join(HOME, 'config.json'), JSON.stringify(config));
+  run(process.execPath, join(PACKAGES, 'core/bin/stryker.js'), 'run', join(HOME, 'config.json'));
+  return JSON.parse(readFileSync(REPORT, 'utf8'));
+}
+
+/** `original => replacement`, each on one line and shortened. */
+function changeOf(source: string, { location: { start, end }, replacement }: Mutant): string {
+  const offset = ({ line, column }: Place) =>
+    source.split('\n', line - 1).reduce((sum, text) => sum + text.length + 1, column - 1);
+  const short = (text: string) => text.replace(/\s+/g, ' ').slice(0, 70).trim();
+  return `${short(source.slice(offset(start), offset(end)))} => ${short(replacement)}`;
+}
+
+const chosen = process.argv.length > 2 ? process.argv.slice(2) : DECISIONS;
+/** File → reason → changes. */
+const reasons: Record<string, Record<string, readonly string[]>> = parse(
+  readFileSync(new URL('survivors.yaml', import.meta.url), 'utf8'),
+) ?? {};
+const totals = { all: 0, survived: 0 };
+for (const [file, { source, mutants }] of Object.entries(mutate(chosen).files)) {
+  const tested = mutants.filter(({ status }) => status !== 'Ignored');
+  const survivors = tested.filter(({ status }) => status === 'Survived' || status === 'NoCoverage');
+  const explained = Object.values(reasons[file] ?? {}).flat();
+  const changes = survivors.map((each) => changeOf(source, each));
+  const problems = [
+    ...survivors.flatMap(({ location }, i) =>
+      explained.includes(changes[i] ?? '') ? [] : `${location.start.line}: survives: ${changes[i]}`,
+    ),
+    ...explained.filter((change) => !changes.includes(change)).map((change) => `no longer needs a reason: ${change}`),
+  ];
+  console.log([`${file}: ${tested.length - survivors.length} of ${tested.length} caught`, ...problems].join('\n  '));
+  totals.all += tested.length;
+  totals.survived += survivors.length;
+  if (problems.length) process.exitCode = 1;
+}
+console.log(`mutation score: ${(100 * (1 - totals.survived / totals.all)).toFixed(1)} % of ${totals.all} mutants`);
