@@ -1,7 +1,8 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
@@ -10,7 +11,7 @@ import { BOOTSTRAP } from './support/cli.ts';
 import { BROKEN, ENDLESS, hasChartTools, realApi } from './support/real-api.ts';
 import { needTool } from './support/tools.ts';
 import { run as runIn } from './world/commands.ts';
-import { damage, mark, marksOn, takeScheduledSnapshot } from './world/damage.ts';
+import { damage, dataOf, mark, marksOn, takeScheduledSnapshot } from './world/damage.ts';
 import { eventually, startWorld } from './world/world.ts';
 
 // @module-tag slow: 120 s
@@ -105,6 +106,38 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     run(BOOTSTRAP, 'apply', '--yes');
     run(BOOTSTRAP, 'plan');
   });
+
+  test.for(['prepared', 'placed'])(
+    'this one handles a restore that the other was killed in, when it was %s',
+    async (step, { skip }) => {
+      const { earlier, world, attempt, run } = await started(3);
+      skip(!attempt(earlier, '--help').stdout.includes('recover'), 'that version has no recovery');
+      run(earlier, 'apply', '--yes');
+      await mark(world, 'a');
+      run(earlier, 'etcd', 'snapshot', '--out', 'snapshots/one.db');
+      await mark(world, 'b');
+      const has = (name: string) =>
+        readdirSync(dataOf(world.node(name))).some((each) =>
+          each.startsWith(step === 'placed' ? 'member.' : 'restored'),
+        );
+      const restore = spawn(process.execPath, [earlier, 'etcd', 'restore', 'snapshots/one.db', '--yes'], {
+        cwd: world.dir,
+        stdio: 'ignore',
+      });
+      while (restore.exitCode === null && !world.names.some(has)) await delay(1);
+      restore.kill('SIGKILL');
+      await once(restore, 'exit');
+      if (step === 'prepared') {
+        await eventually('all are prepared', () =>
+          world.names.every((name) => world.node(name).read('/var/lib/bootstrap/restore')),
+        );
+        rmSync(join(dataOf(world.node('cp1')), 'restored'), { recursive: true });
+      }
+      run(BOOTSTRAP, 'recover', '--yes');
+      for (const name of world.names)
+        expect(await marksOn(world, name)).toEqual(step === 'placed' ? ['a'] : ['a', 'b']);
+    },
+  );
 
   test('can share a rotation of the service-account key', async () => {
     const { earlier, world, run } = await started(1);

@@ -4,7 +4,7 @@ import type { SecretPem } from '../util/secret.ts';
 import type { Certificate } from './certificate.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
 import { keyAlgorithm, privateKey } from './keys.ts';
-import { day, expiresWithCa, lifeState } from './life.ts';
+import { day, EXPIRED_CA_ADVICE, expiresWithCa, lifeState } from './life.ts';
 import { unlessDamaged } from './pem-blocks.ts';
 import type { CertifiedAuthority } from './pki.ts';
 import type { PkiStore } from './store.ts';
@@ -33,7 +33,7 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
   for (const { entry, certificate, key } of stored.authorities.values()) {
     const orphan = issued.find((leaf) => leaf.entry.authority === entry.name);
     const [certificateFile, keyFile] = [store.shown(`${entry.path}.crt`), store.shown(`${entry.path}.key`)];
-    if (certificate) diagnostics.push(...lifeProblems(certificate, certificateFile, now));
+    if (certificate) diagnostics.push(...lifeProblems(certificate, certificateFile, now, key !== undefined));
     else if (!key && orphan) {
       const hint = 'restore them from a backup; for a new cluster, remove the whole directory instead';
       const found = store.shown(`${orphan.entry.path}.crt`);
@@ -50,12 +50,12 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
   return diagnostics;
 }
 
-/** Why a CA certificate cannot be used now. `file` is its name for messages. */
-export function lifeProblems(certificate: Certificate, file: string, now: Date): readonly Diagnostic[] {
+/** Why a CA certificate cannot be used now. @param file its name for messages. @param isOwn it is in `pki/`, with its key */
+export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
     const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
-    return [error(text, 'it is never replaced automatically: replace the file by a valid certificate')];
+    return [error(text, isOwn ? EXPIRED_CA_ADVICE : 'replace the file by a valid certificate for the same key')];
   }
   if (state !== 'not-yet-valid') return [];
   const from = new Date(certificate.notBefore).toISOString();

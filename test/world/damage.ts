@@ -29,6 +29,25 @@ export const DAMAGES = {
   },
 } as const;
 
+/** Waits until the databases of these members contain a text: etcd writes them later than its log. */
+export const awaitWritten = (nodes: readonly WorldNode[], text: string): Promise<void> =>
+  eventually('the databases have it', () => nodes.every((node) => readFileSync(databaseOf(node)).includes(text)));
+
+const databaseOf = (node: WorldNode): string => join(dataOf(node), 'member/snap/db');
+
+/** Overwrites the beginning of a text in the database of a running member, which does not notice it. */
+export function changeText(node: WorldNode, text: string, to: string): void {
+  const bytes = readFileSync(databaseOf(node));
+  for (let at = bytes.indexOf(text); at >= 0; at = bytes.indexOf(text, at + 1))
+    overwrite(databaseOf(node), at, Buffer.from(to));
+}
+
+/** Raises the alarm CORRUPT for the member of a node, as the leader does. */
+export async function raiseCorrupt(world: World, node: string): Promise<void> {
+  const memberID = textAt(await callEtcd(world, 'maintenance/status', {}, node), 'header', 'member_id');
+  await callEtcd(world, 'maintenance/alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID }, node);
+}
+
 /** Damages the data of these members at the same moment, and waits until each has been restarted and has failed. */
 export async function damage(nodes: readonly WorldNode[], kind: keyof typeof DAMAGES = 'database'): Promise<void> {
   const before = nodes.map((node) => ({ node, pid: 0, starts: 0, ...node.pods()['etcd'] }));
@@ -87,14 +106,14 @@ export function takeScheduledSnapshot(node: WorldNode, PATH = process.env['PATH'
   execFileSync('sh', [join(node.root, 'var/lib/bootstrap/node.sh'), ...args], { env, stdio: 'pipe' });
 }
 
-/** Calls the JSON API of the etcd member of cp1, such as `kv/put`. */
-export async function callEtcd(world: World, path: string, body = {}) {
+/** Calls the JSON API of the etcd member of a node, such as `kv/put`. */
+export async function callEtcd(world: World, path: string, body = {}, node = 'cp1') {
   const [ca = '', cert = '', key = ''] = [
     'etcd/ca-bundle.crt',
     'apiserver-etcd-client.crt',
     'apiserver-etcd-client.key',
-  ].map((name) => world.node('cp1').read(`/etc/kubernetes/pki/${name}`));
-  const client = apiClient('127.0.0.1', world.ports('cp1').etcdClient, { ca, cert, key });
+  ].map((name) => world.node(node).read(`/etc/kubernetes/pki/${name}`));
+  const client = apiClient('127.0.0.1', world.ports(node).etcdClient, { ca, cert, key });
   return (await client.request(`/v3/${path}`, { method: 'POST', body })).body;
 }
 

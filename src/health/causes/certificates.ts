@@ -47,8 +47,9 @@ export const CERTIFICATE_CAUSES = {
   'certificate-expired': cause<Certificates>({
     code: 'certificate-expired',
     what: (all) => `${subject(all)} expired ${lifeInWords(all.leftMs)} ago`,
-    repair: renewal,
-    action: ({ expireWithCa }) => (expireWithCa ? undefined : 'plan'),
+    // with an expired CA in the cluster directory, `status` fails before its checks
+    repair: () => '`bootstrap apply` renews expired certificates, and installs them',
+    action: 'plan',
     breaks: USERS,
   }),
   'certificate-not-yet-valid': cause<Certificates>({

@@ -3,7 +3,7 @@ import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
 import { lifeState } from '../../pki/life.ts';
-import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE } from '../../render/layout.ts';
+import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE, PKI } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import type { NodePlan } from './types.ts';
@@ -27,6 +27,8 @@ export interface ExpiredInput {
 
 const PEERS = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
 
+const TRUST_BUNDLES = { kubernetes: `${PKI}/ca-bundle.crt`, etcd: `${ETCD_PKI}/ca-bundle.crt` };
+
 const certificateFiles = ({ files }: NodeFiles): readonly NodeFile[] =>
   files.filter(({ path, sensitive }) => path.endsWith('.crt') && !sensitive);
 
@@ -41,6 +43,10 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
     if (facts.files.get(path)?.type !== 'file') return [];
     const notAfter = over(contents.get(path) ?? content);
     return notAfter === undefined ? [] : [{ path, notAfter }];
+  });
+  const authorities = (['kubernetes', 'etcd'] as const).filter((name) => {
+    const found = certificatesIn(contents.get(TRUST_BUNDLES[name])?.toString() ?? '');
+    return found.length > 0 && found.every((each) => lifeState(each, facts.clock) === 'expired');
   });
   const isDelivered = certificates.some(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const isOver = kubeletIdentity ? over(kubeletIdentity) !== undefined : isDelivered;
@@ -57,6 +63,8 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
     kubelet: isOver ? whose : undefined,
     /** Files that are expired in the desired file set too, so that applying it would not help. */
     wanted,
+    /** These CAs have expired on the node, and the desired files renew them. Processes read them only at startup. */
+    ...(authorities.length > 0 && { authorities }),
     /** The kubelet's own client certificate is from a different CA than the desired one. In a CA rotation it is replaced. */
     ...(isFromOtherCa(fileSet, kubeletIdentity) && { isOfOtherCa: true }),
   };

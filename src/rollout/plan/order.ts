@@ -87,6 +87,8 @@ export function modeOf(
     if (expired.some((each) => each.expired.wanted.length)) throw stillExpired(expired);
     const more = plans.flatMap(changesBesidesRenewal);
     if (!more.length) return 'renewal';
+    // etcd must restart to read its CA, and until all members have, none accepts a connection from another
+    if (expired.every((each) => each.expired.authorities?.includes('etcd'))) return 'cold-start';
     if (!allDead) throw renewCertificatesFirst(expired, more);
   }
   if (etcd.answering.size) return 'rolling';

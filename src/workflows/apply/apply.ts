@@ -67,7 +67,7 @@ import { updateProviderIds } from './provider-ids.ts';
 import { publishPods, publishPodsIntoVolume } from './published-pods.ts';
 import { deleteRemovedNodes } from './removed-nodes.ts';
 import { restartFailing, restartWorking, startRuntimes } from './repairs.ts';
-import { repairRestoredTrust } from './restored-trust.ts';
+import { repairRestoredTrust, restartAfterExpiredCa } from './restored-trust.ts';
 import { verifyCluster } from './result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { rejectMovedRuntime } from './runtime-places.ts';
@@ -122,6 +122,7 @@ export const APPLY: TasksFor = (cluster) => [
   setLabelsAndTaints,
   updateCoreDns,
   resetRestoredNetwork,
+  restartAfterExpiredCa,
   upgradeInstalledPackages,
   deleteRemovedNodes,
   deleteUntrustedRevisions,

@@ -3,6 +3,7 @@ import { decodeBase64 } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { scaled } from '../../util/timeouts.ts';
+import { RESETTING, resetNetwork } from '../etcd/restored-network.ts';
 import { restartWorkloads } from '../rotation/restart-workloads.ts';
 import { waitForRootCas } from '../rotation/wait-for-trust.ts';
 import { CLUSTER_INFO_PATH, desiredObjects, objectDiff } from './api-objects.ts';
@@ -38,4 +39,18 @@ export const repairRestoredTrust: Task = async (input) => {
     );
   };
   return { step: 'restarting pods that trust the old CA', run };
+};
+
+/** Pods read the CA only at startup, and reject the API servers once it has expired. After the workers, whose kubelets must work again. */
+export const restartAfterExpiredCa: Task = (input) => {
+  if (!input.changing.some(({ node }) => input.surveyed.get(node.name)?.expired.authorities?.includes('kubernetes')))
+    return undefined;
+  const run = async ({ run }: TaskContext) => {
+    await resetNetwork(run, input);
+    run.warn(
+      'the cluster CA had expired, and running pods still trust only its old certificate',
+      'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
+    );
+  };
+  return { step: RESETTING, run };
 };

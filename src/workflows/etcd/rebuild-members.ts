@@ -10,6 +10,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
+import { unhealthyComponents } from '../repaired.ts';
 import { membersToDiscard } from './data-state.ts';
 import { awaitQuorum, judgeData, observeMembers } from './observe-data.ts';
 import { timeInName } from './snapshot.ts';
@@ -70,6 +71,7 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
         const isOver = ({ memberId, alarm }: EtcdAlarm) => ids.includes(memberId) || (isCompared && alarm === CORRUPT);
         if (isCompared || members.some(({ id, alarms }) => alarms.length && ids.includes(id)))
           await observer.changeMembers((etcd) => disarmWhere(etcd, isOver));
+        await awaitApiServers(run, connections, waiting);
         return kept;
       };
       return record(change, { lacksQuorum: observed.leader === undefined });
@@ -86,6 +88,13 @@ async function startMembers(run: Run, connections: Connections, names: readonly 
       if (names.includes(name)) await agent.restartProcesses(['kube-apiserver']);
     await awaitQuorum(run, connections, names);
   });
+}
+
+/** The plan that follows would report them as problems while they start. */
+async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, names: readonly string[]): Promise<void> {
+  const clients = names.flatMap((name) => nodeClients.get(name) ?? []);
+  const look = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
+  await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 500, signal });
 }
 
 /** Stops these members and moves their data aside, without any check. @returns by node: where its data was moved */

@@ -1,10 +1,20 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, readdirSync, rmSync } from 'node:fs';
+import { cpSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { parsed, run, sharedWorld } from '../../world/commands.ts';
-import { callEtcd, catchesUpFrom, damage, dataOf, mark, marksOn, takeScheduledSnapshot } from '../../world/damage.ts';
+import {
+  awaitWritten,
+  catchesUpFrom,
+  changeText,
+  damage,
+  dataOf,
+  mark,
+  marksOn,
+  raiseCorrupt,
+  takeScheduledSnapshot,
+} from '../../world/damage.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
@@ -74,13 +84,14 @@ describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
     expect(await marksOn(given(), node.name)).toEqual(['a', 'b']);
   });
 
-  test('a member with the alarm CORRUPT is rebuilt, and the cluster accepts writes again', async () => {
-    const memberID = textAt(await callEtcd(given(), 'maintenance/status'), 'header', 'member_id');
-    await callEtcd(given(), 'maintenance/alarm', { action: 'ACTIVATE', alarm: 'CORRUPT', memberID });
-    expect(damagedIn(given())).toEqual([expect.stringMatching(/^cp1: its data differs.*CORRUPT/)]);
-    bootstrap(0, 'nodes', 'replace', 'cp1', '--yes');
+  test('the alarm CORRUPT for a member that is right leads to the one that is wrong, and writes work again', async () => {
+    await awaitWritten(nodes(...given().names), '"name":"mark-b"');
+    changeText(given().node('cp3'), '"name":"mark-b"', '"name":"mark-x"');
+    await raiseCorrupt(given(), 'cp1');
+    expect(damagedIn(given())).toEqual([expect.stringMatching(/^cp3: its data differs.*cp1 and cp2 agree/)]);
+    bootstrap(0, 'nodes', 'replace', 'cp3', '--yes');
     await mark(given(), 'c');
-    expect(await marksOn(given(), 'cp1')).toEqual(['a', 'b', 'c']);
+    expect(await marksOn(given(), 'cp3')).toEqual(['a', 'b', 'c']);
   });
 
   test('a member that hangs is restarted, and keeps its data', async () => {
@@ -94,9 +105,7 @@ describe.runIf(HAS_TOOLS)('three members', { timeout: TIMEOUT_MS }, () => {
   test('`recover` prefers the one undamaged member to an older snapshot, also after its restart', async () => {
     takeScheduledSnapshot(given().node('cp1'));
     await mark(given(), 'd');
-    await marksOn(given(), 'cp3');
-    // etcd writes its database later than its log
-    await new Promise((resolve) => setTimeout(resolve, 1500));
+    await awaitWritten(nodes('cp3'), 'mark-d');
     await damage(nodes('cp1', 'cp2'));
     await given().node('cp3').kill();
     await given().node('cp3').start();
@@ -147,11 +156,24 @@ describe.runIf(HAS_TOOLS)('a single node', { timeout: TIMEOUT_MS }, () => {
     expect([await marksOn(given()), movedAside(given(), 'cp1')]).toEqual([['a'], before + 1]);
   });
 
+  test('with a damaged log, its database is used; a snapshot that may be newer, but cannot be read, stops that', async () => {
+    await mark(given(), 'kept');
+    await awaitWritten([given().node('cp1')], 'mark-kept');
+    await damage([given().node('cp1')], 'log');
+    writeFileSync(join(given().dir, 'snapshots/other.db.age'), 'age-encryption.org/v1\n');
+    const { stderr } = bootstrap(76, 'recover', '--yes');
+    const [, advice = ''] = /without that data:\s+`bootstrap (.*?)`/s.exec(stderr) ?? [];
+    expect(stderr).toContain('other.db.age: cannot be read');
+    expect(bootstrap(0, ...advice.split(/\s+/), '--yes').stderr).toMatch(/returns to its state at .* UTC, .* ago/);
+    expect(await marksOn(given())).toEqual(['a', 'kept']);
+    rmSync(join(given().dir, 'snapshots/other.db.age'));
+  });
+
   test('`reset --all` takes a snapshot first; `apply` then warns, and `recover` gets the data back', async () => {
     await mark(given(), 'c');
     bootstrap(0, 'reset', '--all', '--yes', '--confirm', 'kubernetes');
     expect(bootstrap(2, 'plan').stdout).toMatch(/creates a new, empty cluster.*`bootstrap\s+recover`/s);
     bootstrap(0, 'recover', '--yes');
-    expect(await marksOn(given())).toEqual(['a', 'c']);
+    expect(await marksOn(given())).toEqual(['a', 'c', 'kept']);
   });
 });

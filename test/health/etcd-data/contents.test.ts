@@ -153,7 +153,7 @@ describe.runIf(needTool('etcd'))('the data of a real etcd', () => {
       const bytes = Buffer.from(at.early);
       // random elements after an intact page header, or zeros
       for (let i = page % 2 ? 16 : 0; i < 4096; i++) bytes[page * 4096 + i] = page % 2 ? random() * 256 : 0;
-      const contents = await read(bytes).catch((error: unknown) => expect(error).toBeInstanceOf(DamagedDatabase));
+      const contents = await read(bytes).catch((error: unknown) => void expect(error).toBeInstanceOf(DamagedDatabase));
       const isSame = contents && contents.hash(0, revision) === hash(0, revision);
       if (isSame) expect([contents.revision, contents.values.size]).toEqual([revision, 36]);
       results[contents ? (isSame ? 'same' : 'different') : 'damaged'] += 1;

@@ -23,17 +23,20 @@ interface NodeOptions {
   readonly underWay?: boolean;
   /** An etcd server or peer certificate has expired, or another one. */
   readonly expired?: 'etcd' | 'other';
+  /** So have these CAs. */
+  readonly authorities?: Expired['authorities'];
   /** The desired certificate has expired too. */
   readonly wanted?: boolean;
 }
 
-const expiredOf = ({ expired, wanted }: NodeOptions): Expired => {
+const expiredOf = ({ expired, wanted, authorities }: NodeOptions): Expired => {
   const path = `/etc/kubernetes/pki/${expired === 'etcd' ? 'etcd/server' : 'scheduler/client'}.crt`;
   return {
     ...NONE_EXPIRED,
     certificates: expired ? [{ path, notAfter: 0 }] : [],
     etcd: expired === 'etcd',
     wanted: wanted ? [path] : [],
+    ...(authorities && { authorities }),
   };
 };
 
@@ -190,6 +193,14 @@ describe('the rollout mode with expired certificates', () => {
     expect(refusal(situation(three(gone, gone, gone), silent), { ...leaf, pods: [restart] }).code).toBe('refused');
     const kubelet = { ...leaf, kubelet: 'restart', kubeletWhy: ['its client certificate has expired'] } as const;
     expect(modeOf(situation(three(gone, gone, gone), silent), kubelet)).toBe('renewal');
+  });
+
+  test('restarts all members together if the etcd CA has expired, because they read it only at startup', () => {
+    const restart = files({ kind: 'manifest', pod: 'etcd' });
+    const of = (name: 'etcd' | 'kubernetes'): NodeOptions => ({ ...gone, authorities: [name] });
+    expect(modeOf(situation(three({}, of('etcd'), of('etcd')), silent), restart)).toBe('cold-start');
+    expect(modeOf(situation(three({}, {}, of('etcd')), membersSeen(['cp1', 'cp2'])), restart)).toBe('rolling');
+    expect(refusal(situation(three(gone, gone, of('kubernetes')), silent), restart).code).toBe('refused');
   });
 
   test('remains a renewal if that was interrupted after all files were installed and before the members have connected', () => {

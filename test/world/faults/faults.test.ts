@@ -58,5 +58,5 @@ test('a failing sequence is shortened to the steps and faults that it needs', as
   const steps = sequenceOf(1, 5).map((step, call) => ({ ...step, call }));
   const [, needed, , , last] = steps;
   const shortest = await shorten(steps, async (fewer) => fewer.some(({ call }) => call === needed?.call));
-  expect(shortest).toEqual([{ ...needed, fault: undefined }, last]);
+  expect(shortest).toEqual([{ ...needed, fault: undefined, loss: undefined }, last]);
 });

@@ -35,14 +35,14 @@ export async function runWithFault(
 }
 
 /** Starts a command, and waits until it has made this many changes. */
-async function untilChange(dir: string, args: readonly string[], changes: number): Promise<Running> {
+export async function untilChange(dir: string, args: readonly string[], changes: number): Promise<Running> {
   const run = running(dir, ...args, '--verbose');
   const isReached = await run.says({ test: (said) => (said.match(CHANGE)?.length ?? 0) >= changes });
   expect(isReached, `${NOT_HAPPENED}: the command made fewer than ${changes} changes\n${run.said()}`).toBe(true);
   return run;
 }
 
-async function kill(run: Running): Promise<void> {
+export async function kill(run: Running): Promise<void> {
   await run.kill();
   expect((await run.ended).signal, `${NOT_HAPPENED}: the command had ended`).toBe('SIGKILL');
 }

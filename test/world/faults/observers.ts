@@ -18,6 +18,8 @@ function repeat(pauseMs: number, work: () => unknown): () => Promise<void> {
   };
 }
 
+export type Ledger = ReturnType<typeof ledger>;
+
 /** Creates ConfigMaps, and remembers those that the API has acknowledged. */
 export function ledger(world: World) {
   const acknowledged: string[] = [];
@@ -39,6 +41,7 @@ export function ledger(world: World) {
     write,
     start: () => repeat(300, write),
     count: () => acknowledged.length,
+    last: () => acknowledged.at(-1),
     async lost(node: string): Promise<readonly string[]> {
       const { body } = await world.api(node).request(CONFIG_MAPS);
       const stored = new Set(listAt(body, 'items').map((item) => textAt(item, 'metadata', 'name')));

@@ -7,7 +7,8 @@ import { running } from '../../support/running.ts';
 import { startWorld } from '../world.ts';
 import { membersOf, PREPARE, type TestCluster } from './commands.ts';
 import { outdatedCopy, rebuildDamaged, runWithFault } from './inject.ts';
-import { ledger, type MemberWatch, watchMembers } from './observers.ts';
+import { recoverFrom } from './losses.ts';
+import { type Ledger, ledger, type MemberWatch, watchMembers } from './observers.ts';
 import type { Step } from './sequence.ts';
 
 export interface Failure {
@@ -41,9 +42,13 @@ export async function play(steps: readonly Step[]): Promise<Failure | undefined>
   }
 }
 
-async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>, step: Step): Promise<void> {
+async function playStep(cluster: TestCluster, writes: Ledger, step: Step): Promise<void> {
   const { world } = cluster;
   await writes.write();
+  if (step.loss) {
+    await recoverFrom(step.loss, cluster, writes);
+    await expectNoneLost(cluster, writes);
+  }
   if (step.fault === 'damaged member')
     await watched(cluster, writes, membersOf(cluster), (watch) => rebuildDamaged(cluster, step, watch));
   const before = membersOf(cluster);
@@ -61,14 +66,19 @@ async function playStep(cluster: TestCluster, writes: ReturnType<typeof ledger>,
       cluster.distrusted.flatMap((old) => filesWith(directory, old)),
       'files with a removed CA',
     ).toEqual([]);
-    await expect.poll(() => writes.lost(name), { timeout: 60_000, message: `writes lost on ${name}` }).toEqual([]);
   }
+  await expectNoneLost(cluster, writes);
+}
+
+async function expectNoneLost(cluster: TestCluster, writes: Ledger): Promise<void> {
+  for (const name of membersOf(cluster))
+    await expect.poll(() => writes.lost(name), { timeout: 60_000, message: `writes lost on ${name}` }).toEqual([]);
 }
 
 /** Runs some work while a client writes, and while the members of these nodes are watched unless they leave. */
 async function watched(
   cluster: TestCluster,
-  writes: ReturnType<typeof ledger> | undefined,
+  writes: Ledger | undefined,
   nodes: readonly string[],
   work: (watch: MemberWatch) => Promise<void>,
 ): Promise<void> {

@@ -5,7 +5,7 @@ export const CHANGE =
   /node\.sh (?:stage|activate|commit|claim|forget|discard-member|manifests|\w+-restored?)\b|\/cluster\/member\/(?:add|promote|remove)/g;
 
 /** The commands, and how many changes each makes on three nodes. */
-const CHANGES = { apply: 9, rollback: 6, upgrade: 9, rotation: 36, members: 9, restore: 21 } as const;
+const CHANGES = { apply: 9, rollback: 6, upgrade: 9, rotation: 36, members: 9, restore: 24 } as const;
 export type Command = keyof typeof CHANGES;
 const REBUILD_CHANGES = 7;
 
@@ -18,7 +18,16 @@ export const FAULTS = [
   'damaged member',
 ] as const;
 
+const LOSSES = ['changed byte', 'outdated member', 'damaged logs', 'cancelled restore'] as const;
+
+/** Something that happens to the etcd data. The repair is killed after `call` changes. */
+export interface Loss extends Pick<Step, 'call' | 'node'> {
+  readonly kind: (typeof LOSSES)[number];
+}
+
 export interface Step {
+  /** Before the command. */
+  readonly loss?: Loss | undefined;
   readonly command: Command;
   /** Selects the flag, the CA or the node that the command changes. */
   readonly variant: number;
@@ -34,7 +43,7 @@ export function sequenceOf(seed: number, length: number): readonly Step[] {
   const random = seededRandom(seed);
   const below = (limit: number) => Math.floor(random() * limit);
   const commands = Object.keys(CHANGES) as Command[];
-  return Array.from({ length }, () => {
+  const steps = Array.from({ length }, (): Step => {
     const command = commands[below(commands.length)] ?? 'apply';
     // a restore stops all members itself
     const faults = ['killed' as const, ...FAULTS].filter((each) => command !== 'restore' || each !== 'stopped member');
@@ -44,12 +53,21 @@ export function sequenceOf(seed: number, length: number): readonly Step[] {
     const places = fault !== 'stopped member' ? changes : command === 'members' ? 1 : 3;
     return { command, variant: below(3), fault, call: 1 + below(places), node: below(3) };
   });
+  // one in three steps, and every kind within four seeds
+  const first = below(Math.min(3, length));
+  return steps.map((step, i) => {
+    const kind = LOSSES[(seed + Math.floor(i / 3)) % LOSSES.length];
+    if (i % 3 !== first || !kind) return step;
+    const changes = kind === 'changed byte' ? REBUILD_CHANGES : CHANGES.restore;
+    return { ...step, loss: { kind, call: 1 + below(changes - 1), node: below(3) } };
+  });
 }
 
-export function stepText({ command, variant, fault, call, node }: Step): string {
+export function stepText({ loss, command, variant, fault, call, node }: Step): string {
   const when = fault === 'outdated directory' ? '' : ` at ${fault === 'stopped member' ? 'node' : 'change'} ${call}`;
   const where = fault === 'killed' || fault === 'outdated directory' ? '' : ` (node ${node + 1})`;
-  return `${command} (variant ${variant})${fault ? `: ${fault}${where}${when}` : ''}`;
+  const before = loss ? `${loss.kind} (node ${loss.node + 1}), repair killed at change ${loss.call}; ` : '';
+  return `${before}${command} (variant ${variant})${fault ? `: ${fault}${where}${when}` : ''}`;
 }
 
 /** Removes steps, then faults, as long as the sequence still fails. */
@@ -64,7 +82,7 @@ export async function shorten(
   // the last step is the one that failed
   for (const step of steps.slice(0, -1)) await attempt(shortest.filter((each) => each !== step));
   for (const step of shortest.slice(0, -1))
-    await attempt(shortest.map((each) => (each === step ? { ...each, fault: undefined } : each)));
+    await attempt(shortest.map((each) => (each === step ? { ...each, fault: undefined, loss: undefined } : each)));
   return shortest;
 }
 

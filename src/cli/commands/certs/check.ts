@@ -1,6 +1,6 @@
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { CertificateFacts } from '../../../pki/facts.ts';
-import { day, days, expiresWithCa, lifeInWords } from '../../../pki/life.ts';
+import { day, days, EXPIRED_CA_ADVICE, expiresWithCa, lifeInWords } from '../../../pki/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey } from '../../../util/text.ts';
@@ -131,6 +131,10 @@ function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
   );
+  if (issuer?.time === 'expired' && (row.kind !== 'authority' || row === issuer))
+    return {
+      advice: issuer.hasKey ? EXPIRED_CA_ADVICE : `replace ${issuer.path} by a valid certificate for the same key`,
+    };
   const csr = { command: `bootstrap certs csr${more}`, advice: 'its CA is external' };
   const rotate = { command: `bootstrap certs rotate-ca ${row.authority} --apply${more}` };
   if (row.kind === 'authority') {

@@ -1,0 +1,111 @@
+import { existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect } from 'vitest';
+import { done } from '../../support/rollout-faults.ts';
+import { running } from '../../support/running.ts';
+import { awaitCrash, awaitWritten, changeText, damage, dataOf, raiseCorrupt } from '../damage.ts';
+import type { WorldNode } from '../node.ts';
+import { etcdFlags } from '../programs.ts';
+import { eventually } from '../world.ts';
+import { membersOf, type TestCluster } from './commands.ts';
+import { kill, untilChange } from './inject.ts';
+import type { Ledger } from './observers.ts';
+import type { Loss } from './sequence.ts';
+
+interface Scene {
+  readonly cluster: TestCluster;
+  readonly writes: Ledger;
+  readonly victim: WorldNode;
+  readonly others: readonly WorldNode[];
+}
+
+/** Makes an acknowledged write, and waits until it is in the databases of these members. @returns its name, as it is stored */
+async function written({ writes }: Scene, nodes: readonly WorldNode[]): Promise<string> {
+  const before = writes.count();
+  await eventually('a write is acknowledged', () => writes.write().then(() => writes.count() > before));
+  const text = `"name":"${writes.last()}"`;
+  await awaitWritten(nodes, text);
+  return text;
+}
+
+async function takeSnapshot({ cluster: { world } }: Scene, name: string): Promise<string> {
+  const file = join(world.dir, 'snapshots', name);
+  await done(running(world.dir, 'etcd', 'snapshot', '--out', file));
+  return file;
+}
+
+/** What happens before `recover`. In each case, an intact copy has every acknowledged write. */
+const LOSSES: Readonly<Record<Loss['kind'], (scene: Scene, loss: Loss) => Promise<void>>> = {
+  /** The members that are right exit, or get the alarm. etcd checks its peers at startup from 3.6 on. */
+  async 'changed byte'(scene, { call }) {
+    const { cluster, victim, others } = scene;
+    changeText(victim, await written(scene, [victim, ...others]), '"name":"wrong');
+    if (call % 2 || '--feature-gates' in etcdFlags()) return raiseCorrupt(cluster.world, others[0]?.name ?? '');
+    for (const node of others) {
+      const { pid = 0, starts = 0 } = node.pods()['etcd'] ?? {};
+      expect(pid).toBeGreaterThan(0);
+      process.kill(pid, 'SIGTERM');
+      await awaitCrash(node, starts);
+    }
+  },
+
+  /** Only a snapshot has the last write. A later one is truncated, and a first `recover` is not confirmed. */
+  async 'outdated member'(scene) {
+    const { cluster, victim, others } = scene;
+    await victim.kill();
+    await written(scene, others);
+    await takeSnapshot(scene, `intact-${Date.now()}.db`);
+    truncateSync(await takeSnapshot(scene, `truncated-${Date.now()}.db`), 8192);
+    await damage(others);
+    await victim.start();
+    const files = () => readdirSync(join(cluster.world.dir, 'snapshots'));
+    const [before, unconfirmed] = [files(), running(cluster.world.dir, 'recover')];
+    expect([(await unconfirmed.ended).status, files()], unconfirmed.said()).toEqual([64, before]);
+  },
+
+  /** Only the databases have the last write. */
+  async 'damaged logs'(scene) {
+    const all = [scene.victim, ...scene.others];
+    await takeSnapshot(scene, `older-${Date.now()}.db`);
+    await written(scene, all);
+    await damage(all, 'log');
+  },
+
+  /** A restore is killed before it stops anything, and its copy is deleted on one node. */
+  async 'cancelled restore'(scene) {
+    const { cluster, victim, others } = scene;
+    const [file, program] = [await takeSnapshot(scene, `older-${Date.now()}.db`), join(victim.root, 'usr/bin/etcdutl')];
+    const original = readFileSync(program, 'utf8');
+    const waits = 'case $* in *.restoring*) until [ -e "$0.go" ]; do sleep 0.05; done; rm "$0.go" ;; esac';
+    writeFileSync(program, original.replace('\n', `\n${waits.replaceAll('$', '$$$$')}\n`));
+    const isPrepared = (node: WorldNode) => existsSync(join(node.root, 'var/lib/bootstrap/restore'));
+    const restore = running(cluster.world.dir, 'etcd', 'restore', file, '--yes');
+    await eventually('the others are prepared', () => others.every(isPrepared), 120);
+    await kill(restore);
+    writeFileSync(`${program}.go`, '');
+    await eventually(
+      'its script has ended',
+      () => !readdirSync(join(victim.root, 'var/lib/bootstrap')).includes('busy'),
+    );
+    writeFileSync(program, original);
+    rmSync(`${program}.go`, { force: true });
+    await written(scene, others);
+    rmSync(join(dataOf(others[0] ?? victim), 'restored'), { recursive: true });
+  },
+};
+
+/** Causes a loss, and follows the advice of `status`: `recover`, or its form for one node. That is killed once, if it changes anything. */
+export async function recoverFrom(loss: Loss, cluster: TestCluster, writes: Ledger): Promise<void> {
+  const { world } = cluster;
+  const victim = world.node(membersOf(cluster)[loss.node] ?? '');
+  const others = membersOf(cluster)
+    .map(world.node)
+    .filter((node) => node !== victim);
+  await LOSSES[loss.kind]({ cluster, writes, victim, others }, loss);
+  const advice = loss.kind === 'changed byte' ? ['nodes', 'replace', victim.name] : ['recover'];
+  const isAdvised = async () =>
+    (await running(world.dir, 'status', '-o', 'json').ended).stdout.includes(`\`bootstrap ${advice.join(' ')}\``);
+  await eventually(`\`status\` advises ${advice.join(' ')}`, isAdvised, 60);
+  if (loss.kind !== 'cancelled restore') await kill(await untilChange(world.dir, [...advice, '--yes'], loss.call));
+  await done(running(world.dir, 'recover', '--yes'));
+}
