@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url';
 import { defineConfig } from 'vitest/config';
 
-/** The quick tests of the decisions in run.ts. They start no program, which Stryker could not mutate. */
+/** The quick tests of the decisions in run.ts. They start no program, and each runs for hundreds of mutants. */
 export default defineConfig({
   test: {
     root: fileURLToPath(new URL('../..', import.meta.url)),

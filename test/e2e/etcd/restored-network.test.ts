@@ -44,8 +44,11 @@ async function expectConnected(nodes: readonly string[]): Promise<void> {
 /** The Node of cp3 is deleted, and registers with another pod range. A Service is created. */
 async function changeNetwork(): Promise<string> {
   const before = await rangeOf('cp3');
-  await kubectl('delete', 'node', 'cp3');
-  must(await bootstrap('apply', '--yes'));
+  // a controller manager that has restarted gives it the same range first
+  for (let i = 0; i < 2 && (await rangeOf('cp3')) === before; i++) {
+    await kubectl('delete', 'node', 'cp3');
+    must(await bootstrap('apply', '--yes'));
+  }
   expect(await rangeOf('cp3')).not.toBe(before);
   await kubectl('expose', 'pod', 'web-cp1', '--name=later', '--port=80');
   const { clusterIP } = (await kubeJson('get', 'service', 'later')).spec;

@@ -1,13 +1,13 @@
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
-import { join, resolve } from 'node:path';
+import { join } from 'node:path';
 import { pipeline } from 'node:stream';
+import { DATABASE } from '../../../health/etcd-data/members.ts';
 import { makeRunDir, removeRunDir } from '../../../machines/run-program.ts';
 import { personKubeconfig } from '../../../render/kubeconfig.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { downloadSnapshot, isS3Url } from '../../../workflows/backup/bucket.ts';
-import { parseNodePath } from '../../../workflows/backup/fetch-snapshot.ts';
+import { fetchSnapshot, parseNodePath } from '../../../workflows/backup/fetch-snapshot.ts';
 import { readSnapshotFile } from '../../../workflows/etcd/check-snapshot.ts';
 import {
   type OpenedSnapshot,
@@ -49,10 +49,9 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
     }
   };
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
-    const file = isS3Url(snapshot) ? await downloadSnapshot(run, opened, snapshot) : resolve(snapshot);
-    const source = path
-      ? { path }
-      : await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
+    const read = (file: string) => run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
+    // the database of a member must become a snapshot first
+    const source = path && !path.endsWith(DATABASE) ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
     await onOneNode(run, opened, name, (own) =>
       withOpenedSnapshot(run, own, source, 'read', (each) => serve(each, own.node.name)),
     );
