@@ -124,6 +124,7 @@ describe('commands', () => {
     [/static-pods\/add/, ['pods add']],
     [/change-nodes/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
+    [/check-snapshot/, ['etcd restore']],
     [/recover\.ts|backup\/directory|stored-directory/, ['recover']],
     [/rotation\/(?:prepare|restarts-ahead)/, ['certs rotate-ca']],
     [/rotation\/findings/, ROTATIONS],

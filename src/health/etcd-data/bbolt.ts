@@ -28,7 +28,7 @@ function fnv64a(bytes: Buffer): bigint {
 }
 
 /** The last complete transaction. bbolt writes pages 0 and 1 in turns, and needs only one of them. @throws DamagedDatabase */
-export function metaIn(head: Buffer) {
+function metaIn(head: Buffer) {
   const valid = [0, ...PAGE_SIZES].flatMap((offset) => {
     const meta = head.subarray(offset + HEADER_BYTES, offset + HEADER_BYTES + META_BYTES + 8);
     if (meta.length < META_BYTES + 8 || meta.readUInt32LE(0) !== MAGIC) return [];

@@ -12,7 +12,7 @@ export interface IntactData {
 }
 
 /** `damaged`: it can never be used. `unreadable`: it may be intact, and of any revision up to `atMost`. */
-export type UnusableData =
+type UnusableData =
   | { readonly kind: 'damaged'; readonly why: string }
   | { readonly kind: 'unreadable'; readonly why: string; readonly atMost?: number | undefined };
 

@@ -25,7 +25,7 @@ export const DATABASE = '/snap/db';
 export const databaseOf = ({ node }: Pick<ManagedNode, 'node'>): string => `${node.etcd.dataDir}/member${DATABASE}`;
 
 /** The name of a member's data in messages and for `recover --from`. */
-export const sourceOfMember = (node: ManagedNode): string => `${node.name}:${databaseOf(node)}`;
+const sourceOfMember = (node: ManagedNode): string => `${node.name}:${databaseOf(node)}`;
 
 /** A member that keeps crashing writes to its database at each start. */
 const ATTEMPTS = 3;
