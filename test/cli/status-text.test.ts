@@ -8,13 +8,13 @@ import { statusText } from '../../src/cli/output/status-text.ts';
 import type { EndpointReport } from '../../src/health/endpoints/report.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
+import { member } from '../support/member-fixtures.ts';
 import {
   bundleOf,
   CRASHING,
   certificate,
   etcdOf,
   healthWith,
-  member,
   NAMES,
   NOW,
   nodeOf,

@@ -14,7 +14,8 @@ import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import type { ClusterObservation, EtcdObservation } from '../../src/health/status/observe.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
-import { bundleOf, facts, NOW, served, UNTOLD } from '../support/status-fixtures.ts';
+import { UNTOLD } from '../support/member-fixtures.ts';
+import { bundleOf, facts, NOW, served } from '../support/status-fixtures.ts';
 
 const maybe = <T>(arbitrary: fc.Arbitrary<T>) => fc.option(arbitrary, { nil: undefined });
 const some = <T>(value: T, ...others: readonly T[]) => fc.constantFrom(value, ...others);

@@ -4,6 +4,7 @@ import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { statusOf } from '../../src/health/status/status-of.ts';
 import { endOfLife } from '../../src/kubernetes/end-of-life.ts';
 import { listed } from '../../src/util/text.ts';
+import { member } from '../support/member-fixtures.ts';
 import {
   BUNDLES,
   bundleOf,
@@ -12,7 +13,6 @@ import {
   DAY,
   etcdOf,
   healthWith,
-  member,
   NAMES,
   NOW,
   nodeOf,

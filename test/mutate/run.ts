@@ -8,15 +8,15 @@ import { parse } from 'yaml';
  * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members and gates, one place at a time, and runs
  * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if a reason is no longer needed.
  */
-const DECISIONS = [
-  'src/health/etcd-data/compare.ts',
-  'src/health/etcd-data/verdict.ts',
-  'src/health/quorum.ts',
-  'src/rollout/control-plane/gates.ts',
-  'src/rollout/control-plane/members.ts',
-  'src/workflows/etcd/choose-data.ts',
-  'src/workflows/etcd/data-state.ts',
-];
+const DECISIONS: Readonly<Record<string, string>> = {
+  'src/health/etcd-data/compare.ts': 'test/health/etcd-data/verdict.test.ts test/workflows/etcd/choose-data.test.ts',
+  'src/health/etcd-data/verdict.ts': 'test/health/etcd-data/verdict.test.ts',
+  'src/health/quorum.ts': 'test/health/probe-quorum.test.ts test/health/works-as.test.ts',
+  'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
+  'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',
+  'src/workflows/etcd/choose-data.ts': 'test/workflows/etcd/choose-data.test.ts',
+  'src/workflows/etcd/data-state.ts': 'test/workflows/etcd/data-state.test.ts',
+};
 
 /** The last one that runs on Node 20. It is installed on first use, so that `npm ci` does not need its 170 packages. */
 const VERSION = '9.6.1';
@@ -36,11 +36,11 @@ interface Mutant {
   readonly location: { readonly start: Place; readonly end: Place };
 }
 
-type Report = { readonly files: Record<string, { readonly source: string; readonly mutants: readonly Mutant[] }> };
-
-function mutate(files: readonly string[]): Report {
+function mutate(file: string): { readonly source: string; readonly mutants: readonly Mutant[] } {
+  const tests = DECISIONS[file];
+  if (!tests) throw new Error(`${file} is not one of ${Object.keys(DECISIONS).join(', ')}`);
   const run = (program: string, ...args: readonly string[]) =>
-    execFileSync(program, args, { cwd: ROOT, stdio: 'inherit' });
+    execFileSync(program, args, { cwd: ROOT, stdio: 'inherit', env: { ...process.env, MUTATE_TESTS: tests } });
   const packages = ['core', 'vitest-runner'].map((name) => `@stryker-mutator/${name}@${VERSION}`);
   // the runner uses the vitest of this project
   if (!existsSync(join(PACKAGES, 'vitest-runner')))
@@ -56,7 +56,7 @@ function mutate(files: readonly string[]): Report {
       ...packages,
     );
   const config = {
-    mutate: files,
+    mutate: [file],
     plugins: [join(PACKAGES, 'vitest-runner/dist/src/index.js')],
     testRunner: 'vitest',
     vitest: { configFile: 'test/mutate/vitest.config.ts', related: false },
@@ -69,12 +69,13 @@ function mutate(files: readonly string[]): Report {
     tempDirName: '.stryker',
     cleanTempDir: 'always',
     concurrency: '100%',
-    reporters: ['progress-append-only', 'json'],
+    reporters: ['json'],
+    logLevel: 'warn',
     jsonReporter: { fileName: REPORT },
   };
   writeFileSync(join(HOME, 'config.json'), JSON.stringify(config));
   run(process.execPath, join(PACKAGES, 'core/bin/stryker.js'), 'run', join(HOME, 'config.json'));
-  return JSON.parse(readFileSync(REPORT, 'utf8'));
+  return JSON.parse(readFileSync(REPORT, 'utf8')).files[file];
 }
 
 /** `original => replacement`, each on one line and shortened. */
@@ -85,13 +86,14 @@ function changeOf(source: string, { location: { start, end }, replacement }: Mut
   return `${short(source.slice(offset(start), offset(end)))} => ${short(replacement)}`;
 }
 
-const chosen = process.argv.length > 2 ? process.argv.slice(2) : DECISIONS;
+const chosen = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(DECISIONS);
 /** File → reason → changes. */
 const reasons: Record<string, Record<string, readonly string[]>> = parse(
   readFileSync(new URL('survivors.yaml', import.meta.url), 'utf8'),
 ) ?? {};
 const totals = { all: 0, survived: 0 };
-for (const [file, { source, mutants }] of Object.entries(mutate(chosen).files)) {
+for (const file of chosen) {
+  const { source, mutants } = mutate(file);
   const tested = mutants.filter(({ status }) => status !== 'Ignored');
   const survivors = tested.filter(({ status }) => status === 'Survived' || status === 'NoCoverage');
   const explained = Object.values(reasons[file] ?? {}).flat();

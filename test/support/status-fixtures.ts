@@ -8,6 +8,7 @@ import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { makeNodeFiles, type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import type { Certificate } from '../../src/pki/certificate.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
+import { member } from './member-fixtures.ts';
 
 /** 2026-11-23T12:00:00Z. */
 export const NOW = Date.UTC(2026, 10, 23, 12);
@@ -121,36 +122,6 @@ export function nodeOf(node: string, change: Partial<NodeState> = {}): NodeState
     drift: [],
     strays: [],
     kubeletVersion: 'v1.36.2',
-    ...change,
-  };
-}
-
-/** What `status` does not show of a member. */
-export const UNTOLD = {
-  out: false,
-  dbSizeInUse: undefined,
-  dbSizeQuota: undefined,
-  version: undefined,
-  storageVersion: undefined,
-  isDowngrading: false,
-  endpointNode: undefined,
-  problem: undefined,
-  peerUrls: [],
-  clientUrls: [],
-} as const;
-
-export function member(name: string, change: Partial<EtcdMemberView> = {}): EtcdMemberView {
-  return {
-    name,
-    id: `8e9e05c52164694${name.at(-1)}`,
-    healthy: true,
-    voter: true,
-    learner: false,
-    leader: name === 'cp1',
-    lag: 0,
-    dbSize: 24 * 1024 ** 2,
-    alarms: [],
-    ...UNTOLD,
     ...change,
   };
 }

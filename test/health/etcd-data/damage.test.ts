@@ -1,8 +1,13 @@
 import { utimesSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
+import { type ReadData, withHashes } from '../../../src/health/etcd-data/compare.ts';
 import { reportIn } from '../../../src/health/etcd-data/damage.ts';
+import { judgeMembers } from '../../../src/health/etcd-data/verdict.ts';
 import { recorded } from '../../recorded/recorded.ts';
+import { dataAt, membersWith } from '../../support/data-fixtures.ts';
+import { problemsOf } from '../../support/incident-fixtures.ts';
 import { makeBox } from '../../support/node-box.ts';
+import { wellCluster } from '../../support/status-fixtures.ts';
 
 const LOG = '/var/log/pods/kube-system_etcd-cp1_1234/etcd/3.log';
 
@@ -83,4 +88,20 @@ test('the record of a failed attempt to move the data aside counts only until et
   expect(await report()).toEqual({ kind: 'log', evidence: 'found by an earlier run' });
   utimesSync(box.state('damaged'), 1, 1);
   expect(await report()).toBeUndefined();
+});
+
+test('`status` blames the minority, and advises no replacement without a majority', () => {
+  const [RIGHT, WRONG, OTHER] = [dataAt(20), dataAt(20, { corrupt: [5, 1] }), dataAt(20, { corrupt: [5, 2] })];
+  const exited = new Map([['cp1', { kind: 'disagreement', evidence: '' } as const]]);
+  const causes = (...data: readonly ReadData[]) =>
+    problemsOf(wellCluster({ data: judgeMembers(exited, withHashes(membersWith(...data))) })).map(
+      ({ node, cause, what, hint }) => `${node} ${cause}: ${what}; ${/`(.*?)`/.exec(hint)?.[1]}`,
+    );
+  expect(causes(RIGHT, RIGHT, WRONG)).toEqual([
+    'cp3 etcd-damaged: its data differs from that of the other members (cp1 and cp2 agree at revision 20); bootstrap nodes replace cp3',
+    expect.stringMatching(/^cp1 etcd-blocked: .*; bootstrap nodes replace cp3$/),
+  ]);
+  expect(causes(RIGHT, WRONG, OTHER)).toEqual(
+    Array(3).fill(expect.stringMatching(/etcd-disputed: .*; bootstrap recover$/)),
+  );
 });

@@ -9,8 +9,7 @@ import {
   needsComparison,
 } from '../../../src/health/etcd-data/verdict.ts';
 import { DAMAGED, dataAt, membersWith, UNREADABLE } from '../../support/data-fixtures.ts';
-import { problemsOf } from '../../support/incident-fixtures.ts';
-import { member, wellCluster } from '../../support/status-fixtures.ts';
+import { member } from '../../support/member-fixtures.ts';
 
 const [RIGHT, WRONG, OTHER] = [dataAt(20), dataAt(20, { corrupt: [5, 1] }), dataAt(20, { corrupt: [5, 2] })];
 type Kinds = Readonly<Record<string, Report['kind']>>;
@@ -92,20 +91,6 @@ describe('which members are damaged', () => {
     expect({ ...verdict, damaged }).toEqual({ ...NO_DAMAGE, damaged: [], ...expected });
     expect(needsComparison(reportsOf(kinds))).toBe(data.length > 0);
   });
-});
-
-test('`status` blames the minority, and advises no replacement without a majority', () => {
-  const causes = (...data: readonly ReadData[]) =>
-    problemsOf(wellCluster({ data: judged({ cp1: EXITS }, ...data) })).map(
-      ({ node, cause, what, hint }) => `${node} ${cause}: ${what}; ${/`(.*?)`/.exec(hint)?.[1]}`,
-    );
-  expect(causes(RIGHT, RIGHT, WRONG)).toEqual([
-    'cp3 etcd-damaged: its data differs from that of the other members (cp1 and cp2 agree at revision 20); bootstrap nodes replace cp3',
-    expect.stringMatching(/^cp1 etcd-blocked: .*; bootstrap nodes replace cp3$/),
-  ]);
-  expect(causes(RIGHT, WRONG, OTHER)).toEqual(
-    Array(3).fill(expect.stringMatching(/etcd-disputed: .*; bootstrap recover$/)),
-  );
 });
 
 const on = (name: string, healthy = true, voter = true) => member(name, { endpointNode: name, healthy, voter });

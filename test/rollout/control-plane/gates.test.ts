@@ -3,7 +3,7 @@ import { type Gates, passGates } from '../../../src/rollout/control-plane/gates.
 import type { ClusterView } from '../../../src/rollout/control-plane/observer.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
 import { fakeCluster, GOOD, lost } from '../../support/control-plane-fixtures.ts';
-import { member } from '../../support/status-fixtures.ts';
+import { member } from '../../support/member-fixtures.ts';
 
 beforeEach(() => void vi.useFakeTimers());
 afterEach(() => void vi.useRealTimers());

@@ -12,7 +12,7 @@ import {
   withFirstFlags,
 } from '../../../src/rollout/control-plane/members.ts';
 import type { Survey } from '../../../src/rollout/survey.ts';
-import { UNTOLD } from '../../support/status-fixtures.ts';
+import { UNTOLD } from '../../support/member-fixtures.ts';
 
 const MACHINES = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5', 'cp6', 'cp7'];
 const urlOf = (name: string) => `https://10.0.0.1${name.slice(2)}:2380`;

@@ -10,7 +10,7 @@ import {
   rejectIfImproved,
   unfinishedRestore,
 } from '../../../src/workflows/etcd/data-state.ts';
-import { member } from '../../support/status-fixtures.ts';
+import { member } from '../../support/member-fixtures.ts';
 
 const NOW = Date.parse('2026-12-30T12:00:00Z');
 const urlOf = (host: string) => `https://${host}:2380`;
