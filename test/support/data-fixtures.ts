@@ -1,4 +1,4 @@
-import type { Copy, ReadData } from '../../src/health/etcd-data/compare.ts';
+import { type Copy, type ReadData, readDataOf } from '../../src/health/etcd-data/compare.ts';
 
 interface History {
   /** The revision of a write that has changed on this disk, and a number that tells this change from others. */
@@ -8,13 +8,14 @@ interface History {
 }
 
 /** Data that is equal to all other data up to its revision, unless it is corrupt. */
-export const dataAt = (revision: number, { corrupt, oldestRevision = 0, time }: History = {}): ReadData => ({
-  kind: 'intact',
-  revision,
-  oldestRevision,
-  time,
-  hash: (from, to) => from * 1e6 + to * 100 + (corrupt && corrupt[0] <= to ? corrupt[1] : 0),
-});
+export const dataAt = (revision: number, { corrupt, oldestRevision = 0, time }: History = {}): ReadData =>
+  readDataOf({
+    revision,
+    oldestRevision,
+    time,
+    // what it has compacted is missing from its hash
+    hash: (from, to) => Math.max(from, oldestRevision) * 1e6 + to * 100 + (corrupt && corrupt[0] <= to ? corrupt[1] : 0),
+  });
 
 export const DAMAGED: ReadData = { kind: 'damaged', why: 'it has no valid header' };
 export const UNREADABLE: ReadData = { kind: 'unreadable', why: 'the connection broke' };

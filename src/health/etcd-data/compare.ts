@@ -25,13 +25,13 @@ export interface Copy<Data = IntactData | UnusableData> {
   readonly data: Data;
 }
 
+type History = Pick<SnapshotContents, 'revision' | 'oldestRevision' | 'time' | 'hash'>;
+
 /** The result of reading a copy. */
-export type ReadData =
-  | ({ readonly kind: 'intact' } & Pick<SnapshotContents, 'revision' | 'oldestRevision' | 'time' | 'hash'>)
-  | UnusableData;
+export type ReadData = ({ readonly kind: 'intact' } & History) | UnusableData;
 
 /** Leaves out the objects, which need much memory. */
-export const readDataOf = ({ revision, oldestRevision, time, hash }: SnapshotContents): ReadData => ({
+export const readDataOf = ({ revision, oldestRevision, time, hash }: History): ReadData => ({
   kind: 'intact',
   revision,
   oldestRevision,

@@ -102,6 +102,7 @@ test('half of the voters is no quorum, and learners do not count', () => {
   expect(haveQuorumWithout(new Set(['cp1']), [on('cp1'), on('cp2'), on('cp3', false), on('cp4', true, false)])).toBe(
     false,
   );
+  expect(haveQuorumWithout(new Set(['cp1']), [on('cp1'), on('cp2'), on('cp3'), on('cp4', false, false)])).toBe(true);
   expect(haveQuorumWithout(new Set(), [])).toBe(false);
 });
 

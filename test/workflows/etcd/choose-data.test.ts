@@ -21,7 +21,7 @@ function chosen(candidates: readonly ReadCandidate[], { own }: { own?: string } 
   if (choice.kind === 'chosen') return choice.best.source;
   if (choice.kind === 'unreadable') return `unreadable ${sources(choice.unread)}, else ${choice.best?.source}`;
   if (choice.kind === 'disputed') return `disputed ${sources(choice.options)}`;
-  return choice.kind === 'clusters' ? `clusters ${sources(choice.clusters.map(([newest]) => newest))}` : 'nothing';
+  return choice.kind === 'clusters' ? `clusters ${sources(choice.clusters.map(([newest]) => newest))}` : choice.kind;
 }
 
 const wrong = (revision: number, id = 1) => dataAt(revision, { corrupt: [5, id] });
@@ -31,6 +31,27 @@ describe('the choice of data', () => {
     ['is the newest member', members(dataAt(10), dataAt(30), dataAt(20)), 'cp2:db'],
     ['is the first of equal ones', [...members(dataAt(10)), snapshot('a', dataAt(10))], 'cp1:db'],
     ['is the majority, even if it is older', members(dataAt(10), dataAt(20), wrong(30)), 'cp2:db'],
+    [
+      'is the majority, in whatever order the members come',
+      members(wrong(30), wrong(30), dataAt(20), dataAt(10), dataAt(30)),
+      'cp5:db',
+    ],
+    [
+      'is the majority, although a snapshot that is not newer cannot be read',
+      [...members(dataAt(10), dataAt(10), wrong(10)), snapshot('a', { kind: 'unreadable', why: '', atMost: 5 })],
+      'cp1:db',
+    ],
+    ["is the user's if the only member disagrees with a snapshot", [...members(wrong(10)), snapshot('a', dataAt(10))], 'disputed cp1:db a'],
+    [
+      "is the user's if members agree at first, and then disagree",
+      members(dataAt(3), dataAt(10), wrong(10)),
+      'disputed cp2:db cp3:db',
+    ],
+    [
+      'is not outvoted by members that do not have its revision yet',
+      members(dataAt(3), dataAt(3), dataAt(3), dataAt(10), dataAt(10)),
+      'cp4:db',
+    ],
     ["is the user's if two members disagree", members(dataAt(10), wrong(30), DAMAGED), 'disputed cp2:db cp1:db'],
     ["is the user's in a tie", members(dataAt(9), dataAt(9), wrong(9), wrong(9)), 'disputed cp1:db cp3:db cp4:db'],
     [
@@ -47,6 +68,11 @@ describe('the choice of data', () => {
       'compares data from the revision that it has compacted',
       members(wrong(10), dataAt(30, { oldestRevision: 10 })),
       'disputed cp2:db cp1:db',
+    ],
+    [
+      'compares only the history that all copies have',
+      members(dataAt(30, { oldestRevision: 5 }), dataAt(30, { oldestRevision: 20 })),
+      'cp1:db',
     ],
     [
       'ignores the times in the names of snapshots',
@@ -142,7 +168,7 @@ test.each<[string, ReadCandidate, ReadData, boolean]>([
   ['a snapshot with the same revision', snapshot('a', dataAt(20)), dataAt(20), false],
   ['a newer snapshot', snapshot('a', dataAt(30)), dataAt(20), false],
   ['an older snapshot that contradicts it', snapshot('a', dataAt(10)), wrong(20), false],
-  ['any snapshot, if it cannot be read', snapshot('a', dataAt(10)), UNREADABLE, false],
+  ['any snapshot, if it cannot be read', snapshot('a', dataAt(10), { instance: '' }), UNREADABLE, false],
 ])('whether an undamaged member is preferred to %s that the user names', (_, given, data, isPreferred) => {
   const [named, ...others] = withHashes([given, ...members(data, DAMAGED, dataAt(99, { oldestRevision: 99 }))]);
   if (!named || !isIntact(named)) throw new Error('the snapshot is intact');

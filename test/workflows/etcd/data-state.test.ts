@@ -214,6 +214,11 @@ describe('an earlier restore', () => {
       resumed(true, 'cp1', 'cp2', 'cp3'),
     ],
     [
+      'is resumed without an empty node that was only prepared',
+      observed('stopped', 'stopped', 'prepared empty'),
+      resumed(true, 'cp1', 'cp2'),
+    ],
+    [
       'goes on while its new cluster is created',
       observed('awaited', 'awaited empty', 'empty'),
       resumed(false, 'cp1', 'cp2'),
@@ -309,6 +314,7 @@ test('a restore is resumed if it is active on any node, or prepared everywhere w
   expect(findUnfinishedRestore([ready, ready], 'x')).toBe(ready);
   expect(findUnfinishedRestore([ready, { ...ready, state: 'prepared' }], 'x')).toBeUndefined();
   expect(findUnfinishedRestore([ready, undefined], 'x')).toBeUndefined();
+  expect(findUnfinishedRestore([undefined, ready], 'x')).toBeUndefined();
   expect(findUnfinishedRestore([ready, { ...ready, time: '2' }], 'x')).toBeUndefined();
   // the last one is already finished
   expect(findUnfinishedRestore([ready, placed, undefined], 'x')).toBe(placed);

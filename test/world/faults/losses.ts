@@ -103,9 +103,11 @@ export async function recoverFrom(loss: Loss, cluster: TestCluster, writes: Ledg
     .filter((node) => node !== victim);
   await LOSSES[loss.kind]({ cluster, writes, victim, others }, loss);
   const advice = loss.kind === 'changed byte' ? ['nodes', 'replace', victim.name] : ['recover'];
-  const isAdvised = async () =>
-    (await running(world.dir, 'status', '-o', 'json').ended).stdout.includes(`\`bootstrap ${advice.join(' ')}\``);
-  await eventually(`\`status\` advises ${advice.join(' ')}`, isAdvised, 60);
-  if (loss.kind !== 'cancelled restore') await kill(await untilChange(world.dir, [...advice, '--yes'], loss.call));
+  // `status` gives no advice until the locks of the killed restore have expired
+  if (loss.kind !== 'cancelled restore') {
+    const status = async () => (await running(world.dir, 'status', '-o', 'json').ended).stdout;
+    await expect.poll(status, { timeout: 60_000 }).toContain(`\`bootstrap ${advice.join(' ')}\``);
+    await kill(await untilChange(world.dir, [...advice, '--yes'], loss.call));
+  }
   await done(running(world.dir, 'recover', '--yes'));
 }
