@@ -1,4 +1,5 @@
 import type { Damage } from '../health/etcd-data/damage.ts';
+import { DATABASE } from '../health/etcd-data/members.ts';
 import { refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { withChange, withCluster } from '../operation/open-cluster.ts';
@@ -28,14 +29,7 @@ import { recordsOn } from './backup/upload-directory.ts';
 import { providersOn, unreadable } from './encryption-status.ts';
 import { readMembers } from './etcd/candidates.ts';
 import { type CheckedSnapshot, readSnapshotFile } from './etcd/check-snapshot.ts';
-import {
-  type EtcdDataState,
-  etcdDataState,
-  holdersIn,
-  isAlive,
-  rejectIfImproved,
-  unfinishedRestore,
-} from './etcd/data-state.ts';
+import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './etcd/data-state.ts';
 import { judgeData, observeMembers, startLateMembers } from './etcd/observe-data.ts';
 import { discardDamaged, discardMembers, type RebuildRequest } from './etcd/rebuild-members.ts';
 import { type RestorePoint, restore, restorePointOf, statusesOf } from './etcd/restore.ts';
@@ -52,6 +46,8 @@ export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest
   readonly tell: (state: EtcdDataState) => void;
   /** Asks the user before etcd is started on nodes that have its data, but not its manifest. @throws if the answer is no */
   readonly confirmStart: (nodes: readonly string[]) => Promise<void>;
+  /** Asks the user before a restore is finished whose data is already in place. @throws if the answer is no */
+  readonly confirmFinish: () => Promise<void>;
   /** Shows what would be lost and which other data exists, and asks the user. @throws if the answer is no */
   readonly confirmLoss: (loss: RestorePoint, others: readonly string[]) => Promise<void>;
 }
@@ -120,7 +116,7 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
     await startLateMembers(run, connections, confirmStart);
     return run.step('checking the etcd data', async () => {
       const observed = await observeMembers(loaded.cluster, connections);
-      const state = unfinishedRestore(observed) ?? etcdDataState(observed, await judgeData(connections, observed));
+      const state = await stateOf(observed, () => judgeData(connections, observed));
       const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
       const statuses = observed.members.length ? await statusesOf(connections) : [];
       return { observed, state, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
@@ -176,6 +172,9 @@ async function restoresNothing(
 
 type Lost = Exclude<EtcdDataState, { kind: 'none' }>;
 
+const isInPlace = (state: Lost, { snapshot }: CheckedSnapshot): boolean =>
+  state.kind === 'unfinished' && state.isPlaced && snapshot.sha256 === state.restore.sha256;
+
 /**
  * The data that the cluster continues with, after the user has confirmed it. Of all files that were copied to the cluster directory to find
  * it, only that one stays.
@@ -188,13 +187,19 @@ async function confirmedData(run: Run, request: RecoverRequest, found: Found, st
       selectData(run, request, found, state, { opened, fetched }),
     );
     run.note(`restoring ${source}`);
-    await request.confirmLoss(restorePointOf(space.dir, checked), others);
-    if (state.kind !== 'unfinished')
-      await withCluster(run, { space, loaded }, async ({ connections }) =>
-        rejectIfImproved(found.observed, await observeMembers(loaded.cluster, connections)),
-      );
-    fetched.delete(checked.file);
-    return checked;
+    const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
+    if (isInPlace(state, checked)) await request.confirmFinish();
+    else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed }, others);
+    const latest =
+      state.kind === 'unfinished'
+        ? checked
+        : await withCluster(run, { space, loaded }, async (opened) => {
+            rejectIfImproved(found.observed, await observeMembers(loaded.cluster, opened.connections));
+            // members that disagree keep accepting writes while the prompt waits
+            return isServed && source.endsWith(DATABASE) ? fetchChecked(run, opened, source, fetched) : checked;
+          });
+    fetched.delete(latest.file);
+    return latest;
   } finally {
     await removeFiles([...fetched]);
   }
@@ -259,8 +264,10 @@ async function restoreChosen(
   if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
     const isAnew = !state.isResumable || snapshot.sha256 !== state.restore.sha256;
     // restoring only some of the members would create a second cluster
-    const nodes = new Set([...state.begun.keys(), ...(isAnew ? state.holders : [])]);
-    return { kept: await restore(run, { ...restored, nodes, isAnew }) };
+    const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
+    const nodes = new Set(names.filter((name) => isAnew || !state.damaged.has(name)));
+    const kept = nodes.size ? await restore(run, { ...restored, nodes, isAnew }) : [];
+    return { kept: new Map([...kept, ...(state.damaged.size && !isAnew ? await discardDamaged(run, request) : [])]) };
   }
   const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
   const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
@@ -282,7 +289,7 @@ const OUTDATED: Damage = { kind: 'outdated', evidence: 'there is a newer snapsho
 
 /**
  * Restoring in place keeps the workloads running, because kubelets never see an empty cluster. That is impossible if the API servers
- * need old keys first, or a revision is not confirmed: no change can be confirmed without etcd. Then the data is moved aside.
+ * need old keys first, or a node has no confirmed revision: no change can be confirmed without etcd. Then the data is moved aside.
  * @returns undefined if the snapshot can be restored in place
  */
 function discardUnlessRestorable(
@@ -295,7 +302,7 @@ function discardUnlessRestorable(
     const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
     const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
-    if (!unread.length && !facts.some(unconfirmedIn)) return undefined;
+    if (!unread.length && !facts.some((each) => each.current === undefined || unconfirmedIn(each))) return undefined;
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );

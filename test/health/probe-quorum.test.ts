@@ -37,6 +37,21 @@ describe('with three members', () => {
     expect(reasons(['hidden', 'healthy', 'healthy'])).toEqual([]);
   });
 
+  test.each<[readonly State[], boolean]>([
+    [['dead', 'healthy', 'hidden'], true],
+    [['hidden', 'apart', 'dead'], true],
+    [['hidden', 'apart', 'dead', 'learner'], true],
+    [['hidden', 'healthy', 'hidden'], false],
+    [['hidden', 'healthy', 'dead', 'learner'], false],
+  ])('whether the unhealthy first one of %j may be stopped depends on the voters that may be up', (states, may) =>
+    expect(reasons(states).length === 0).toBe(may),
+  );
+
+  test('a member may be stopped at the maximum lag, but not without a leader', () => {
+    expect(reasons(['healthy', 'healthy', 'healthy'], { raftAppliedIndex: 4000 })).toEqual([]);
+    expect(reasons(['healthy'], { leaderId: '9' })).toContain('etcd has no leader with a quorum');
+  });
+
   test.each<[string, Partial<EndpointStatus>, RegExp]>([
     ['lag', { raftAppliedIndex: 3000 }, /^etcd member cp1 is 2000 entries behind \(maximum: 1000\)$/],
     ['terms', { raftTerm: 4 }, /disagree on the term: cp1 reports 4, cp2 reports 3, cp3 reports 3/],
@@ -68,6 +83,7 @@ describe('with three members', () => {
       'etcd member https://10.0.0.4:2380 is not healthy: it has never started',
       'without etcd member cp1 there are 2 healthy members, but 3 are needed',
     ]);
+    expect(reasons(['healthy', 'healthy', 'learner'])).toContainEqual(expect.stringContaining('there are 1 healthy'));
     expect(reasons(['learner', 'healthy', 'healthy', 'healthy'])).toEqual(['etcd member cp1 is still a learner']);
   });
 
@@ -86,6 +102,7 @@ describe('with three members', () => {
     const view = etcdView(given);
     expect(view.members.map(({ endpointNode }) => endpointNode)).toEqual(['node0', 'node1', 'node2']);
     expect(reasonsNotToStop(view, 'node2')).toEqual([]);
+    for (const name of ['node0', 'cp1']) expect(reasonsNotToStop(view, name)).toHaveLength(2);
   });
 
   test('no member may be stopped if the list of members is unknown', () => {
@@ -142,4 +159,10 @@ describe('a change of the members', () => {
   ])('adds a third member to %j only if all others are healthy voters', (states, reasons) =>
     expect(reasonsNotToAdd(etcdView(reports(states)), ['https://10.0.0.3:2380'])).toEqual(reasons),
   );
+
+  test('recognizes the new member by one of its addresses', () => {
+    const view = etcdView(reports(['healthy', 'learner']));
+    const members = view.members.map((each) => ({ ...each, peerUrls: [...each.peerUrls, 'https://[fd00::1]:2380'] }));
+    expect(reasonsNotToAdd({ ...view, members }, ['https://10.0.0.2:2380'])).toEqual([]);
+  });
 });

@@ -34,6 +34,7 @@ function seen(members: readonly string[], isDowngrading = false): EtcdView {
 }
 
 const OLDER = { major: 3, minor: 6, patch: 0 };
+const ONE = seen(['3.7.3 3.6.0'], true);
 
 test.each<[string, EtcdView, typeof OLDER | undefined]>([
   ['all are newer: it follows at once', seen(['3.7.3 3.6.0', '3.7.3 3.6.0', '3.7.3 3.7.0']), undefined],
@@ -41,6 +42,13 @@ test.each<[string, EtcdView, typeof OLDER | undefined]>([
   ['one is down that was up before', seen(['3.7.3 3.7.0', '3.7.3 3.7.0', '']), undefined],
   ['a downgrade was enabled', seen(['3.7.3 3.6.0', '3.7.3 3.6.0', '3.7.3 3.6.0'], true), OLDER],
   ['a downgrade has not reached all data yet', seen(['3.7.3 3.6.0', '3.7.3 3.7.0', '3.7.3 3.6.0'], true), undefined],
+  ['a downgrade has replaced one member', seen(['3.6.9 3.6.0', '3.7.3 3.6.0', '3.7.3 3.6.0'], true), OLDER],
+  ['all are newer, and no data is yet', seen(['3.7.3 3.6.0', '3.7.3 3.6.0', '3.7.3 3.6.0']), undefined],
+  [
+    'only one member has begun a downgrade',
+    { ...ONE, members: [...ONE.members, ...seen(['3.7.3 3.6.0']).members] },
+    OLDER,
+  ],
   ['members before 3.6 do not say it', seen(['3.5.33 ', '3.5.33 ', '']), undefined],
 ])("the etcd cluster version is derived from the members' responses if %s", (_, view, expected) => {
   expect(etcdClusterVersion(view)).toEqual(expected);

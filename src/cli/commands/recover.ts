@@ -63,6 +63,8 @@ export async function recover(options: RecoverOptions): Promise<number> {
         ask(
           `The etcd manifest is missing on ${listed(late)}, but the data exists. The manifest will be restored, which starts etcd.`,
         ),
+      confirmFinish: () =>
+        ask('The restored data is in place, and later writes are kept. The control plane is started if necessary.'),
       confirmLoss: (loss, others) => ask(restoreSummary(loss, nodes, others)),
       confirmDiscard: (damaged, waiting) => ask(discardText(damaged, waiting)),
     }),

@@ -37,8 +37,8 @@ export const ETCD_CAUSES = {
   }),
   'etcd-blocked': cause<{ readonly detail: string }>({
     code: 'component',
-    what: ({ detail }) => `it does not start, because ${detail}`,
-    repair: () => '`bootstrap recover` compares the members, and starts those whose data is right',
+    what: ({ detail }) => `it does not work, because ${detail}`,
+    repair: () => '`bootstrap recover` compares the members, and lets those whose data is right continue',
     breaks: ['etcd'],
     follows: ['agreement'],
   }),

@@ -57,6 +57,10 @@ export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): read
 
 export const isIntact = <T extends Copy>(copy: T): copy is T & Copy<IntactData> => copy.data.kind === 'intact';
 
+/** Whether two copies have a revision in common. */
+export const areComparable = ({ data: one }: Copy<IntactData>, { data: other }: Copy<IntactData>): boolean =>
+  [...one.hashes.keys()].some((revision) => other.hashes.has(revision));
+
 /** Whether two copies have different data at the same revision. */
 export const differ = ({ data: one }: Copy<IntactData>, { data: other }: Copy<IntactData>): boolean =>
   [...one.hashes].some(([revision, hash]) => (other.hashes.get(revision) ?? hash) !== hash);

@@ -105,5 +105,7 @@ export async function findDamage(
     if (node) return readMember(access, node);
     return { source: name, member: name, data: { kind: 'unreadable', why: 'its node is not connected' } };
   };
-  return judgeMembers(reports, needsComparison(reports) ? withHashes(await Promise.all(holders.map(read))) : []);
+  const copies = needsComparison(reports) ? withHashes(await Promise.all(holders.map(read))) : [];
+  const isOneGone = access.controlPlane.some(({ name }) => !holders.includes(name));
+  return judgeMembers(reports, copies, isOneGone);
 }

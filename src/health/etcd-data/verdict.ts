@@ -1,6 +1,6 @@
 import { listed } from '../../util/text.ts';
 import { type EtcdMemberView, quorumOf } from '../quorum.ts';
-import { type Copy, differ, findMinority, isIntact } from './compare.ts';
+import { areComparable, type Copy, differ, findMinority, isIntact } from './compare.ts';
 import type { Damage, DamagedMembers, Report } from './damage.ts';
 
 /** What the reports of the members and the comparison of their data have shown. */
@@ -8,7 +8,7 @@ export interface DataVerdict {
   readonly damaged: DamagedMembers;
   /** Members that were compared, and whose data is right. */
   readonly confirmed: readonly string[];
-  /** Members that have exited because of a disagreement, and were not found to be wrong. They start when the wrong member is gone. */
+  /** Members that have exited or have the alarm because of a disagreement, and were not found to be wrong. */
   readonly blocked: readonly string[];
   /** Members that disagree while no majority shows which of them is right. */
   readonly disputed: readonly string[];
@@ -26,8 +26,13 @@ export const needsComparison = (reports: ReadonlyMap<string, Report>): boolean =
  * Decides which members are damaged. Pure.
  * @param reports by node
  * @param copies the data of all members if `needsComparison`, otherwise none
+ * @param isOneGone a node has no data: it may have had the wrong member
  */
-export function judgeMembers(reports: ReadonlyMap<string, Report>, copies: readonly Copy[]): DataVerdict {
+export function judgeMembers(
+  reports: ReadonlyMap<string, Report>,
+  copies: readonly Copy[],
+  isOneGone: boolean,
+): DataVerdict {
   const nameOf = ({ member = '' }: Copy) => member;
   const damaged = new Map<string, Damage>();
   for (const copy of copies)
@@ -37,17 +42,27 @@ export function judgeMembers(reports: ReadonlyMap<string, Report>, copies: reado
     damaged.set(nameOf(copy), { kind: 'different', evidence: `${listed(members, 5)} agree at revision ${revision}` });
   const others = copies.filter(isIntact).filter((copy) => !minority.has(copy));
   const disputed = others.filter((copy) => others.some((other) => differ(copy, other))).map(nameOf);
+  const agreeing = others.filter(
+    (copy) => !disputed.includes(nameOf(copy)) && others.some((other) => other !== copy && areComparable(copy, other)),
+  );
   // if the difference was not found, it has been compacted, or is in a member that could not be read
-  const isExplained = damaged.size > 0 || disputed.length > 0;
+  const isExplained = damaged.size > 0 || disputed.length > 0 || isOneGone;
   for (const [name, report] of reports) {
     if (report.kind === 'disagreement' || (report.kind === 'different' && isExplained)) continue;
     const isUnsure = copies.some(({ member, data }) => member !== name && data.kind === 'unreadable');
     if (report.kind === 'different' && isUnsure) disputed.push(name);
     else damaged.set(name, report);
   }
+  // etcd would let it start, because it skips its check if the others have compacted its revision
+  for (const copy of others) {
+    const report = reports.get(nameOf(copy));
+    const newer = agreeing.filter(({ data }) => data.revision > copy.data.revision);
+    if (report?.kind === 'disagreement' && !agreeing.includes(copy) && newer.length >= quorumOf(copies.length))
+      damaged.set(nameOf(copy), { ...report, kind: 'different' });
+  }
   const isCleared = (name: string) => !damaged.has(name) && !disputed.includes(name);
-  const exited = [...reports].filter(([, { kind }]) => kind === 'disagreement').map(([name]) => name);
-  return { damaged, confirmed: others.map(nameOf).filter(isCleared), blocked: exited.filter(isCleared), disputed };
+  const [confirmed, blocked] = [agreeing.map(nameOf).filter(isCleared), [...reports.keys()].filter(isCleared)];
+  return { damaged, confirmed, blocked, disputed };
 }
 
 /** Whether the undamaged members have a quorum now. */

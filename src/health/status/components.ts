@@ -78,7 +78,7 @@ function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict):
   const damage = damaged.get(node);
   if (damage) return failing(damageText(damage), 'etcd-damaged');
   if (disputed.includes(node)) return failing('the members disagree on their data', 'etcd-disputed');
-  return blocked.includes(node) ? failing('it has found different data on another member', 'etcd-blocked') : undefined;
+  return blocked.includes(node) ? failing('another member has or had different data', 'etcd-blocked') : undefined;
 }
 
 function kubeletVerdict(node: NodeState): ComponentVerdict {

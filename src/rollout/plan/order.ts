@@ -57,12 +57,7 @@ export function modeOf(
     if (readyApis.size) return 'rolling';
     return committed ? 'cold-start' : 'first-boot';
   }
-  // members with restored data and members with old data would form two separate clusters
-  const restored = nodes.filter(({ facts }) => hasRestored(facts)).map(({ node }) => node);
-  if (restored.length)
-    throw new BootstrapError('refused', `an etcd restore was interrupted on ${restored.join(', ')}`, {
-      hint: 'run `bootstrap recover` to resume it',
-    });
+  rejectIfRestoring(nodes.filter(({ facts }) => hasRestored(facts)).map(({ node }) => node));
   if (!nodes.some(hasData)) {
     const proven = nodes.filter(wasHealthy);
     if (proven.length && !createsNewEtcd) throw dataGone(proven);
@@ -204,4 +199,15 @@ export function quorumAlong(
     if (!healthy) up += 1;
   }
   return { ...numbers, during };
+}
+
+/**
+ * Members with restored data and members with old data would form two separate clusters.
+ * @param restored nodes on which an unfinished restore has replaced the data
+ */
+export function rejectIfRestoring(restored: readonly string[]): void {
+  if (restored.length)
+    throw new BootstrapError('refused', `an etcd restore was interrupted on ${restored.join(', ')}`, {
+      hint: 'run `bootstrap recover` to resume it',
+    });
 }

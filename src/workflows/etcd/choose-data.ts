@@ -24,7 +24,7 @@ export type Choice =
   | { readonly kind: 'unreadable'; readonly unread: readonly Candidate[]; readonly best: IntactCandidate | undefined }
   /** These contradict each other, and no majority shows which one is right. */
   | { readonly kind: 'disputed'; readonly options: readonly IntactCandidate[] }
-  /** No member has data, and it is unclear whose snapshots are meant. */
+  /** It is unclear whose snapshots are meant. */
   | { readonly kind: 'clusters'; readonly clusters: Clusters<Copy['data']> }
   | { readonly kind: 'nothing' };
 
@@ -50,14 +50,17 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   return rivals.length ? { kind: 'disputed', options: [best, ...rivals] } : { kind: 'chosen', best };
 }
 
-/** The clusters whose snapshots count. While a member may have data, that is only its own. */
+/** The clusters whose snapshots count. While a member may have data, that is only its own, unless its machine was reinstalled. */
 export function clustersOf<Data extends { readonly kind: string }>(
   candidates: readonly Candidate<Data>[],
   own: Instance | undefined,
 ): Clusters<Data> {
   const hasMember = candidates.some(({ member, data }) => member !== undefined && data.kind !== 'damaged');
   const snapshots = candidates.filter((each): each is Snapshot<Data> => each.time !== undefined);
-  return byInstance(hasMember ? snapshots.filter(({ instance }) => instance === (own ?? '')) : snapshots, own);
+  return byInstance(
+    hasMember && own !== undefined ? snapshots.filter(({ instance }) => instance === own) : snapshots,
+    own,
+  );
 }
 
 /** The intact candidates, without those that the majority contradicts or a restore has replaced. */
@@ -103,6 +106,10 @@ function isLater(one: IntactData, { revision, time }: IntactData, by: number): b
 const contradicts = (older: IntactCandidate, newer: IntactCandidate): boolean =>
   differ(older, newer) || isLater(older.data, newer.data, CLOCK_MS);
 
+/** Whether `data` was restored from this snapshot, and no control plane has run with it. */
+const isUnusedRestore = (data: IntactData, snapshot: IntactData): boolean =>
+  data.revision - snapshot.revision >= RESTORE_GAP && data.time !== undefined && data.time === snapshot.time;
+
 /**
  * The members that have later writes than the snapshot that the user has named, and could still run with them.
  * @param sound nodes whose member is neither damaged nor disputed
@@ -115,6 +122,6 @@ export function membersNewerThan(
   const isNewer = (each: IntactCandidate) =>
     each.instance !== named.instance ||
     hasReplaced(each.data, named.data) ||
-    (each.data.revision > named.data.revision && !contradicts(named, each));
+    (each.data.revision > named.data.revision && !contradicts(named, each) && !isUnusedRestore(each.data, named.data));
   return sound.filter((name) => members.filter(isIntact).some((each) => each.member === name && isNewer(each)));
 }

@@ -48,6 +48,10 @@ interface UnfinishedRestore {
   readonly holders: readonly string[];
   /** It can go on where it has stopped. Otherwise, the snapshot must be restored again. */
   readonly isResumable: boolean;
+  /** No node has its previous data any more, so the cluster may have run with the restored data since. */
+  readonly isPlaced: boolean;
+  /** Members whose restored data has been damaged since. */
+  readonly damaged: DamagedMembers;
 }
 
 export const holdersIn = ({ facts }: Pick<ObservedEtcd, 'facts'>): readonly string[] =>
@@ -73,20 +77,22 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
   const [holders, alive] = [holdersIn(observed), isAlive(observed)];
   const restores = [...observed.facts].flatMap(([name, { restore }]) => (restore ? [{ name, restore }] : []));
   // once a restored member is active, nodes without data join it as new members
-  const isPlaced = restores.some(hasRestored);
+  const isActive = restores.some(hasRestored);
   // includes nodes that were only prepared: all must get the same data
   const begun = restores.filter(
     ({ name, restore: { state } }) =>
-      holders.includes(name) || state === 'stopped' || (state === 'awaited' && !isPlaced),
+      holders.includes(name) || state === 'stopped' || (state === 'awaited' && !isActive),
   );
   // while there is a quorum, its data was not replaced, and `apply` restarts stopped members
   const { restore } =
     begun.find(({ restore: { state } }) => state !== 'prepared' && (state !== 'stopped' || !alive)) ?? {};
   if (!restore) return undefined;
   rejectIfUnreachable(observed);
-  const isShort = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
   const records = begun.map((each) => each.restore);
-  const isResumable = !isShort && findUnfinishedRestore(records, restore.sha256) !== undefined;
+  const isWhole = findUnfinishedRestore(records, restore.sha256) !== undefined;
+  const isPlaced = isWhole && records.every(({ state }) => state === 'placed');
+  const isShort = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
+  const isResumable = isPlaced || (isWhole && !isShort);
   const isRecent = observed.now - Date.parse(restore.time.replace(/T(..)(..)/, 'T$1:$2:')) < AWAITED_MS;
   if (alive && !(restore.state === 'awaited' ? isRecent : isResumable)) throw keepsQuorum(restore);
   return {
@@ -95,7 +101,20 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
     restore,
     holders,
     isResumable,
+    isPlaced,
+    damaged: new Map(),
   };
+}
+
+/**
+ * What `recover` must do. Data that a restore has put in place is judged like any other: it may have later writes, or damage.
+ * @param judge compares the members; it is not called while some of them have restored data and others do not
+ */
+export async function stateOf(observed: ObservedEtcd, judge: () => Promise<DataVerdict>): Promise<EtcdDataState> {
+  const unfinished = unfinishedRestore(observed);
+  if (unfinished && !unfinished.isPlaced) return unfinished;
+  const state = etcdDataState(observed, await judge());
+  return unfinished && state.kind === 'none' ? { ...unfinished, damaged: state.damaged } : state;
 }
 
 /**

@@ -1,11 +1,13 @@
 import { disarmWhere, type EtcdAlarm } from '../../clients/etcd-client.ts';
 import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd-data/damage.ts';
 import type { NodeClient } from '../../health/node-client.ts';
+import { hasRestored } from '../../machines/node-facts.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
+import { rejectIfRestoring } from '../../rollout/plan/order.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -42,6 +44,8 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
       const { controlPlane, observer } = connections;
       const look = async () => {
         const observed = await observeMembers(loaded.cluster, connections);
+        const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
+        if (only !== undefined) rejectIfRestoring(restored);
         const judged = await judgeData(connections, observed);
         const removed = outsiders(controlPlane, observed.found).map((name) => [name, REMOVED] as const);
         const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
@@ -49,11 +53,12 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
         const { answering } = observed.found.view.etcd;
         const isFreed = damaged.size === verdict.damaged.size;
         const stopped = [...new Set([...verdict.blocked, ...verdict.confirmed])].filter((name) => !answering.has(name));
-        return { damaged, waiting: isFreed ? stopped : [], isCompared: verdict.confirmed.length > 0, observed };
+        const isCompared = isFreed && verdict.confirmed.length > 0;
+        return { damaged, waiting: isFreed ? stopped : [], isCompared, observed };
       };
       const planned = await run.step('checking the etcd data', look);
       if (planned.damaged.size) await request.confirmDiscard(planned.damaged, planned.waiting);
-      if ((!planned.damaged.size && !planned.waiting.length) || dryRun) return new Map();
+      if ((!planned.damaged.size && !planned.waiting.length && !planned.isCompared) || dryRun) return new Map();
       // the prompt may have waited for hours
       const { damaged, waiting, isCompared, observed } = planned.damaged.size ? await look() : planned;
       const [other] = [...damaged.keys()].filter((name) => !planned.damaged.has(name));

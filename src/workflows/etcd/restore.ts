@@ -51,6 +51,8 @@ export interface RestorePoint {
   readonly keys: number;
   /** The current revision of the cluster; undefined if no member responds. */
   readonly living: number | undefined;
+  /** Damaged or disputed members still have a quorum. */
+  readonly isServed?: boolean;
 }
 
 /** While no etcd member runs. */
@@ -111,12 +113,15 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
+    const lacksQuorum = before.every(({ leaderId }) => leaderId === '0');
+    const isRunning = from && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
     const change = async () => {
+      if (!isRunning) await run.step('stopping the control plane', () => stopAll(run, nodes));
       const kept = await replaceData(run, connections, replaced, origin?.instance);
       await removeRestoredAccess(run, loaded, opened);
       return kept;
     };
-    return record(change, { lacksQuorum: before.every(({ leaderId }) => leaderId === '0') });
+    return record(change, { lacksQuorum });
   });
 }
 
@@ -148,10 +153,6 @@ async function replaceData(
   instance: string | undefined,
 ): Promise<ReadonlyMap<string, string>> {
   const agents = connections.controlPlane.map(({ agent }) => agent);
-  await run.step('stopping the control plane', async () => {
-    await Promise.all(agents.map((agent) => agent.beginRestore()));
-    await stopAll(run, connections.controlPlane);
-  });
   const install = async (agent: NodeAgent) => {
     const place = await agent.placeRestored();
     return place === undefined ? [] : [[agent.node, place] as const];
@@ -305,6 +306,7 @@ const START_SECONDS = scaled(300);
 
 /** Stops the control plane on all nodes, so that no member connects to one with other data, and waits until the pods are gone. */
 async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
+  await Promise.all(nodes.map(({ agent }) => agent.beginRestore()));
   await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide-everywhere', COMPONENT_MANIFESTS)));
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));

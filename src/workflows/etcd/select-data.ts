@@ -76,7 +76,9 @@ export async function selectNamed(
   const checked = await fetchChecked(run, opened, source, fetched);
   const { file, snapshot, contents } = checked;
   const origin = originOf(file, noteOf(opened.space.dir, file, snapshot.sha256));
-  const own: ReadCandidate = { source, instance: origin?.instance ?? instance ?? '', data: readDataOf(contents) };
+  // reinstalled machines do not know the instance of their data
+  const from = instance === undefined ? '' : (origin?.instance ?? instance);
+  const own: ReadCandidate = { source, instance: from, data: readDataOf(contents) };
   const isMember = members.some((each) => each.source === source);
   const [named, ...others] = withHashes([own, ...members]);
   const newer = !isMember && named && isIntact(named) ? membersNewerThan(named, others, sound) : [];
@@ -144,6 +146,7 @@ function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: read
         [`there are ${what} with this cluster directory; nothing was changed`],
         'choose the newest snapshot of the right one:',
         ...choiceLines(choice.clusters, command),
+        ...candidates.filter((each) => each.member !== undefined && isIntact(each)).map(optionLine),
       );
     }
     default:

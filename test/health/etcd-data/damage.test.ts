@@ -94,7 +94,7 @@ test('`status` blames the minority, and advises no replacement without a majorit
   const [RIGHT, WRONG, OTHER] = [dataAt(20), dataAt(20, { corrupt: [5, 1] }), dataAt(20, { corrupt: [5, 2] })];
   const exited = new Map([['cp1', { kind: 'disagreement', evidence: '' } as const]]);
   const causes = (...data: readonly ReadData[]) =>
-    problemsOf(wellCluster({ data: judgeMembers(exited, withHashes(membersWith(...data))) })).map(
+    problemsOf(wellCluster({ data: judgeMembers(exited, withHashes(membersWith(...data)), false) })).map(
       ({ node, cause, what, hint }) => `${node} ${cause}: ${what}; ${/`(.*?)`/.exec(hint)?.[1]}`,
     );
   expect(causes(RIGHT, RIGHT, WRONG)).toEqual([

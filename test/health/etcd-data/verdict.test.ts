@@ -12,11 +12,12 @@ import { DAMAGED, dataAt, membersWith, UNREADABLE } from '../../support/data-fix
 import { member } from '../../support/member-fixtures.ts';
 
 const [RIGHT, WRONG, OTHER] = [dataAt(20), dataAt(20, { corrupt: [5, 1] }), dataAt(20, { corrupt: [5, 2] })];
+const COMPACTED = dataAt(40, { oldestRevision: 30 });
 type Kinds = Readonly<Record<string, Report['kind']>>;
 const reportsOf = (kinds: Kinds) =>
   new Map(Object.entries(kinds).map(([name, kind]) => [name, { kind, evidence: 'etcd' }]));
 const judged = (kinds: Kinds, ...data: readonly ReadData[]) =>
-  judgeMembers(reportsOf(kinds), withHashes(membersWith(...data)));
+  judgeMembers(reportsOf(kinds), withHashes(membersWith(...data)), false);
 
 const [EXITS, ALARM] = ['disagreement', 'different'] as const;
 
@@ -39,7 +40,7 @@ describe('which members are damaged', () => {
       'the minority, not the one with the alarm',
       { cp1: ALARM },
       [RIGHT, RIGHT, WRONG],
-      { damaged: ['cp3 different'], confirmed: ['cp1', 'cp2'] },
+      { damaged: ['cp3 different'], confirmed: ['cp1', 'cp2'], blocked: ['cp1'] },
     ],
     [
       'the one with the alarm, if all agree by now',
@@ -74,6 +75,36 @@ describe('which members are damaged', () => {
     ],
     ['none, if the wrong one is gone', { cp1: EXITS }, [RIGHT, RIGHT], { confirmed: ['cp1', 'cp2'], blocked: ['cp1'] }],
     [
+      'one that has exited, and cannot be compared since the majority has compacted its revision',
+      { cp3: EXITS },
+      [COMPACTED, COMPACTED, RIGHT],
+      { damaged: ['cp3 different'], confirmed: ['cp1', 'cp2'] },
+    ],
+    [
+      'not one that cannot be compared, but has not exited, or is the newest',
+      { cp1: EXITS },
+      [COMPACTED, RIGHT, RIGHT, RIGHT, dataAt(50, { oldestRevision: 50 })],
+      { confirmed: ['cp2', 'cp3', 'cp4'], blocked: ['cp1'] },
+    ],
+    [
+      'not one that is only outdated',
+      { cp1: EXITS },
+      [COMPACTED, COMPACTED, RIGHT],
+      { confirmed: ['cp1', 'cp2'], blocked: ['cp1'] },
+    ],
+    [
+      'not one that has exited and agrees with newer ones',
+      { cp3: EXITS },
+      [dataAt(30), dataAt(30), RIGHT],
+      { confirmed: ['cp1', 'cp2', 'cp3'], blocked: ['cp3'] },
+    ],
+    [
+      'not one that cannot be compared, if the others are no majority',
+      { cp3: EXITS },
+      [COMPACTED, dataAt(40, { oldestRevision: 30, corrupt: [5, 1] }), RIGHT],
+      { disputed: ['cp1', 'cp2'], blocked: ['cp3'] },
+    ],
+    [
       'one whose pages are invalid, although it runs',
       { cp1: EXITS },
       [RIGHT, RIGHT, DAMAGED],
@@ -92,6 +123,13 @@ describe('which members are damaged', () => {
     expect(needsComparison(reportsOf(kinds))).toBe(data.length > 0);
   });
 });
+
+test('a member with the alarm is not blamed if it agrees with the others, and the data of one node is gone', () =>
+  expect(judgeMembers(reportsOf({ cp1: ALARM }), withHashes(membersWith(RIGHT, RIGHT)), true)).toEqual({
+    ...NO_DAMAGE,
+    confirmed: ['cp1', 'cp2'],
+    blocked: ['cp1'],
+  }));
 
 const on = (name: string, healthy = true, voter = true) => member(name, { endpointNode: name, healthy, voter });
 

@@ -1,7 +1,8 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { type Gates, passGates } from '../../../src/rollout/control-plane/gates.ts';
+import { type Gates, passGates, waitAtGate } from '../../../src/rollout/control-plane/gates.ts';
 import type { ClusterView } from '../../../src/rollout/control-plane/observer.ts';
 import type { BootstrapError } from '../../../src/util/errors.ts';
+import { checkResult } from '../../../src/util/wait.ts';
 import { fakeCluster, GOOD, lost } from '../../support/control-plane-fixtures.ts';
 import { member } from '../../support/member-fixtures.ts';
 
@@ -64,7 +65,11 @@ test.each<[string, Situation, string | RegExp]>([
     { etcd: { ...NEEDED, mayNotAdd: (urls) => urls }, gates: JOINING },
     'refused: url',
   ],
-  ['waits during an election', { etcd: LEADERLESS, gateSeconds: 8 }, /may be about to elect one/],
+  [
+    'waits during an election',
+    { etcd: LEADERLESS, gateSeconds: 8, prepare: () => vi.advanceTimersByTime(60_000) },
+    /may be about to elect one/,
+  ],
   ['does not wait for an election that does not end', { etcd: LEADERLESS, gateSeconds: 12 }, ''],
   ['waits if it has the only ready API server', { readyApis: ['cp1'] }, /apiserver of cp1 is the only one/],
   ['does not wait if one more is ready', { readyApis: ['cp1', 'cp3'] }, ''],
@@ -94,6 +99,11 @@ test.each<[string, Situation, string | RegExp]>([
   ['does not wait if that node is healthy again', { prepare: rolledBack('2029-12-31T23:58:00Z') }, ''],
   ['does not wait for an earlier rollback', { prepare: rolledBack('2029-12-31T23:57:59Z', 'down') }, ''],
   [
+    'does not take an internal error for a node that cannot be checked',
+    { prepare: ({ instead }) => instead.set('cp3 facts', () => Promise.reject(new Error('bug'))) },
+    'undefined: bug',
+  ],
+  [
     'waits for a node that cannot be checked',
     { prepare: ({ instead }) => instead.set('cp3 facts', () => Promise.reject(lost('cp3'))) },
     /cp3 cannot be checked: the connection broke/,
@@ -101,3 +111,11 @@ test.each<[string, Situation, string | RegExp]>([
 ])('a control-plane node %s', async (_, situation, expected) =>
   expect(await refusal(situation)).toEqual(typeof expected === 'string' ? expected : expect.stringMatching(expected)),
 );
+
+test('the user sees what a node waits for', async () => {
+  const [{ context }, onEvent] = [fakeCluster(), vi.fn()];
+  const waiting = waitAtGate({ ...context, onEvent, gateSeconds: 1 }, 'cp1', async () => checkResult(['cp2 is down']));
+  await vi.runAllTimersAsync();
+  await waiting;
+  expect(onEvent).toHaveBeenCalledWith({ kind: 'gate', node: 'cp1', pending: ['cp2 is down'] });
+});

@@ -1,17 +1,20 @@
 import fc from 'fast-check';
-import { expect, test } from 'vitest';
+import { describe, expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { etcdSetting } from '../../../src/health/process.ts';
 import type { EtcdMemberView } from '../../../src/health/quorum.ts';
 import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import {
+  desiredMembers,
   memberChanges,
   memberSteps,
-  NO_MEMBER_CHANGES,
+  movedMember,
+  outsiders,
   withFirstFlags,
 } from '../../../src/rollout/control-plane/members.ts';
 import type { Survey } from '../../../src/rollout/survey.ts';
+import { BootstrapError } from '../../../src/util/errors.ts';
 import { UNTOLD } from '../../support/member-fixtures.ts';
 
 const MACHINES = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5', 'cp6', 'cp7'];
@@ -118,7 +121,24 @@ test('a removed member does not return with its old data, and the membership doe
     /^cp4 has etcd data, but is no longer a member/,
   );
   const lost = { ...three, data: new Set(['cp1']) };
-  expect(memberChanges(wanted(['cp1', 'cp2', 'cp3']), seen(lost))).toEqual(NO_MEMBER_CHANGES);
+  expect(memberChanges(wanted(['cp1', 'cp2', 'cp3']), seen(lost))).toEqual({
+    dead: [],
+    joining: [],
+    leaving: [],
+    misplaced: [],
+  });
+  expect(outsiders(wanted(['cp4']).controlPlane, seen({ ...three, up: new Set() }))).toEqual([]);
+  const refusal = (...names: readonly string[]) => {
+    try {
+      return memberChanges(wanted(names), seen({ ...three, data: all }));
+    } catch (error) {
+      return error instanceof BootstrapError && `${error.message} | ${error.hint}`;
+    }
+  };
+  expect(refusal('cp1', 'cp4')).toMatch(/its old data \| `bootstrap nodes replace cp4` .* adds a new member$/);
+  expect(refusal('cp4', 'cp5')).toMatch(
+    /^cp4 and cp5 have .* are .* their old data \| `bootstrap recover` .* new members$/,
+  );
 });
 
 test('a member that runs at a different address than the others expect is reported, unless its manifest changes anyway', () => {
@@ -138,4 +158,108 @@ test('a member that runs at a different address than the others expect is report
     running: runningWith(bundleOf('cp9')),
   } as never);
   expect(memberChanges(wanted(names), { ...after, nodes: elsewhere }).misplaced).toEqual([]);
+});
+
+describe('with three members and a fourth machine', () => {
+  const [THREE, FOUR] = [MACHINES.slice(0, 3), MACHINES.slice(0, 4)];
+  type Found = ReturnType<typeof seen>;
+  const running = (members: readonly string[], up = members, data = up) =>
+    seen({ members, up: new Set(up), data: new Set(data) });
+  const withEtcd = (found: Found, etcd: Partial<Found['view']['etcd']>): Found => ({
+    ...found,
+    view: { ...found.view, etcd: { ...found.view.etcd, ...etcd } },
+  });
+  const changed = (found: Found, name: string, change: Partial<EtcdMemberView>) =>
+    withEtcd(found, {
+      members: found.view.etcd.members.map((one) => (one.name === name ? { ...one, ...change } : one)),
+    });
+  const LEARNER = changed(running(FOUR), 'cp4', { learner: true, voter: false });
+  const UNSTARTED = changed(running(FOUR, THREE), 'cp4', { name: '', learner: true, voter: false });
+  const ADDED = 'joins cp4 4/4: it was already added';
+
+  test.each<[string, ReturnType<typeof wanted>, Found, readonly string[]]>([
+    ['a learner goes on joining', wanted(FOUR), LEARNER, [ADDED]],
+    ['so does one that has not started', wanted(FOUR), UNSTARTED, [ADDED]],
+    [
+      'and one that was added as a voter',
+      wanted(FOUR),
+      changed(running(FOUR, THREE), 'cp4', { name: '' }),
+      ['joins cp4 4/5: it was already added'],
+    ],
+    [
+      'it joins before the others',
+      wanted(['cp5', ...FOUR, 'cp6']),
+      UNSTARTED,
+      [ADDED, 'joins cp5 5/5: it is not a member yet', 'joins cp6 6/6: it is not a member yet'],
+    ],
+    [
+      'a learner that is not wanted is removed at once',
+      wanted(THREE),
+      LEARNER,
+      ['leaves cp4 3/3: it is not in the cluster file, and does not respond'],
+    ],
+    [
+      'a healthy voter leaves last',
+      wanted(['cp1', 'cp2', 'cp4']),
+      running(THREE),
+      ['joins cp4 4/4: it is not a member yet', 'leaves cp3 3/3: it is not in the cluster file'],
+    ],
+    [
+      'a member without data is replaced',
+      wanted(THREE),
+      running(THREE, ['cp1', 'cp2']),
+      ['leaves cp3 2/2: its data is lost', 'joins cp3 3/3: it is not a member yet'],
+    ],
+    ['one that is only down is not', wanted(THREE), running(THREE, ['cp1', 'cp2'], THREE), []],
+    [
+      'nor one that responds',
+      wanted(THREE),
+      withEtcd(running(THREE, ['cp1', 'cp2']), { answering: new Set(THREE) }),
+      [],
+    ],
+    ['a node that is not chosen does not join', { ...wanted(FOUR), chosen: new Set(THREE) }, running(THREE), []],
+    ['no member leaves while a node is not chosen', { ...wanted(THREE), chosen: new Set(['cp1']) }, running(FOUR), []],
+    ['or unreachable', { ...wanted(THREE), controlPlane: wanted(['cp1', 'cp2']).controlPlane }, running(THREE), []],
+    [
+      'a member is recognized by one of its addresses',
+      wanted(FOUR),
+      changed(UNSTARTED, '', { peerUrls: ['https://x:2380', urlOf('cp4')] }),
+      [ADDED],
+    ],
+    [
+      'nothing is concluded about a node that was not read',
+      wanted(THREE),
+      { ...changed(running(THREE), 'cp2', { peerUrls: ['https://x:2380'] }), nodes: new Map() },
+      [],
+    ],
+  ])('%s', (_, request, found, expected) => {
+    const steps = memberSteps(memberChanges(request, found), found.view.etcd.members);
+    expect(steps.map(({ kind, name, up, voters, why }) => `${kind} ${name} ${up}/${voters}: ${why}`)).toEqual(expected);
+  });
+
+  test('a new member lists those that were already added once, and one that has started keeps its flags', () => {
+    const clusters = (names: readonly string[], found: Found) =>
+      withFirstFlags(wanted(names).controlPlane, memberChanges(wanted(names), found), {
+        ...found,
+        nodes: new Map(),
+      }).map(({ fileSet }) => {
+        const process = runningWith(fileSet).processes.get('etcd');
+        return process && etcdSetting(process, 'initial-cluster')?.replace(/=[^,]*/g, '');
+      });
+    expect(clusters(FOUR, LEARNER)).toEqual(['x', 'x', 'x', 'x']);
+    const five = changed(changed(running(MACHINES.slice(0, 5), THREE), 'cp4', { name: '' }), 'cp5', { name: '' });
+    expect(clusters(MACHINES.slice(0, 6), five).slice(3)).toEqual([
+      'cp1,cp2,cp3,cp4,cp5',
+      'cp1,cp2,cp3,cp4,cp5',
+      'cp1,cp2,cp3,cp4,cp5,cp6',
+    ]);
+  });
+
+  test('a single member needs no new address, a member has the name in its manifest, and an external etcd has none', () => {
+    const node = { name: 'node1', fileSet: bundleOf('cp1') } as ManagedNode;
+    expect(movedMember(node, changed(running(['cp1']), 'cp1', { peerUrls: [] }).view.etcd.members)).toBeUndefined();
+    expect(desiredMembers(node)).toMatchObject([{ node: 'node1', entries: [`cp1=${urlOf('cp1')}`] }]);
+    const external = { ...node, fileSet: makeNodeFiles('node1', [], []) };
+    expect(desiredMembers(external)).toEqual([]);
+  });
 });

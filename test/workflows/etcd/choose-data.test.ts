@@ -41,7 +41,11 @@ describe('the choice of data', () => {
       [...members(dataAt(10), dataAt(10), wrong(10)), snapshot('a', { kind: 'unreadable', why: '', atMost: 5 })],
       'cp1:db',
     ],
-    ["is the user's if the only member disagrees with a snapshot", [...members(wrong(10)), snapshot('a', dataAt(10))], 'disputed cp1:db a'],
+    [
+      "is the user's if the only member disagrees with a snapshot",
+      [...members(wrong(10)), snapshot('a', dataAt(10))],
+      'disputed cp1:db a',
+    ],
     [
       "is the user's if members agree at first, and then disagree",
       members(dataAt(3), dataAt(10), wrong(10)),
@@ -106,7 +110,11 @@ describe('snapshots of other clusters of the same directory', () => {
     expect(chosen([...members(dataAt(10), DAMAGED), earlier])).toBe('cp1:db');
     expect(chosen([...members(UNREADABLE), earlier])).toBe('unreadable cp1:db, else undefined');
     expect(chosen([earlier, snapshot('own', dataAt(10))])).toBe('own');
-    expect(chosen([...members(dataAt(10)), snapshot('first', dataAt(20), { instance: '' })], {})).toBe('first');
+  });
+
+  test('count next to the data on a reinstalled machine, which does not know its cluster', () => {
+    expect(chosen([...members(dataAt(10)), earlier], {})).toBe('earlier');
+    expect(chosen([...members(dataAt(1000)), earlier], {})).toBe('cp1:db');
   });
 
   test('count on new machines, and for a cluster that was recovered from them', () => {
@@ -166,6 +174,10 @@ test.each<[string, ReadCandidate, ReadData, boolean]>([
   ['a snapshot of another cluster', snapshot('a', dataAt(30), { instance: '' }), dataAt(20), true],
   ['a snapshot that a restore has replaced', snapshot('a', since(2 * NOON, NOON)), since(NOON, NOON + 1), true],
   ['a snapshot with the same revision', snapshot('a', dataAt(20)), dataAt(20), false],
+  ['the snapshot that it was restored from', snapshot('a', since(10, NOON)), since(NOON * 1000, NOON), false],
+  ['that snapshot, once it has been used', snapshot('a', since(10, NOON)), since(NOON * 1000, NOON + 1), true],
+  ['that snapshot, if that is unknown', snapshot('a', dataAt(10)), dataAt(NOON, { oldestRevision: NOON }), true],
+  ['a snapshot from a moment earlier', snapshot('a', since(NOON, NOON)), since(NOON + 1, NOON), true],
   ['a newer snapshot', snapshot('a', dataAt(30)), dataAt(20), false],
   ['an older snapshot that contradicts it', snapshot('a', dataAt(10)), wrong(20), false],
   ['any snapshot, if it cannot be read', snapshot('a', dataAt(10), { instance: '' }), UNREADABLE, false],

@@ -8,6 +8,7 @@ import {
   membersToDiscard,
   type ObservedEtcd,
   rejectIfImproved,
+  stateOf,
   unfinishedRestore,
 } from '../../../src/workflows/etcd/data-state.ts';
 import { member } from '../../support/member-fixtures.ts';
@@ -207,7 +208,16 @@ describe('an earlier restore', () => {
       observed('placed', 'prepared', 'placed'),
       resumed(false, 'cp1', 'cp2', 'cp3'),
     ],
-    ['begins again if too few nodes have data', observed('placed', 'prepared empty', 'empty'), resumed(false, 'cp1')],
+    [
+      'begins again if too few nodes have data',
+      observed('placed', 'stopped empty', 'empty'),
+      resumed(false, 'cp1', 'cp2'),
+    ],
+    [
+      'goes on if its members run, although too few nodes have data',
+      observed('placed serves', 'stopped empty', 'empty'),
+      resumed(true, 'cp1', 'cp2'),
+    ],
     [
       'is resumed on empty nodes',
       observed('stopped empty', 'stopped empty', 'stopped empty'),
@@ -242,6 +252,37 @@ describe('an earlier restore', () => {
     expect(found).toEqual(expected);
   });
 });
+
+test.each<[string, ObservedEtcd, readonly string[], object]>([
+  ['is used if all nodes have it', observed('placed', 'placed', 'placed'), [], { kind: 'unfinished', isPlaced: true }],
+  [
+    'is used without a damaged member',
+    observed('placed serves', 'placed', 'placed serves'),
+    ['cp2'],
+    { kind: 'unfinished', damaged: damagedOn('cp2') },
+  ],
+  [
+    'is only one of the candidates if the quorum is lost',
+    observed('placed', 'empty', 'empty'),
+    [],
+    { kind: 'quorum', holders: ['cp1'] },
+  ],
+  ['is not mentioned once the restore has ended', observed('serves'), [], { kind: 'none' }],
+  [
+    'is not judged while a node has its previous data',
+    observed('placed', 'stopped', 'placed'),
+    ['cp2'],
+    { isPlaced: false, damaged: new Map() },
+  ],
+  [
+    'is not judged if it is from different restores',
+    observed('placed', 'placed old', 'placed'),
+    ['cp2'],
+    { isPlaced: false, isResumable: false },
+  ],
+])('restored data %s', async (_, seen, damaged, expected) =>
+  expect(await stateOf(seen, async () => verdict(damaged))).toMatchObject(expected),
+);
 
 describe('the data of a member', () => {
   const [UP, DOWN] = [
