@@ -1,9 +1,9 @@
-import { existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect } from 'vitest';
 import { done } from '../../support/rollout-faults.ts';
 import { running } from '../../support/running.ts';
-import { awaitCrash, awaitWritten, changeText, damage, dataOf, raiseCorrupt } from '../damage.ts';
+import { awaitCrash, awaitWritten, changeText, damage, dataOf, raiseCorrupt, reinstall } from '../damage.ts';
 import type { WorldNode } from '../node.ts';
 import { etcdFlags } from '../programs.ts';
 import { eventually } from '../world.ts';
@@ -92,6 +92,30 @@ const LOSSES: Readonly<Record<Loss['kind'], (scene: Scene, loss: Loss) => Promis
     await written(scene, others);
     rmSync(join(dataOf(others[0] ?? victim), 'restored'), { recursive: true });
   },
+
+  /** A restore is killed when the control plane runs again. After more writes, one member is damaged, or the two others are lost. */
+  async 'unfinished restore'(scene, { call }) {
+    const { cluster, victim, others } = scene;
+    const file = await takeSnapshot(scene, `older-${Date.now()}.db`);
+    const isRunning = (node: WorldNode) => existsSync(join(node.root, 'etc/kubernetes/manifests/kube-scheduler.yaml'));
+    const restore = running(cluster.world.dir, 'etcd', 'restore', file, '--yes');
+    await eventually('the control plane stops', () => !isRunning(victim), 120);
+    await expect.poll(() => [victim, ...others].every(isRunning), { interval: 5, timeout: 120_000 }).toBe(true);
+    await kill(restore);
+    await written(scene, [victim]);
+    await (call % 2 ? damage([victim]) : Promise.all(others.map((node) => reinstall(node))));
+  },
+
+  /** All machines get a new system, and one keeps its outdated etcd disk. Only a snapshot has the last write. */
+  async 'reinstalled machines'(scene) {
+    const { victim, others } = scene;
+    await victim.kill();
+    await written(scene, others);
+    await takeSnapshot(scene, `intact-${Date.now()}.db`);
+    renameSync(dataOf(victim), join(victim.root, 'disk'));
+    await Promise.all([victim, ...others].map((node) => reinstall(node)));
+    renameSync(join(victim.root, 'disk'), dataOf(victim));
+  },
 };
 
 /** Causes a loss, and follows the advice of `status`: `recover`, or its form for one node. That is killed once, if it changes anything. */
@@ -103,10 +127,12 @@ export async function recoverFrom(loss: Loss, cluster: TestCluster, writes: Ledg
     .filter((node) => node !== victim);
   await LOSSES[loss.kind]({ cluster, writes, victim, others }, loss);
   const advice = loss.kind === 'changed byte' ? ['nodes', 'replace', victim.name] : ['recover'];
-  // `status` gives no advice until the locks of the killed restore have expired
-  if (loss.kind !== 'cancelled restore') {
+  // `status` gives no advice until the locks of a killed restore have expired
+  if (!loss.kind.endsWith(' restore')) {
     const status = async () => (await running(world.dir, 'status', '-o', 'json').ended).stdout;
-    await expect.poll(status, { timeout: 60_000 }).toContain(`\`bootstrap ${advice.join(' ')}\``);
+    // new machines look like a cluster that was never created
+    if (loss.kind !== 'reinstalled machines')
+      await expect.poll(status, { timeout: 60_000 }).toContain(`\`bootstrap ${advice.join(' ')}\``);
     await kill(await untilChange(world.dir, [...advice, '--yes'], loss.call));
   }
   await done(running(world.dir, 'recover', '--yes'));

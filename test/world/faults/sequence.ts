@@ -18,7 +18,14 @@ export const FAULTS = [
   'damaged member',
 ] as const;
 
-const LOSSES = ['changed byte', 'outdated member', 'damaged logs', 'cancelled restore'] as const;
+const LOSSES = [
+  'changed byte',
+  'outdated member',
+  'damaged logs',
+  'cancelled restore',
+  'unfinished restore',
+  'reinstalled machines',
+] as const;
 
 /** Something that happens to the etcd data. The repair is killed after `call` changes. */
 export interface Loss extends Pick<Step, 'call' | 'node'> {
@@ -53,10 +60,10 @@ export function sequenceOf(seed: number, length: number): readonly Step[] {
     const places = fault !== 'stopped member' ? changes : command === 'members' ? 1 : 3;
     return { command, variant: below(3), fault, call: 1 + below(places), node: below(3) };
   });
-  // one in three steps, and every kind within four seeds
+  // one in three steps; each round of seeds has every kind, in another order
   const first = below(Math.min(3, length));
   return steps.map((step, i) => {
-    const kind = LOSSES[(seed + Math.floor(i / 3)) % LOSSES.length];
+    const kind = LOSSES[(seed + Math.floor(seed / LOSSES.length) + Math.floor(i / 3)) % LOSSES.length];
     if (i % 3 !== first || !kind) return step;
     const changes = kind === 'changed byte' ? REBUILD_CHANGES : CHANGES.restore;
     return { ...step, loss: { kind, call: 1 + below(changes - 1), node: below(3) } };
