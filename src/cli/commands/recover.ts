@@ -121,7 +121,9 @@ const damageLines = (damaged: DamagedMembers) =>
 export const discardText = (damaged: DamagedMembers, waiting: readonly string[]): string =>
   [
     ...damageLines(damaged),
-    'That data is moved aside, and a new member on the same machine gets the data of the others. Pods keep running.',
+    damaged.size
+      ? 'That data is moved aside, and a new member on the same machine gets the data of the others. Pods keep running.'
+      : 'No member has different data now. The alarm CORRUPT is cleared if it is active.',
     ...(waiting.length
       ? [`etcd starts again on ${listed(waiting)}, whose data is right. Until then, the API may be unavailable.`]
       : []),

@@ -57,10 +57,11 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
         return { damaged, waiting: isFreed ? stopped : [], isCompared, observed };
       };
       const planned = await run.step('checking the etcd data', look);
-      if (planned.damaged.size) await request.confirmDiscard(planned.damaged, planned.waiting);
-      if ((!planned.damaged.size && !planned.waiting.length && !planned.isCompared) || dryRun) return new Map();
+      if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
+      await request.confirmDiscard(planned.damaged, planned.waiting);
+      if (dryRun) return new Map();
       // the prompt may have waited for hours
-      const { damaged, waiting, isCompared, observed } = planned.damaged.size ? await look() : planned;
+      const { damaged, waiting, isCompared, observed } = await look();
       const [other] = [...damaged.keys()].filter((name) => !planned.damaged.has(name));
       if (other !== undefined)
         throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; nothing was changed`, {
