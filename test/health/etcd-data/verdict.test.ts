@@ -93,9 +93,15 @@ describe('which members are damaged', () => {
       { confirmed: ['cp1', 'cp2'], blocked: ['cp1'] },
     ],
     [
+      'none, if two have only one of their revisions in common',
+      { cp1: EXITS },
+      [dataAt(25), dataAt(40, { oldestRevision: 22 }), dataAt(21)],
+      { confirmed: ['cp1', 'cp2', 'cp3'], blocked: ['cp1'] },
+    ],
+    [
       'not one that has exited and agrees with newer ones',
       { cp3: EXITS },
-      [dataAt(30), dataAt(30), RIGHT],
+      [dataAt(30), dataAt(40), RIGHT],
       { confirmed: ['cp1', 'cp2', 'cp3'], blocked: ['cp3'] },
     ],
     [
