@@ -16,7 +16,8 @@ const YEAR_MS = 365 * 86_400_000;
 export async function useExpiringCas(dir: string, seconds: number, paths: readonly string[]): Promise<number> {
   const end = Date.now() + seconds * 1000;
   const cluster = clusterOf(readFileSync(join(dir, 'cluster.yaml'), 'utf8'), { trusted: true });
-  rmSync(join(dir, 'pki'), { recursive: true, force: true });
+  for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+    rmSync(join(dir, name), { recursive: true, force: true });
   for (const entry of pkiInventory(cluster).authorities.filter(({ path }) => paths.includes(path))) {
     const [key, path] = [await generateKey('ECDSA-P256'), join(dir, 'pki', entry.path)];
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 });

@@ -1,5 +1,6 @@
 import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
+import { allNodes } from '../../config/cluster.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { nameOnNode } from '../../health/manifest.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
@@ -75,7 +76,14 @@ export function restorePointOf(
 export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded } = request;
   const kept = await restore(run, request);
-  await withChange(run, { space, loaded, needed: new Set() }, async (opened) => {
+  const machines = new Set(allNodes(loaded.cluster).map(({ name }) => name));
+  await withChange(run, { space, loaded, needed: new Set(), machines }, async (opened) => {
+    const { unreachable } = opened.connections;
+    if (unreachable.size)
+      run.warn(
+        `the network of ${listed([...unreachable.keys()], 5)} cannot be reset, because there is no connection`,
+        'once there is one, `bootstrap status` shows what is still needed',
+      );
     await refreshAll(opened.connections);
     await run.step(RESETTING, () => resetNetwork(run, opened));
     await run.step(VERIFYING, () => verifyNetwork(run, opened));
