@@ -21,6 +21,7 @@ test.each([
     await newHosts();
     edit(NO_SHUTDOWN_DELAY);
     const end = await useExpiringCas(CLUSTER, 120, paths);
+    must(await bootstrap('init'));
     must(await bootstrap('apply', '--yes'));
     await kubectl('create', 'configmap', 'before');
     await delay(end + 2000 - Date.now());
