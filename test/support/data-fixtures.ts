@@ -14,7 +14,8 @@ export const dataAt = (revision: number, { corrupt, oldestRevision = 0, time }: 
     oldestRevision,
     time,
     // what it has compacted is missing from its hash
-    hash: (from, to) => Math.max(from, oldestRevision) * 1e6 + to * 100 + (corrupt && corrupt[0] <= to ? corrupt[1] : 0),
+    hash: (from, to) =>
+      Math.max(from, oldestRevision) * 1e6 + to * 100 + (corrupt && corrupt[0] <= to ? corrupt[1] : 0),
   });
 
 export const DAMAGED: ReadData = { kind: 'damaged', why: 'it has no valid header' };
