@@ -86,12 +86,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(lastCommand()).toBe(command.replace(/ --.*/, ''));
     });
 
-    test('`reset --all` adds an entry to the history in the data that it keeps, without an end that it has not seen', () => {
+    test('`reset --all` adds an entry to the history in the data that it keeps, as finished', () => {
       const { cluster, changes } = JSON.parse(history());
       ok(`reset --all --confirm ${cluster} --keep-data`);
       ok('apply --yes --node cp1');
       expect(JSON.parse(history()).changes.slice(changes.length)).toContainEqual(
-        expect.objectContaining({ command: 'reset', ended: null }),
+        expect.objectContaining({ command: 'reset', ended: expect.any(String) }),
       );
     });
   },
