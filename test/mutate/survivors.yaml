@@ -28,6 +28,9 @@ src/rollout/control-plane/gates.ts:
     - "leaderlessSince !== undefined => true"
   it moves a timeout by a millisecond:
     - "performance.now() - leaderlessSince < ELECTION_MS => performance.now() - leaderlessSince <= ELECTION_MS"
+src/rollout/control-plane/members.ts:
+  a text matches no member, and with a local etcd every node has one:
+    - '[] => ["Stryker was here"]'
 src/workflows/etcd/choose-data.ts:
   it moves a threshold by one revision, which real revisions miss by orders of magnitude:
     - "earlier.revision > ADDED_TIME => earlier.revision >= ADDED_TIME"

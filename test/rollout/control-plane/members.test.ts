@@ -259,6 +259,13 @@ describe('with three members and a fourth machine', () => {
     const node = { name: 'node1', fileSet: bundleOf('cp1') } as ManagedNode;
     expect(movedMember(node, changed(running(['cp1']), 'cp1', { peerUrls: [] }).view.etcd.members)).toBeUndefined();
     expect(desiredMembers(node)).toMatchObject([{ node: 'node1', entries: [`cp1=${urlOf('cp1')}`] }]);
+    const content = Buffer.from(
+      manifest('cp1')
+        .content.toString()
+        .replace(/--initial-advertise[^,]*/, '"$&, https://b:2380"'),
+    );
+    const twice = { ...node, fileSet: makeNodeFiles('node1', [], [{ ...manifest('cp1'), content }]) };
+    expect(desiredMembers(twice)).toMatchObject([{ peerUrls: [urlOf('cp1'), 'https://b:2380'] }]);
     const external = { ...node, fileSet: makeNodeFiles('node1', [], []) };
     expect(desiredMembers(external)).toEqual([]);
   });
