@@ -192,6 +192,7 @@ describe('an earlier restore', () => {
       resumed(true, 'cp1', 'cp2', 'cp3'),
     ],
     ['is resumed if it has replaced some data', observed('placed', 'stopped', ''), resumed(true, 'cp1', 'cp2')],
+    ['is resumed if just enough nodes have data', observed('placed', 'stopped', 'empty'), resumed(true, 'cp1', 'cp2')],
     [
       'is finished if its members run',
       observed('placed serves', 'placed serves', 'serves'),
