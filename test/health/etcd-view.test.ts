@@ -31,7 +31,7 @@ test.each<[State, boolean, boolean]>([
   expect(viewOf([...THREE, state]).members[3]).toMatchObject({ healthy, out }),
 );
 
-test('a voter that has a leader, but serves no reads, is not healthy; without a quorum there is no leader', () => {
+test('a voter that has a leader, but serves no reads, is not healthy; a leader is only reported with a quorum', () => {
   const view = viewOf(THREE, {}, { serves: false }, { serves: false });
   expect(view).toMatchObject({ healthyVoters: 1, needed: 2, leader: undefined });
   expect(view.members.map(({ leader }) => leader)).toEqual([false, false, false]);

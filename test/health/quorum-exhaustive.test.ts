@@ -40,7 +40,7 @@ describe('in all possible states of 1 to 7 members', () => {
   test('only one healthy member is stopped at a time, and none during a membership change', () => {
     for (const states of allStates()) {
       const { working, needed } = truth(states);
-      // without a quorum nobody is healthy
+      // a member is only healthy with a quorum
       if (states[0] !== 'healthy' || working < needed || reasonsNotToStop(etcdView(reports(states)), 'cp1').length)
         continue;
       expect(states.every((state) => state === 'healthy')).toBe(true);

@@ -6,7 +6,7 @@ import { parse } from 'yaml';
 
 /**
  * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members and gates, one place at a time, and runs
- * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if a reason is no longer needed.
+ * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if that file lists a change that is now caught.
  */
 const DECISIONS: Readonly<Record<string, string>> = {
   'src/health/etcd-data/compare.ts': 'test/health/etcd-data/verdict.test.ts test/workflows/etcd/choose-data.test.ts',

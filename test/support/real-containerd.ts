@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { eventually } from '../world/world.ts';
 import { pathOf } from './bucket.ts';
 
-/** The image of etcd has the 12 layers of distroless, and 5 of its own. Nodes must work with 40. */
+/** The etcd image adds 5 layers to the 12 of distroless. Nodes must work with 40. */
 const [BASE_LAYERS, LAYERS] = [12, 40];
 
 /** Starts the real containerd without the CRI, in a temporary directory. Needs root. */

@@ -86,7 +86,7 @@ export function findMinority<T extends Copy>(copies: readonly T[]): ReadonlyMap<
       member === undefined ? [] : [[data.hashes.get(revision), member] as const],
     );
     for (const [hash, members] of groupByKey(votes)) {
-      // one member alone is no more right than a snapshot
+      // a single member cannot outvote a snapshot
       if (members.length < 2 || members.length <= (votes.length + unread) / 2) continue;
       for (const copy of having) if (copy.data.hashes.get(revision) !== hash) minority.set(copy, { revision, members });
     }

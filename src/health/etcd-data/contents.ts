@@ -74,7 +74,7 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
 function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
   const revisions = Float64Array.from(writes, ({ revision }) => revision);
   const checksums = Uint32Array.from(writes, ({ checksum }) => checksum);
-  // the revision from which a write is no longer part of the state
+  // for each write, the revision that overwrites or deletes its key
   const ends = Float64Array.from(writes, ({ revision, value }) => (value === undefined ? revision : Infinity));
   const previous = new Map<string, number>();
   for (const [i, { key, revision }] of writes.entries()) {

@@ -26,7 +26,7 @@ export const needsComparison = (reports: ReadonlyMap<string, Report>): boolean =
  * Decides which members are damaged. Pure.
  * @param reports by node
  * @param copies the data of all members if `needsComparison`, otherwise none
- * @param isOneGone a node has no data: it may have had the wrong member
+ * @param isOneGone a node has lost its data, which may have caused the disagreement
  */
 export function judgeMembers(
   reports: ReadonlyMap<string, Report>,
@@ -53,7 +53,7 @@ export function judgeMembers(
     if (report.kind === 'different' && isUnsure) disputed.push(name);
     else damaged.set(name, report);
   }
-  // etcd would let it start, because it skips its check if the others have compacted its revision
+  // a member that has exited cannot be compared once the others have compacted its revision; etcd would then skip its own check
   for (const copy of others) {
     const report = reports.get(nameOf(copy));
     const newer = agreeing.filter(({ data }) => data.revision > copy.data.revision);

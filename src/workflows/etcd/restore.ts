@@ -81,8 +81,8 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
     const { unreachable } = opened.connections;
     if (unreachable.size)
       run.warn(
-        `the network of ${listed([...unreachable.keys()], 5)} cannot be reset, because there is no connection`,
-        'once there is one, `bootstrap status` shows what is still needed',
+        `the pod network was not reset on unreachable nodes: ${listed([...unreachable.keys()], 5)}`,
+        'when they are reachable again, `bootstrap status` shows what they need',
       );
     await refreshAll(opened.connections);
     await run.step(RESETTING, () => resetNetwork(run, opened));

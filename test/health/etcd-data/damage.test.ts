@@ -51,7 +51,7 @@ test('other crashes are no damage, and neither is a crash from before the data w
 
 const fatal = (msg: string, error: string) => `${JSON.stringify({ level: 'fatal', msg, error })}\n`;
 
-test('a problem of the machine is no damage, even if etcd reports it with the words for damaged data', async () => {
+test('a machine fault does not count as damaged data, even if etcd logs the same message', async () => {
   const failure = (error: string) => reportAfter(fatal('failed to repair WAL', error));
   expect(await failure('unexpected EOF')).toBe('log');
   for (const error of [

@@ -139,7 +139,7 @@ test('a member with the alarm is not blamed if it agrees with the others, and th
 
 const on = (name: string, healthy = true, voter = true) => member(name, { endpointNode: name, healthy, voter });
 
-test('half of the voters is no quorum, and learners do not count', () => {
+test('a quorum needs more than half of the voters, and learners do not count', () => {
   const four = ['cp1', 'cp2', 'cp3', 'cp4'].map((name) => on(name));
   expect(haveQuorumWithout(new Set(['cp1']), four)).toBe(true);
   expect(haveQuorumWithout(new Set(['cp1', 'cp2']), four)).toBe(false);
