@@ -38,6 +38,10 @@ const AT_REGISTRATION = {
   restarts: ['kubelet'],
   note: 'applies only to nodes that register afterwards; for others, use `spec.nodes[].labels` and `taints`',
 } as const;
+const MANAGER_POLICY = {
+  restarts: ['kubelet'],
+  note: 'each node is drained first, and the state file of that manager is removed, also in a rollback',
+} as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
@@ -297,6 +301,15 @@ export const FIELD_CHANGES = {
       instead: ['first upgrade all nodes to the newest patch of the current minor version, then to the next'],
     },
   },
+  'spec.etcd.local.extraArgs.quota-backend-bytes': {
+    restarts: ['etcd', 'kube-apiserver'],
+    note: 'it can be raised during the alarm NOSPACE, which is then cleared',
+    refused: {
+      when: 'it is below the size of the database',
+      why: 'the cluster would accept no writes',
+      instead: ['choose a larger quota, or shrink the database first with `bootstrap etcd defrag`'],
+    },
+  },
   'spec.etcd.local.extraArgs.wal-dir': {
     restarts: [],
     refused: {
@@ -342,6 +355,8 @@ export const FIELD_CHANGES = {
   'spec.kubelet': { restarts: ['kubelet'], note: 'workers that joined with a token keep their settings' },
   'spec.kubelet.extraArgs.node-labels': AT_REGISTRATION,
   'spec.kubelet.config.registerWithTaints': AT_REGISTRATION,
+  'spec.kubelet.config.cpuManagerPolicy': MANAGER_POLICY,
+  'spec.kubelet.config.memoryManagerPolicy': MANAGER_POLICY,
   'spec.kubelet.criSocket': {
     restarts: ['kubelet'],
     refused: {
@@ -415,6 +430,8 @@ const SAME: Readonly<Record<string, keyof Fields>> = {
   'spec.apiServer.extraArgs.etcd-servers': 'spec.etcd.external.endpoints',
   'spec.apiServer.extraArgs.secure-port': 'spec.apiServer.bindPort',
   'spec.kubelet.extraArgs.register-with-taints': 'spec.kubelet.config.registerWithTaints',
+  'spec.kubelet.extraArgs.cpu-manager-policy': 'spec.kubelet.config.cpuManagerPolicy',
+  'spec.kubelet.extraArgs.memory-manager-policy': 'spec.kubelet.config.memoryManagerPolicy',
   'spec.etcd.local.extraArgs.data-dir': 'spec.etcd.local.dataDir',
   'spec.kubelet.config.containerRuntimeEndpoint': 'spec.kubelet.criSocket',
 };

@@ -1,17 +1,9 @@
-import {
-  type ApiAnswer,
-  type ApiClient,
-  bodyOf,
-  isSuccess,
-  messageOf,
-  type ReadingApi,
-} from '../clients/api-client.ts';
+import { type ApiAnswer, type ApiClient, isSuccess, messageOf, type ReadingApi } from '../clients/api-client.ts';
 import { ignoreProbeError } from '../clients/probe-error.ts';
 import { nameOf } from '../kubernetes/manifest.ts';
 import { conditionOf, PATHS, type Webhook } from '../kubernetes/objects.ts';
-import { ADMIN } from '../pki/inventory.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
-import { below, type JsonMap, textAt } from '../util/json.ts';
+import { type JsonMap, textAt } from '../util/json.ts';
 import { groupByKey, listed, oneLine } from '../util/text.ts';
 import { type Admission, admissionText } from './causes/api.ts';
 import { type Finding, finding } from './causes/table.ts';
@@ -188,23 +180,4 @@ export async function checkAggregatedApis(api: ReadingApi, signal: AbortSignal):
     };
     return [finding('warning', 'aggregated-api', evidence)];
   });
-}
-
-/** Whether the user of `admin.conf` may do everything. */
-export async function checkAdminRights(api: ApiClient, signal: AbortSignal): Promise<readonly Finding[]> {
-  const { commonName: user, organization } = ADMIN.subject;
-  const spec = {
-    user,
-    groups: [organization ?? '', 'system:authenticated'],
-    resourceAttributes: { verb: '*', group: '*', resource: '*' },
-  };
-  const body = { apiVersion: 'authorization.k8s.io/v1', kind: 'SubjectAccessReview', spec };
-  const request = { body, query: { dryRun: 'All' }, signal };
-  const answer = await api
-    .request('POST', '/apis/authorization.k8s.io/v1/subjectaccessreviews', request)
-    .catch(ignoreProbeError);
-  const status = answer && isSuccess(answer) ? below(bodyOf(answer), 'status') : undefined;
-  return below(status, 'allowed') === false
-    ? [finding('error', 'admin-denied', { reason: oneLine(textAt(status, 'reason')) })]
-    : [];
 }

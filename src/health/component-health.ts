@@ -1,4 +1,4 @@
-import type { ApiClient, CallOptions } from '../clients/api-client.ts';
+import type { ApiClient, ApiOptions, CallOptions } from '../clients/api-client.ts';
 import { openHttp } from '../clients/https-client.ts';
 import { failureIn, type ProbeProblem } from '../clients/probe-error.ts';
 import { PATHS } from '../kubernetes/objects.ts';
@@ -70,6 +70,28 @@ export function healthOf(status: number, text: string, word = 'unhealthy'): Heal
  */
 export function componentHealth(what: string, reach: Reach, options: CallOptions = {}): Promise<Health> {
   return healthz(what, reach, { server: undefined }, options);
+}
+
+/**
+ * The matching lines of a controller-manager's metrics; empty if no process listens, and undefined if they cannot be read. As for its
+ * health, the server is not verified: a client certificate is not secret, and the server cannot use it.
+ */
+export async function componentMetrics(
+  what: string,
+  reach: Reach,
+  { cert: certificate, key }: Pick<ApiOptions, 'cert' | 'key'>,
+  lines: RegExp,
+  signal: AbortSignal,
+): Promise<readonly string[] | undefined> {
+  const http = openHttp({ what, reach, tls: { server: undefined, client: { certificate, key } } });
+  try {
+    const { status, text } = await http.request({ method: 'GET', path: '/metrics', milliseconds: 5000, signal });
+    return status === 200 ? text.split('\n').filter((line) => lines.test(line)) : undefined;
+  } catch (error) {
+    return ['refused', 'hung-up'].includes(failureIn(error).problem) ? [] : undefined;
+  } finally {
+    http.close();
+  }
 }
 
 /** The health of a kubelet, over plain HTTP on a loopback port of its node (healthzBindAddress, healthzPort). Never throws. */

@@ -9,7 +9,15 @@ import type { Pki } from '../pki/pki.ts';
 import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError, errorText, errorTextOn, isTimeout } from '../util/errors.ts';
 import type { ServedCertificate, Server } from './certificates/served.ts';
-import { componentHealth, type Health, listens, notOk, readyz, uncheckedHealth } from './component-health.ts';
+import {
+  componentHealth,
+  componentMetrics,
+  type Health,
+  listens,
+  notOk,
+  readyz,
+  uncheckedHealth,
+} from './component-health.ts';
 import { etcdReport, type MemberReport, unreachableMember } from './etcd-report.ts';
 import { credentials, superAdmin } from './find-api.ts';
 import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from './process.ts';
@@ -21,12 +29,15 @@ export interface NodeClient {
   readonly node: string;
   /** Sets the manifests from which the ports and addresses of the processes are read. */
   learn(manifests: readonly ManifestText[]): void;
+  manifests(): readonly ManifestText[];
   endpoints(): NodeEndpoints;
   /** Opens a connection to a port that the node can reach. @throws BootstrapError `unreachable` */
   reach(endpoint: Endpoint): Promise<Reach>;
   /** A client with super-admin credentials. @throws BootstrapError if no connection is possible */
   api(): Promise<ApiClient>;
   health(component: ComponentWithHealth): Promise<Health>;
+  /** The matching lines of the controller manager's metrics; empty if it does not run, and undefined if it does not show them. */
+  controllerMetrics(lines: RegExp): Promise<readonly string[] | undefined>;
   /** Whether `health` has found the API server ready at least once. */
   wasApiReady(): boolean;
   /** @param how `certain` also checks whether a member that does not respond is dead, which starts a process on the node */
@@ -58,7 +69,8 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   const apis = new Map<string, ApiClient>();
   const etcds = new Map<string, HttpClient>();
   let wasApiReady = false;
-  let endpoints = nodeEndpoints([]);
+  let known: readonly ManifestText[] = [];
+  let endpoints = nodeEndpoints(known);
   const options = { seconds: TIMEOUT_SECONDS, signal };
   const reach = ({ address, port }: Endpoint): Promise<Reach> => transport.forward(address, port);
 
@@ -85,8 +97,10 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   return {
     node,
     learn: (manifests) => {
+      known = manifests;
       endpoints = nodeEndpoints(manifests);
     },
+    manifests: () => known,
     endpoints: () => endpoints,
     reach,
     api,
@@ -102,6 +116,11 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       } catch (error) {
         return uncheckedHealth(error);
       }
+    },
+    controllerMetrics: async (lines) => {
+      const at = endpoints.controllerManager;
+      const way = at && (await reach(at).catch(() => undefined));
+      return way && us && componentMetrics(`the controller-manager of ${node}`, way, us, lines, signal);
     },
     wasApiReady: () => wasApiReady,
     etcd: async (how) => {

@@ -19,11 +19,12 @@ import { type Containers, isBalancer, NO_CONTAINERS, readContainers } from './co
 import { type Drift, driftOf, unmanagedManifests } from './drift.ts';
 import { factsRequest, type ManagedNode } from './managed-node.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
-import { COMPONENTS_WITH_HEALTH, type NodeClient } from './node-client.ts';
+import { COMPONENTS_WITH_HEALTH, leasePath, type NodeClient } from './node-client.ts';
 import { desiredPods, kubeletHealthPort } from './pods/desired.ts';
 import { type MirrorPod, mirrorPods } from './pods/mirror-pod.ts';
-import { hasOwnLog, podStartErrors } from './pods/problems.ts';
+import { hasOwnLog, KUBELET_LINES, podStartErrors } from './pods/problems.ts';
 import { judgePod } from './pods/verdict.ts';
+import { keepsExiting, silenceOf } from './work/kubelet.ts';
 
 /** All components of a control-plane node, in the order in which they are shown. */
 export type NodeComponent = 'kubelet' | PodComponent;
@@ -60,6 +61,8 @@ export interface NodeState {
   readonly kubeletVersion: string | undefined;
   /** Its Node object; undefined if it could not be read. */
   readonly object: Node | 'missing' | undefined;
+  /** For how long its kubelet has not renewed its Lease, if that has expired. */
+  readonly silenceMs?: number | undefined;
   readonly containers: Containers;
   /** The report of `preflight.sh recheck`, and of `diagnose` if something is unhealthy. */
   readonly machine: Records;
@@ -262,7 +265,7 @@ async function checkProcesses(
 ) {
   const { fileSet, name } = node;
   const isNode = facts.current !== undefined;
-  const [kubelet, ofPods, pods, object, { containers, machine }] = await Promise.all([
+  const [kubelet, ofPods, pods, object, lease, { containers, machine }] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
@@ -270,6 +273,7 @@ async function checkProcesses(
       (found) => found ?? ('missing' as const),
       () => undefined,
     ),
+    api?.get(leasePath(name)).catch(() => undefined),
     ofMachine.then((found) => (isNode ? found : NOTHING_SEEN)),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
@@ -279,7 +283,10 @@ async function checkProcesses(
     !health[component === 'etcd' ? 'kube-apiserver' : component]?.ok ||
     (component !== 'kubelet' && !pods?.get(component)?.ready);
   const unhealthy = components.filter(isUnhealthy);
-  const logs = await Promise.all((isNode ? unhealthy : []).map((each) => readLog(node, each)));
+  const silenceMs = silenceOf(lease, facts.clock);
+  const hasExited = keepsExiting(facts.kubeletProcess);
+  const logged = new Set([...unhealthy, ...(hasExited || silenceMs ? ['kubelet'] : [])]);
+  const logs = await Promise.all([...(isNode ? logged : [])].map((each) => readLog(node, each, hasExited)));
   const kubeletVersion = (object !== 'missing' && object?.status?.nodeInfo?.kubeletVersion) || undefined;
   const state = {
     health,
@@ -287,15 +294,16 @@ async function checkProcesses(
     logs: new Map(logs.filter(([, text]) => text)),
     kubeletVersion,
     object,
+    silenceMs,
     containers,
     machine,
   };
   return { state, unhealthy, questions };
 }
 
-/** The kubelet's log also has the lines of systemd. */
-const readLog = async ({ agent }: ManagedNode, name: string) =>
-  [name, await agent.logs(name, name === 'kubelet' ? 30 : 5, 'fatal')] as const;
+/** The kubelet's log also has the lines of systemd. @param hasExited the lines of a new kubelet may follow those that matter */
+const readLog = async ({ agent }: ManagedNode, name: string, hasExited = false) =>
+  [name, await agent.logs(name, name !== 'kubelet' ? 5 : hasExited ? KUBELET_LINES : 30, 'fatal')] as const;
 
 /** Why unhealthy pods do not start; removes the logs of earlier pods. */
 async function explainUnhealthyPods(

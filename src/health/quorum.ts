@@ -163,6 +163,18 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
  */
 export const MAX_LAG_ENTRIES = 1000;
 
+/** etcd, server/storage/quota.go. */
+export const DEFAULT_QUOTA = 2 * 1024 ** 3;
+
+/** The alarm of a database that has reached its quota. */
+export const NO_SPACE = 'NOSPACE';
+
+/** For a step that resolves that alarm, which does not affect the quorum. */
+export const withoutNoSpace = (view: EtcdView): EtcdView => ({
+  ...view,
+  members: view.members.map((each) => ({ ...each, alarms: each.alarms.filter((alarm) => alarm !== NO_SPACE) })),
+});
+
 const NO_LEADER = 'etcd has no leader with a quorum';
 
 interface StopOptions {

@@ -20,7 +20,7 @@ export function rolloutOf(kind: Workload['kind'], object: WorkloadObject | undef
   return { kind: 'good' };
 }
 
-const isObserved = ({ metadata, status }: WorkloadObject): boolean =>
+export const isObserved = ({ metadata, status }: WorkloadObject): boolean =>
   (metadata?.generation ?? 0) <= (status?.observedGeneration ?? 0);
 
 /** The numbers of its pods: `updated` are those of the current template, `all` those of all templates. */

@@ -75,6 +75,7 @@ function namespaced<T extends JsonMap>(group: string, plural: string) {
 
 const CORE = '/api/v1';
 const APPS = '/apis/apps/v1';
+const RBAC = '/apis/rbac.authorization.k8s.io/v1';
 const ADMISSION = '/apis/admissionregistration.k8s.io/v1';
 
 /** Paths for the API client: `PATHS.nodes.all`, `PATHS.pods.in('kube-system')`, `PATHS.secrets.named(namespace, name)`. */
@@ -97,7 +98,9 @@ export const PATHS = {
   csrs: clusterScoped<CertificateSigningRequest>('/apis/certificates.k8s.io/v1', 'certificatesigningrequests'),
   tokenReviews: clusterScoped<TokenReview>('/apis/authentication.k8s.io/v1', 'tokenreviews'),
   endpointSlices: namespaced<Wire<models.V1EndpointSlice>>('/apis/discovery.k8s.io/v1', 'endpointslices'),
-  roleBindings: namespaced<Wire<models.V1RoleBinding>>('/apis/rbac.authorization.k8s.io/v1', 'rolebindings'),
+  clusterRoles: clusterScoped<ApiObject>(RBAC, 'clusterroles'),
+  clusterRoleBindings: clusterScoped<Wire<models.V1ClusterRoleBinding>>(RBAC, 'clusterrolebindings'),
+  roleBindings: namespaced<Wire<models.V1RoleBinding>>(RBAC, 'rolebindings'),
   leases: namespaced<Lease>('/apis/coordination.k8s.io/v1', 'leases'),
   serviceCidrs: clusterScoped<Wire<models.V1ServiceCIDR>>('/apis/networking.k8s.io/v1', 'servicecidrs'),
   networkPolicies: namespaced<NetworkPolicy>('/apis/networking.k8s.io/v1', 'networkpolicies'),

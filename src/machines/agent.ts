@@ -31,6 +31,8 @@ export interface NodeAgent {
   commit(revision: number, how?: 'unproven'): Promise<void>;
   /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
   rollBack(why: string, code?: RollbackCode): Promise<void>;
+  /** Records why a revision that was already confirmed has been rolled back. It needs no lock. */
+  noteRollback(revision: number, why: string): Promise<void>;
   /**
    * Records the current generation of the cluster on the node.
    * @throws BootstrapError `refused` if the node has a generation that is not in this list
@@ -253,6 +255,8 @@ interface ActivateOptions {
   readonly later?: boolean;
   /** The etcd member is a learner, so the API server is not started yet: `apiServer('start')` or the next activation does that. */
   readonly isLearner?: boolean | undefined;
+  /** Files that are removed while the kubelet is stopped for its restart, also in a rollback. */
+  readonly staleFiles?: readonly string[];
   /** Installs only the files of containerd, and restarts it. */
   readonly onlyRuntime?: boolean;
   /** The node rolls back automatically if the revision is not committed within this time; 0 = never. */

@@ -15,6 +15,8 @@ export interface NodeFacts {
    * `systemctl is-enabled`.
    */
   readonly kubelet: { readonly active: string; readonly enabled: string };
+  /** Left out if systemd does not report it. */
+  readonly kubeletProcess?: KubeletProcess;
   /** The file system of the revisions. */
   readonly disk: { readonly freeBytes: number; readonly writable: boolean };
   /** Directories with etcd data: the configured one, and those of older manifests. */
@@ -51,6 +53,15 @@ export interface NodeFacts {
   readonly reverted: Reverted | undefined;
 }
 
+export interface KubeletProcess {
+  /** It has exited, and systemd is about to restart it. */
+  readonly isWaiting: boolean;
+  /** By systemd, since it was last started or restarted on request. */
+  readonly restarts: number;
+  /** Since the last process started. */
+  readonly seconds: number;
+}
+
 export interface Reverted {
   readonly revision: number;
   readonly at: string;
@@ -61,6 +72,7 @@ export interface Reverted {
 
 const ROLLBACK_CODES = [
   'not-ready',
+  'not-working',
   'not-installed',
   'not-confirmed',
   'not-desired',
@@ -193,6 +205,7 @@ export function parseFacts(output: string): NodeFacts {
     bootId,
     needsReboot: one('reboot') !== undefined,
     kubelet: { active, enabled },
+    ...readKubeletProcess(one('kubelet-process')),
     disk: { freeBytes: Number(freeBytes), writable: writable === 'yes' },
     etcdData: all('etcd-data').map(([place = '']) => place),
     ...(path && { shutOut: { path, owner, wanted } }),
@@ -219,6 +232,12 @@ export function parseFacts(output: string): NodeFacts {
       ...(code && { code }),
     },
   };
+}
+
+function readKubeletProcess([state = '', restarts = '', microseconds, uptime]: Fields = []) {
+  if (!restarts) return undefined;
+  const seconds = Number(uptime) - Number(microseconds) / 1e6;
+  return { kubeletProcess: { isWaiting: state.startsWith('auto-restart'), restarts: Number(restarts), seconds } };
 }
 
 function missing(name: string): never {

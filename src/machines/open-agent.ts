@@ -33,6 +33,7 @@ const TIMEOUT_SECONDS = {
   activate: STOPPING_SECONDS,
   commit: 60,
   revert: STOPPING_SECONDS,
+  'note-rollback': 60,
   claim: 60,
   forget: 60,
   kubelet: 30,
@@ -195,15 +196,19 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
       ]);
       return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },
-    async activate(revision, { kubelet, later, isLearner, onlyRuntime, confirmSeconds }) {
+    async activate(revision, { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [] }) {
       const action = `${kubelet}${later ? '-later' : ''}`;
       const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
-      const answer = await call('activate', [...args, ...(onlyRuntime ? ['runtime'] : isLearner ? ['learner'] : [])]);
+      const scope = onlyRuntime ? ['runtime'] : isLearner ? ['learner'] : [];
+      const answer = await call('activate', [...args, ...scope, ...staleFiles]);
       const records = recordsIn(answer);
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
     commit: (revision, how) => change('commit', String(revision), ...(how ? [how] : [])),
     rollBack: (why, code = 'not-ready') => change('revert', code, why),
+    async noteRollback(revision, why) {
+      await call('note-rollback', [String(revision), why]);
+    },
     async claim(generations) {
       await call('claim', [token], Buffer.from(generationsText(generations)));
     },

@@ -9,7 +9,12 @@ export interface ProbeTarget {
   readonly port: number;
   /** Sent once connected; without it, the probe succeeds if packets arrive there. */
   readonly request?: Buffer;
+  /** Sends a large HTTP request instead, and reads the response. The only error that means anything is `ONLY_SMALL`. */
+  readonly isLarge?: boolean;
 }
+
+/** A small request got its response, but a large one did not. */
+export const ONLY_SMALL = 'only small packets';
 
 /** The response, empty without a request; or why there is none. */
 export type ProbeOutcome = { readonly response: Buffer } | { readonly error: string };
@@ -33,9 +38,9 @@ export async function probeFrom(
   options: ScriptOptions,
   pods: readonly string[] = [],
 ): Promise<readonly ProbeResult[] | undefined> {
-  const paths = targets.map(({ protocol, address, port, request }) => {
+  const paths = targets.map(({ protocol, address, port, request, isLarge }) => {
     const bytes = request && [...request].map((byte) => `\\x${byte.toString(16).padStart(2, '0')}`);
-    return `/dev/${protocol}/${address}/${port}${bytes ? `=${bytes.join('')}` : ''}`;
+    return `/dev/${protocol}/${address}/${port}${bytes ? `=${bytes.join('')}` : ''}${isLarge ? '+' : ''}`;
   });
   const args = [pods.join(','), ...paths];
   const records = await runScript(transport, options, { name: 'probe.sh', verb: 'probe', args, seconds: 60 });

@@ -84,8 +84,24 @@ export interface NodeChecks {
    * @throws BootstrapError `refused` if other nodes now depend on it
    */
   mustKeep?(pending: readonly Pending[]): Promise<string | undefined>;
+  /** Waits until the cluster can do without the node once more. @throws BootstrapError `refused` */
+  awaitSafe?(): Promise<void>;
   /** Whether the node works as before, after a rollback. */
   isReadyAsBefore(): Promise<CheckResult<FailedCheck>>;
+}
+
+/** Whether a node that is ready has broken something that worked before. */
+export interface WorkChecks {
+  /** Undefined if there is nothing to check. The check has its own timeouts, after which it fails. */
+  checkOf(node: string): (() => Promise<CheckResult<FailedCheck>>) | undefined;
+  /** Why a node that fails this check keeps its revision. */
+  readonly irreversible: string | undefined;
+}
+
+export interface Drains {
+  evict(node: string): Promise<void>;
+  /** Never throws. */
+  uncordon(node: string): Promise<void>;
 }
 
 /** The options that a step on a single node needs. */
@@ -101,7 +117,14 @@ export interface StepContext {
   readonly gate?: string | undefined;
   /** Called when the files of a revision are installed, before the node is checked; again if that is repeated. */
   readonly afterActivation?: (node: string) => Promise<void>;
+  readonly work?: WorkChecks | undefined;
+  /** Left out without an API. */
+  readonly drains?: Drains | undefined;
 }
+
+/** For `DisruptiveStep.drain`. `revisionChange` uncordons the node. */
+export const drainOf = ({ drains }: StepContext, { node, plan }: Pick<RevisionStep, 'node' | 'plan'>) =>
+  drains && plan.staleState?.drains ? () => drains.evict(node.name) : undefined;
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
 export function revisionChange(given: StepContext, checks: NodeChecks, step: RevisionStep): StepActions {
@@ -110,16 +133,19 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Rev
   const { onEvent, signal } = context;
   const { node, revision } = step;
   const began = performance.now();
+  const uncordon = async () => drainOf(context, step) && context.drains?.uncordon(node.name);
   return {
     actions: [
       ...runtimeActions(context, checks, step),
       ...scopesOf(step).map((scope) => activation(context, checks, step, scope)),
+      ...workActions(context, checks, step),
     ],
     commit: async () => {
       const what = checks.unchecked?.() ?? [];
       if (what.length) onEvent({ kind: 'unchecked', node: node.name, what });
       try {
         await commitStep(context, step, began);
+        await uncordon();
         return { kind: 'done' };
       } catch (error) {
         // report it even if the user has interrupted the run
@@ -138,12 +164,45 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Rev
       const pending = error instanceof NotReady ? error.pending : [errorCheck(node.name, error)];
       const what = `revision ${revision} does not work on ${node.name}: ${pendingLine(pending)}`;
       const rollback = await rollBackNode(context, checks, step, pending);
+      await uncordon();
       const message = [what, ...rollback.lines].join('\n');
       const timedOut = rollback.timedOut || anyTimedOut(pending);
-      const hint = 'correct cluster.yaml and run `bootstrap apply` again';
+      const hint = step.plan.recorded
+        ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
+        : 'correct cluster.yaml and run `bootstrap apply` again';
       return { kind: 'failed', error: new BootstrapError('failed', message, { hint, timedOut }) };
     },
   };
+}
+
+/** Seconds after which `WorkChecks` has certainly decided. */
+const WORK_SECONDS = scaled(180);
+
+function workActions({ work }: StepContext, checks: NodeChecks, { node, hasBefore }: RevisionStep): readonly Action[] {
+  const check = hasBefore ? work?.checkOf(node.name) : undefined;
+  if (!check) return [];
+  let hasWaited = false;
+  const isReady = async () => {
+    const seen = await check();
+    if (seen.kind === 'good') return hasWaited ? checks.isReady() : seen;
+    hasWaited = true;
+    return seen;
+  };
+  return [{ isReady, seconds: WORK_SECONDS, monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal) }];
+}
+
+const isOfWork = (pending: readonly Pending[]): boolean =>
+  pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
+
+/** The processes of such a node serve, so the cluster may depend on them by now. @returns why it keeps its revision */
+async function whyKept({ work }: StepContext, checks: NodeChecks): Promise<string | undefined> {
+  try {
+    if (!work?.irreversible) await checks.awaitSafe?.();
+    return work?.irreversible;
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
+    return error.message;
+  }
 }
 
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
@@ -229,7 +288,8 @@ export function runtimeActions(
   const { node, plan, revision } = step;
   const action: Action = {
     before: () => checks.begin({ stops: [], changed: [], heartbeat: false }),
-    run: () => node.agent.activate(revision, { kubelet: plan.kubelet, onlyRuntime: true, confirmSeconds }),
+    run: () =>
+      node.agent.activate(revision, { kubelet: plan.kubelet, onlyRuntime: true, confirmSeconds, ...staleIn(plan) }),
     isRepeatable: true,
     isReady: () => checkRuntime(onEvent, step),
     onReady: async () => onEvent({ kind: 'runtime', node: node.name }),
@@ -238,6 +298,8 @@ export function runtimeActions(
   };
   return [action];
 }
+
+const staleIn = ({ staleState }: NodePlan) => staleState && { staleFiles: staleState.files };
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */
 export function activation(
@@ -260,7 +322,13 @@ export function activation(
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
       const delay = scope === 'kubelet' ? 0 : Math.max(0, ...plan.pods.map((pod) => pod.shutdownDelay ?? 0));
       if (delay) onEvent({ kind: 'readiness', node: name, pending: [shutdownDelayText(delay)] });
-      const { placed, removed } = await agent.activate(revision, { kubelet, later, isLearner, confirmSeconds });
+      const { placed, removed } = await agent.activate(revision, {
+        kubelet,
+        later,
+        isLearner,
+        confirmSeconds,
+        ...staleIn(plan),
+      });
       if (plan.givesUpIdentity) await agent.renewKubelet();
       await afterActivation?.(name);
       // the second action is only reported if it restarts the kubelet
@@ -282,11 +350,13 @@ export function activation(
  * @returns the last log lines of the failed components, what happened to the node, and whether the rollback timed out
  */
 async function rollBackNode(
-  { onEvent, signal, confirmSeconds }: StepContext,
+  context: StepContext,
   checks: NodeChecks,
-  { node, plan, hasBefore, wasActive }: RevisionStep,
+  step: RevisionStep,
   pending: readonly Pending[],
 ): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean }> {
+  const { onEvent, signal, confirmSeconds } = context;
+  const { node, plan, hasBefore, wasActive } = step;
   const { name } = node;
   // a rollback deletes the containers and their logs
   const words = [await lastLogLines(node, pending), (await checks.complaints?.(pending)) ?? ''].filter(Boolean);
@@ -298,10 +368,13 @@ async function rollBackNode(
       ],
     };
   try {
-    const why = await checks.mustKeep?.(pending);
+    const kept = isOfWork(pending) ? await whyKept(context, checks) : undefined;
+    // otherwise its timer would roll it back
+    if (kept !== undefined) await withRetries(name, () => node.agent.commit(step.revision, 'unproven'));
+    const why = kept ?? (await checks.mustKeep?.(pending));
     if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
-    await rollBackStep(node, 'not-ready', pendingLine(pending));
+    await rollBackStep(node, isOfWork(pending) ? 'not-working' : 'not-ready', pendingLine(pending));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;

@@ -12,6 +12,7 @@ import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './changes/running.ts';
 import type { ClusterView, Observer } from './control-plane/observer.ts';
 import { type Expired, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
+import { stateFilesOf, withStaleState } from './plan/kubelet-state.ts';
 import { pathsToRead, planNode } from './plan/make-plan.ts';
 import type { NodeSituation, Situation } from './plan/order.ts';
 import type { NodePlan } from './plan/types.ts';
@@ -91,6 +92,7 @@ export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
   const { contact, contents, kubeletIdentity } = await readNodeState(node, {
     contents: (facts) => [
       ...RUNNING_PATHS,
+      ...stateFilesOf(fileSet),
       ...pathsToRead(fileSet, facts),
       ...revisionTrustPaths(facts.revisions.map(({ number }) => number)),
     ],
@@ -126,7 +128,8 @@ export function planNodeChanges(
 ): NodePlan {
   const shown = new Set(pathsToRead(fileSet, seen.facts));
   const contents = new Map([...seen.contents].filter(([path]) => shown.has(path)));
-  return planNode({ ...seen, fileSet, contents, now, diff });
+  const plan = planNode({ ...seen, fileSet, contents, now, diff });
+  return withStaleState(plan, fileSet, { ...seen, config: seen.running.kubelet });
 }
 
 /**

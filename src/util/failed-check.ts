@@ -19,6 +19,8 @@ type CheckCode =
   | 'certificate'
   /** The kubelet has not renewed its Lease since its restart. */
   | 'no-heartbeat'
+  /** The processes respond, but do not do their work. */
+  | 'not-working'
   /** It works, but not for long enough yet. */
   | 'settling'
   /** Changing the node now would endanger the cluster. */

@@ -1,3 +1,4 @@
+import { ignoreProbeError } from '../clients/probe-error.ts';
 import { type Cluster, s3Of } from '../config/cluster.ts';
 import { addonFindings } from '../health/addons.ts';
 import { checkAggregatedApis } from '../health/api-checks.ts';
@@ -9,6 +10,7 @@ import { unenforcedPolicies } from '../health/network/policies.ts';
 import { isReached, type NodeState } from '../health/node-state.ts';
 import type { ClusterObservation } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
+import { checkWorkloads } from '../health/work/workloads.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { readyApi, refreshAll } from '../operation/connections.ts';
@@ -131,11 +133,15 @@ export function observeThroughApi(
           : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(networkUnchecked),
-      findings: [...(await addonFindings(api, cluster)), ...(await checkAggregatedApis(api, run.signal))],
+      findings: [
+        ...(await addonFindings(api, cluster)),
+        ...(await checkAggregatedApis(api, run.signal)),
+        ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
+      ],
       unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',
-        'whether the API accepts writes',
+        'whether the API accepts writes, and whether the scheduler and the controllers do their work',
         `${PODS_USE}: only the nodes can check that`,
       ],
       fileSets,

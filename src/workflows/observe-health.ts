@@ -5,7 +5,7 @@ import { retryFor } from '../clients/api-retry.ts';
 import { ignoreProbeError, ProbeError } from '../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import { unlessRejected } from '../health/addons.ts';
-import { checkAdminRights, checkAggregatedApis, checkWrites } from '../health/api-checks.ts';
+import { checkAggregatedApis, checkWrites } from '../health/api-checks.ts';
 import type { Part } from '../health/causes/cause.ts';
 import { type Finding, finding } from '../health/causes/table.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
@@ -16,6 +16,7 @@ import { lastMessage } from '../health/pods/problems.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { holderOf, isEndpointDown } from '../health/status/endpoint.ts';
 import { type ClusterObservation, observeDamage, observeEtcd, observeNode } from '../health/status/observe.ts';
+import { checkClusterWork } from '../health/work/work.ts';
 import { conditionOf, isServing, nodeNameOf } from '../kubernetes/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
@@ -52,15 +53,15 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
   const machines = new Set([...reached.map(({ name }) => name), ...unreachable.keys()]);
   const [first] = cluster.controlPlaneNodes;
-  const [etcd, looks, podNetwork, flannel, writes, ofApi = [], seen] = await Promise.all([
+  const { objects } = objectsOf(loaded, input.rendered);
+  const [etcd, looks, podNetwork, flannel, writes, work = [], ofApi = [], seen] = await Promise.all([
     observeEtcd(cluster, machines, nodeClients),
     api && probesOf(input),
     api && observePodNetwork({ cluster, api, signal }, quick ? [] : reached).catch(networkUnchecked),
     api && readyFlannel(api, cluster, signal),
     api && first && checkWrites(api, first.name, signal),
-    api && !quick
-      ? Promise.all([checkAggregatedApis(api, signal), checkAdminRights(api, signal), missingObjects(input, api)])
-      : undefined,
+    api && first && checkClusterWork({ cluster, api, objects, controlPlane, nodeClients, signal }),
+    api && !quick ? Promise.all([checkAggregatedApis(api, signal), missingObjects(objects, api, signal)]) : undefined,
     readNodeStates(
       wanted.map(({ name }) => name),
       { reached, unreachable, signal },
@@ -78,13 +79,11 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const nodes = seen.map((state, i) => ({ ...state, isWorker: wanted[i]?.role === 'worker' }));
   const isEndpointFailing = isEndpointDown(looks);
   const hasSymptoms =
-    isEndpointFailing ||
-    Boolean(podNetwork?.findings.length) ||
-    ofApi.flat().some(({ cause }) => cause === 'admin-denied');
+    isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
   const [data, changed = [], balancerError] = await Promise.all([
     quick ? undefined : observeDamage(connections, members, etcd, nodes),
-    api && hasSymptoms && !quick ? changedObjects(input, api) : undefined,
+    api && hasSymptoms && !quick ? changedObjects(objects, api, signal) : undefined,
     isEndpointFailing && !quick ? errorOfBalancer(cluster, connections) : undefined,
   ]);
   const unread = nodes
@@ -98,7 +97,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     kubeconfig: space.show(join(space.dir, 'admin.conf')),
     ...{ cluster, nodes, etcd, ...(data && { data }), podNetwork, flannel, balancerError },
     ...(looks && { looks }),
-    findings: [...(writes?.findings ?? []), ...ofApi.flat(), ...changed],
+    findings: [...(writes?.findings ?? []), ...work, ...ofApi.flat(), ...changed],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
     unchecked: unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : [],
   };
@@ -174,10 +173,10 @@ const byUsers = (objects: readonly ClusterObject[]) =>
   }));
 
 async function missingObjects(
-  { loaded, rendered, connections: { signal } }: HealthInput,
+  objects: readonly ClusterObject[],
   api: ApiClient,
+  signal: AbortSignal,
 ): Promise<readonly Finding[]> {
-  const { objects } = objectsOf(loaded, rendered);
   const collections = groupByKey(objects.map((object) => [dirname(objectPath(object)), object]));
   const missingIn = async ([path, all]: readonly [string, readonly ClusterObject[]]) => {
     // one page from the cache of the API server saves most requests; what it lacks is read again
@@ -197,10 +196,11 @@ async function missingObjects(
 
 /** Objects that differ from the cluster file. `apply` keeps the fields that another client has set. */
 async function changedObjects(
-  { loaded, rendered, connections: { signal } }: HealthInput,
+  objects: readonly ClusterObject[],
   api: ApiClient,
+  signal: AbortSignal,
 ): Promise<readonly Finding[]> {
-  const needed = objectsOf(loaded, rendered).objects.filter((object) => usersOf(object).length);
+  const needed = objects.filter((object) => usersOf(object).length);
   const diffs = await mapConcurrent(needed, async (object) => ({
     object,
     ...(await diffObject(api, object, retryFor(0, signal)).catch(unlessRejected)),

@@ -19,7 +19,7 @@ import { startEarlyObjects } from './apply/early-objects.ts';
 import { controlPlaneTask, recordGeneration, updateControlPlane } from './apply/node-tasks.ts';
 import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
 import { awaitFirstPods } from './apply/pod-network.ts';
-import { verifyCluster } from './apply/result.ts';
+import { verifyResult, withVerifiedRepair } from './apply/result.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
@@ -37,7 +37,6 @@ import { isMarkedRestored, markRestored, unmarkRestored } from './etcd/restored-
 import { fetchChecked, type Selected, type Selecting, selectNamed, selectNewest } from './etcd/select-data.ts';
 import { readNote, snapshotsIn, takenAt, timeInName } from './etcd/snapshot.ts';
 import { preflightTask, runPreflightChecks } from './preflight.ts';
-import { withVerifiedRepair } from './repaired.ts';
 
 export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
   /** The snapshot to restore, as in `etcd snapshots`, or the database of a member; undefined for the newest data. */
@@ -333,7 +332,7 @@ function emptyClusterTasks(sha256: string): TasksFor {
     [createCoreDns],
     [updateCoreDns],
     [awaitFirstPods],
-    [verifyCluster],
+    [verifyResult],
     [rejectSkippedCharts],
   );
 }

@@ -292,6 +292,18 @@ of_network() {
   for file in /etc/cni/net.d/10-flannel.conflist /opt/cni/bin/flannel /run/flannel/subnet.env; do
     [ -s "$root$file" ] || say no-flannel-file "$file"
   done
+  [ -s "$root/run/flannel/subnet.env" ] && [ -d "$root/sys/class/net" ] && find_program ip || return 0
+  for device in cni0 flannel.1 flannel-v6.1; do
+    read -r flags <"$root/sys/class/net/$device/flags" && say device "$device" "$((flags & 1))"
+  done
+  "$tool" -o route show table all | while read -r range _; do case $range in */*) say route "$range" ;; esac done
+}
+
+# Whether the database of a running containerd was deleted.
+has_lost_data() {
+  [ "$service" = containerd ] && [ ! -e "$root/var/lib/containerd/io.containerd.metadata.v1.bolt/meta.db" ] && find_program systemctl &&
+    process=$("$tool" show -p MainPID containerd.service) || return 1
+  case $(ls -l "$root/proc/${process#*=}/fd/") in *'/meta.db (deleted)'*) ;; *) return 1 ;; esac
 }
 
 recheck() { # SOCKET NAME PEERS DATA
@@ -304,6 +316,7 @@ recheck() { # SOCKET NAME PEERS DATA
   of_kernel
   name_servers
   of_network
+  ! has_lost_data || say runtime-lost
   # reading its settings takes long: only if they have changed since it has started
   # shellcheck disable=SC3013 # POSIX since 2024
   [ "$root$socket" -nt "$root/etc/containerd/config.toml" ] || [ ! -f "$root/etc/containerd/config.toml" ] || of_runtime

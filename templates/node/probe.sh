@@ -8,6 +8,7 @@
 #
 # UIDS are those of the preferred pods, separated by commas. TARGET is /dev/udp/ADDRESS/PORT or /dev/tcp/ADDRESS/PORT. If `=` and bytes in
 # printf's notation follow, they are sent, and the response is printed in hexadecimal. Otherwise the response is empty if packets arrive there.
+# With `+` instead, the response is `only small packets` if an HTTP server there responds to a small request, but not to a large one.
 # Errors are printed as text.
 set -u
 unset CDPATH IFS
@@ -82,10 +83,29 @@ reach() {
   "$1" ping -c 1 -W $((2 * factor)) "${address%/*}" >/dev/null 2>&1 && response=
 }
 
+# PLACE PATH SECONDS URL_PATH PADDING: sends an HTTP request in one piece, and reads up to 10,000 bytes, more than the MTU of jumbo frames.
+fetch() {
+  # shellcheck disable=SC2016 # bash expands them
+  response=$("$1" timeout $(($3 * factor)) bash -c 'exec 3<>"$1" && echo connected &&
+    printf "GET $2 HTTP/1.0\r\nPadding: %$3s\r\n\r\n" . | dd bs=16384 iflag=fullblock status=none >&3 && read -rN 10000 <&3' \
+    bash "$2" "$4" "$5" 2>/dev/null)
+  [ $? != 124 ]
+}
+
+# PLACE PATH: with a wrong MTU, a connection is established, and then hangs. A busy server would not respond to a small request either.
+large() {
+  if ! fetch "$1" "$2" 1 /metrics 10000 && [ -n "$response" ] && fetch "$1" "$2" 1 / 1 && ! fetch "$1" "$2" 3 /metrics 10000; then
+    response=${response:+only small packets}
+  else
+    response=
+  fi
+}
+
 # PLACE TARGET: prints the response without tabs and line breaks; fails if there is none
 ask() {
   case $2 in
     *=*) exchange "$1" "${2%%=*}" "${2#*=}" ;;
+    *+) large "$1" "${2%+}" ;;
     *) reach "$1" "$2" ;;
   esac
   status=$?

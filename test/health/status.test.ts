@@ -452,7 +452,7 @@ describe('harmless states in status', () => {
     expect(statusOf(observed, BUNDLES, NOW).nodes[0]?.clock).toMatchObject({
       milliseconds: 1500,
       uncertainty: 1000,
-      perhapsOff: true,
+      isOff: false,
     });
   });
   test('clock skew is measured from the middle of the round trip', () => {

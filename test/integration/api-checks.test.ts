@@ -8,8 +8,9 @@ import { json } from 'node:stream/consumers';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { openApi } from '../../src/clients/api-client.ts';
 import { readKubeconfig } from '../../src/clients/kubeconfig.ts';
-import { checkAdminRights, checkAggregatedApis, checkWrites } from '../../src/health/api-checks.ts';
+import { checkAggregatedApis, checkWrites } from '../../src/health/api-checks.ts';
 import { diagnose } from '../../src/health/causes/diagnose.ts';
+import { authorizerOf, checkAdminRights } from '../../src/health/work/rights.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 
@@ -27,7 +28,11 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     const { signal } = new AbortController();
     try {
       const { findings, denials } = await checkWrites(api, 'cp1', signal);
-      const all = [...findings, ...(await checkAggregatedApis(api, signal)), ...(await checkAdminRights(api, signal))];
+      const all = [
+        ...findings,
+        ...(await checkAggregatedApis(api, signal)),
+        ...(await checkAdminRights(authorizerOf(api, signal))),
+      ];
       return { denials, problems: diagnose(all).map((each) => `${each.severity} ${each.what}: ${each.hint}`) };
     } finally {
       api.close();

@@ -234,6 +234,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       beginRestore: () => act('begin-restore', () => undefined),
       cancelRestore: () => act('cancel-restore', () => undefined),
       giveSnapshot: () => Readable.from([]),
+      noteRollback: () => act('note-rollback', () => undefined),
       noteDirectory: () => act('note-directory', () => undefined),
       setInstance: () => act('instance', () => undefined),
       takeSnapshot: () => act('take-snapshot', () => undefined),

@@ -150,9 +150,7 @@ function daysInWords(days: number): string {
 /** Clocks that differ from the one of this machine; with `every` all clocks. */
 function clockLines(nodes: readonly NodeStatus[], every: boolean): readonly string[] {
   const told = nodes.flatMap(({ node, clock }) =>
-    clock && (every || clock.isOff || clock.perhapsOff)
-      ? [`${node} ${clock.perhapsOff ? 'perhaps ' : ''}${skewInWords(clock)}`]
-      : [],
+    clock && (every || clock.isOff) ? [`${node} ${skewInWords(clock)}`] : [],
   );
   return told.length ? [listed(told, every ? told.length : 6)] : [];
 }

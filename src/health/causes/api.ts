@@ -78,6 +78,7 @@ export const API_CAUSES = {
     repair: () => 'correct what it reports; the log of kube-apiserver has the details',
     breaks: brokenByRejection,
     follows: ['writes', 'etcd'],
+    isOfSettings: true,
   }),
   'webhook-without-server': cause<Admission & { readonly service: string }>({
     code: 'admission',
@@ -120,6 +121,8 @@ export const API_CAUSES = {
     repair: () =>
       'use super-admin.conf to restore the ClusterRole cluster-admin, or to correct the authorizer that denies the group kubeadm:cluster-admins',
     follows: ['admins'],
+    identity: () => 'admin.conf',
+    isOfSettings: true,
   }),
   'node-missing': cause({
     code: 'node',
@@ -136,6 +139,7 @@ export const API_CAUSES = {
       `\`crictl logs $(crictl ps -aq --name ${holder} | head -1)\` on a control-plane node shows why`,
     breaks: ['endpoint'],
     follows: ['writes', 'quorum', 'kube-vip', 'keepalived', 'haproxy', 'kube-apiserver'],
+    isOfSettings: true,
   }),
   'virtual-ip-twice': cause<{ readonly address: string; readonly nodes: readonly string[] }>({
     code: 'endpoint',
@@ -198,15 +202,17 @@ export const API_CAUSES = {
       `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run \`bootstrap apply\`; or set https://${endpoint} there and restart the kubelet`,
     follows: ['endpoint', 'writes', 'kubelet'],
   }),
-  'node-silent': cause({
+  'node-silent': cause<{ readonly error: string }>({
     code: 'node',
-    what: () => 'its Node is not ready: the kubelet has stopped reporting its status',
+    what: ({ error }) =>
+      `its Node is not ready: the kubelet has stopped reporting its status${error && `: "${error}"`}`,
     repair: (_, { apply, node }) =>
       `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` on ${node} shows why it cannot connect to the API`,
     // after an outage of the API, a kubelet can miss this state of its Node, and then reports only every five minutes
     action: 'restart-kubelet',
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
+    isOfSettings: true,
   }),
   'node-not-ready': cause<{ readonly message: string }>({
     code: 'node',
@@ -214,6 +220,7 @@ export const API_CAUSES = {
     repair: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
+    isOfSettings: true,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
     code: 'node',
@@ -222,6 +229,9 @@ export const API_CAUSES = {
       `free ${resource} on ${node}: \`${kubectl} describe node ${node.toLowerCase()}\` lists its pods and events. The kubelet accepts pods five minutes later`,
     breaks: ['workloads'],
     follows: ({ resource }) => (resource === 'disk space' ? ['space'] : []),
+    identity: ({ resource }) => resource,
+    isCertain: true,
+    isOfSettings: true,
   }),
   'aggregated-api': cause<{ readonly name: string; readonly service: string; readonly why: string }>({
     code: 'aggregated-api',

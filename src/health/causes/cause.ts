@@ -12,6 +12,7 @@ export type ProblemCode =
   | 'machine'
   | 'port'
   | 'node'
+  | 'work'
   | 'admission'
   | 'aggregated-api'
   | 'api-object'
@@ -52,6 +53,9 @@ export const CLUSTER_PARTS = [
   'writes',
   'endpoint',
   'admins',
+  'rights',
+  'scheduling',
+  'controllers',
   'dns',
   'workloads',
 ] as const;
@@ -77,6 +81,7 @@ export type Part =
   | 'runtime'
   | 'kubelet'
   | 'space'
+  | 'files'
   | 'node'
   | 'pod-network'
   | 'services';
@@ -133,6 +138,12 @@ export interface Cause<Evidence> {
   readonly isOnlyCause?: ByEvidence<Evidence, boolean>;
   /** After the manual repair, crashed containers still wait for the kubelet's back-off. */
   readonly leavesBackOff?: boolean;
+  /** New settings can cause it: if it follows a change, that is rolled back. Other causes are in the machine, or were made by users. */
+  readonly isOfSettings?: boolean;
+  /** It is no side effect of a restart, so a rollout does not wait for it to disappear. */
+  readonly isCertain?: ByEvidence<Evidence, boolean>;
+  /** Tells problems apart that have the same code, node and component. */
+  readonly identity?: (evidence: Evidence) => string;
 }
 
 export const cause = <Evidence = undefined>(row: Cause<Evidence>): Cause<Evidence> => row;

@@ -107,6 +107,7 @@ export const COMPONENT_CAUSES = {
       `stop that program on ${node}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
     breaks: itself,
     leavesBackOff: true,
+    isOfSettings: true,
   }),
   image: cause<Detail>({
     code: 'component',
@@ -118,6 +119,7 @@ export const COMPONENT_CAUSES = {
       ),
     breaks: itself,
     follows: ['runtime'],
+    isOfSettings: true,
   }),
   'not-started': cause<Detail>({
     ...SYMPTOM,
@@ -130,6 +132,7 @@ export const COMPONENT_CAUSES = {
           ),
     action: (evidence) => (hasOtherCgroupDriver(evidence) ? 'restart-kubelet' : undefined),
     breaks: (evidence, place) => itself(evidence, hasOtherCgroupDriver(evidence) ? { component: 'kubelet' } : place),
+    isOfSettings: true,
   }),
   'out-of-memory': cause<Detail>({
     code: 'component',
@@ -140,6 +143,7 @@ export const COMPONENT_CAUSES = {
         `give ${place.node} more memory, or raise the limit in the \`resources\` of ${place.component}`,
       ),
     breaks: itself,
+    isOfSettings: true,
   }),
   hangs: cause<Detail>({
     ...SYMPTOM,
@@ -152,12 +156,14 @@ export const COMPONENT_CAUSES = {
     repair: (_, { apply }) =>
       `what made it exit is no longer found, but the kubelet waits up to five minutes: ${apply} restarts it now`,
     action: 'restart-kubelet',
+    isOfSettings: true,
   }),
-  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt }),
+  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt, isOfSettings: true }),
   slow: cause<Detail>({ ...SYMPTOM, repair: slowHint }),
   unhealthy: cause<Detail>({
     ...SYMPTOM,
     repair: (_, place) => rollbackOr(place, `${logCommand(place)} shows why`),
+    isOfSettings: true,
   }),
   'older-manifest': cause<Detail>({
     code: 'component',
@@ -169,10 +175,13 @@ export const COMPONENT_CAUSES = {
   }),
   starting: cause<Detail>({
     ...SYMPTOM,
-    repair: (_, place) => `run \`bootstrap status\` again in a minute; ${logCommand(place)} shows its log`,
+    // its container may not have run yet
+    repair: (_, { node }) =>
+      `run \`bootstrap status\` again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
     // the kubelet reports its pods as mirror pods, which need the Node
     follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver', 'node', 'writes'],
     isTransient: true,
+    isOfSettings: true,
   }),
   unchecked: cause<Detail>({
     code: 'component',

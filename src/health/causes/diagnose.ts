@@ -18,6 +18,10 @@ export type Problem = Finding &
     /** How `apply` repairs it; undefined if it does not. */
     readonly action: RepairAction | undefined;
     readonly isTransient: boolean;
+    readonly isOfSettings: boolean;
+    readonly isCertain: boolean;
+    /** What fails: the same in two observations, also if the cause that is found has changed. */
+    readonly key: string;
     /** The problem that it is a consequence of, and whose hint it has. That one has no cause itself. */
     readonly causedBy: Problem | undefined;
   };
@@ -45,6 +49,7 @@ function rowOf(found: Finding, isWorker: boolean) {
     breaks: breaks.includes('kube-apiserver') ? [...breaks, 'api-service' as const] : breaks,
     follows: value<readonly Part[]>(row.follows ?? []),
     isTransient: value(row.isTransient ?? false),
+    isCertain: value(row.isCertain ?? false),
     isOnlyCause: value(row.isOnlyCause ?? false),
   };
 }
@@ -97,10 +102,12 @@ export function diagnose(
     .map((each) => rowOf(each, workers.includes(each.node ?? '')))
     .toSorted((a, b) => ORDER.indexOf(a.found.cause) - ORDER.indexOf(b.found.cause));
   const roots = rootsOf(rows);
-  const problemOf = ({ found, row, code, action, isTransient }: Row, causedBy?: Problem): Problem => {
+  const problemOf = ({ found, row, code, action, isTransient, isCertain }: Row, causedBy?: Problem): Problem => {
     const place = { ...advice(found.node), node: found.node ?? '', component: found.component ?? '' };
     const hint = causedBy?.hint ?? row.repair(found.evidence, place);
-    return { ...found, code, action, isTransient, causedBy, what: row.what(found.evidence, place), hint };
+    const key = [code, place.node.toLowerCase(), place.component, row.identity?.(found.evidence)].join();
+    const traits = { action, isTransient, isCertain, isOfSettings: row.isOfSettings === true };
+    return { ...found, ...traits, code, key, causedBy, what: row.what(found.evidence, place), hint };
   };
   const groups = rows
     .filter((row) => roots.get(row) === row)

@@ -68,9 +68,10 @@ export const ETCD_CAUSES = {
     what: ({ quota }) =>
       `alarm NOSPACE: the database has reached its quota${quota ? ` of ${bytesInWords(quota)}` : ''}, so the cluster accepts no writes`,
     repair: () =>
-      `\`bootstrap etcd defrag\` releases space, then \`bootstrap etcd alarms --disarm\` enables writes again. If too little is released, ${RAISE_QUOTA}`,
+      `\`bootstrap etcd defrag\` releases space, then \`bootstrap etcd alarms --disarm\` enables writes again. If too little is released, ${RAISE_QUOTA}, which also clears the alarm`,
     breaks: ['etcd', 'writes'],
     leavesBackOff: true,
+    isOfSettings: true,
   }),
   'alarm-orphaned': cause<{ readonly alarm: string }>({
     code: 'etcd-member',

@@ -75,6 +75,7 @@ export const FILE_CAUSES = {
     repair: (_, { apply }) => `${apply} restores the files; ${apply.replace('apply', 'plan')} shows the changes first`,
     action: 'plan',
     breaks: ({ readers }) => readers,
+    follows: ['files'],
   }),
   stray: cause<{ readonly path: string; readonly copyOf: Part | undefined }>({
     code: 'stray',

@@ -133,6 +133,13 @@ export const MACHINE_CAUSES = {
     breaks: WHOLE_NODE,
     follows: ['runtime'],
   }),
+  'runtime-lost': cause({
+    code: 'runtime',
+    what: () =>
+      'its container runtime has lost its data: containers still run there, but can no longer be stopped or replaced',
+    repair: (_, { node, apply }) => `reboot the machine, with \`systemctl reboot\` on ${node}; then run ${apply}`,
+    breaks: [...WHOLE_NODE, 'files'],
+  }),
   'port-blocked': cause<{
     readonly user: PortUser;
     readonly port: number;

@@ -1,11 +1,15 @@
 import { listed } from '../../util/text.ts';
-import { cause, type Part } from './cause.ts';
+import { cause, type Part, type ProblemPlace } from './cause.ts';
 
 /** What keeps a pod from being ready, in the component's own words. */
 export interface PodError {
   readonly why: string;
   /** It may disappear without a change: containers are starting. */
   readonly isStarting: boolean;
+  /** No container has run, so it has no log. */
+  readonly hasNoLog?: boolean;
+  /** It is not scheduled, and all nodes that could run it are cordoned. */
+  readonly cordoned?: readonly string[];
 }
 
 type Plugin = 'flannel' | 'cilium' | 'none';
@@ -29,13 +33,29 @@ function forwardingHint({ podSubnets }: Subnets): string {
   return `firewalls on the nodes must accept and forward the packets of pods; with firewalld, run \`firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload\` on each node`;
 }
 
-const logHint = (app: string): string =>
-  `\`kubectl --namespace kube-system logs --selector k8s-app=${app} --prefix\` shows more`;
+/** The next step for pods that fail. @param pods a name or a selector, as arguments of kubectl */
+export function podHint(
+  { why, hasNoLog, cordoned = [] }: Partial<PodError>,
+  { node, kubectl }: Pick<ProblemPlace, 'node' | 'kubectl'>,
+  namespace: string,
+  pods: string,
+): string {
+  if (cordoned.length) return `all nodes that could run it are cordoned: \`${kubectl} uncordon ${cordoned[0]}\``;
+  const command = hasNoLog ? `describe pod ${pods}` : `logs ${pods} --prefix`;
+  return fixFor(why ?? '', node) ?? `\`${kubectl} --namespace ${namespace} ${command}\` shows more`;
+}
+
+const selector = (app: string): string => `--selector k8s-app=${app}`;
+
+/** The CNI plugin host-local has a file for each address, which contains the ID of its sandbox. */
+const RELEASE_ADDRESSES = 'ids=$(crictl pods -q) && grep -LF "$ids" /var/lib/cni/networks/*/[0-9f]* | xargs -r rm';
 
 /** The fix for an error message of containerd, CoreDNS or kube-proxy. */
 function fixFor(why: string, node: string): string | undefined {
   if (/failed to find plugin/.test(why))
     return `containerd on ${node} does not look for CNI plugins in /opt/cni/bin, where pod networks install them: add it to \`bin_dirs\` (\`bin_dir\` before containerd 2.1) in its config.toml, then \`systemctl restart containerd\``;
+  if (/no IP addresses available in range/.test(why))
+    return `unless ${node} has as many pods as addresses, pods that no longer exist still reserve them: \`${RELEASE_ADDRESSES}\` there releases those`;
   if (/plugin\/loop/.test(why))
     return 'CoreDNS forwards queries to itself, since its pods got a resolv.conf with a loopback address: `bootstrap apply` configures the kubelets, unless you set `resolvConf`; then `kubectl --namespace kube-system rollout restart deployment coredns`';
   if (/Image/.test(why)) return `can ${node} reach the registry (spec.imageRepository), and is the image there?`;
@@ -95,6 +115,31 @@ export const NETWORK_CAUSES = {
     breaks: USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
+  'routes-missing': cause<{ readonly device: string; readonly state: string; readonly ranges: readonly string[] }>({
+    code: 'pod-network',
+    what: ({ device, state, ranges }) =>
+      state === 'up'
+        ? `it has no route to ${listed(ranges)} on ${device}, and flannel adds routes only when its pod starts or a node joins`
+        : `the network device ${device} is ${state}`,
+    repair: (_, { apply }) => `${apply} restarts flannel there`,
+    action: 'restart-flannel',
+    breaks: USERS,
+    follows: ['runtime', 'kubelet', 'writes'],
+  }),
+  'bridge-broken': cause<{ readonly state: string; readonly range: string }>({
+    code: 'pod-network',
+    what: ({ state, range }) =>
+      state === 'up'
+        ? `it has no route to its own pods (${range})`
+        : `cni0, the network device of its pods, is ${state}`,
+    repair: ({ state, range }, { node }) => {
+      if (state === 'missing') return `\`bootstrap nodes reboot ${node}\` connects its pods again`;
+      return `run \`${state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`}\` on ${node}`;
+    },
+    breaks: USERS,
+    // it is created for the first pod
+    isOnlyCause: ({ state }) => state === 'missing',
+  }),
   'no-pod-network': cause<PodError & { readonly plugin: Plugin; readonly isEverywhere: boolean }>({
     code: 'pod-network',
     what: ({ why }) => `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`,
@@ -102,6 +147,7 @@ export const NETWORK_CAUSES = {
     breaks: USERS,
     follows: [...OF_NODE, 'pod-network'],
     isTransient,
+    isOfSettings: true,
   }),
   'no-sandbox': cause<PodError>({
     code: 'pod-network',
@@ -111,14 +157,16 @@ export const NETWORK_CAUSES = {
     breaks: ['workloads'],
     follows: [...OF_NODE, 'pod-network'],
     isTransient,
+    isOfSettings: true,
   }),
   'kube-proxy': cause<PodError & { readonly noApi: NoApi | undefined }>({
     code: 'service-network',
     what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
-    repair: ({ why }, { node }) => fixFor(why, node) ?? logHint('kube-proxy'),
+    repair: (all, place) => podHint(all, place, 'kube-system', selector('kube-proxy')),
     breaks: ['services'],
     follows: ({ why }) => [...OF_NODE, 'services', ...(why ? [] : (['api-service'] as const))],
     isTransient,
+    isOfSettings: true,
   }),
   'proxy-replacement': cause<NoApi>({
     code: 'service-network',
@@ -134,6 +182,7 @@ export const NETWORK_CAUSES = {
     repair: forwardingHint,
     breaks: ['services'],
     follows: ['services', 'pod-network', 'api-service'],
+    isOfSettings: true,
   }),
   'cloud-provider': cause<{ readonly nodes: readonly string[] }>({
     code: 'cloud-provider',
@@ -169,6 +218,25 @@ export const NETWORK_CAUSES = {
     },
     breaks: ['dns'],
     follows: ['pod-network'],
+    isOfSettings: true,
+  }),
+  'large-packets-lost': cause<{
+    readonly pairs: readonly (readonly [from: string, to: string])[];
+    /** The node that all pairs have in common; '' if there is none. */
+    readonly common: string;
+    readonly isFlannel: boolean;
+  }>({
+    code: 'pod-network',
+    what: ({ pairs }) =>
+      `small packets pass between nodes, but large ones are lost: ${listed(
+        pairs.map(([from, to]) => `${from} to ${to}`),
+        4,
+      )}`,
+    repair: ({ common, isFlannel }) =>
+      `the MTU of the pod network is too large for the network between the nodes${common && `, probably at ${common}`}: compare the MTUs in \`ip link\` there${isFlannel ? '. flannel needs 50 bytes more than its pods, and reads the MTU when its pod starts' : ''}`,
+    follows: ['pod-network'],
+    identity: () => 'large',
+    isOfSettings: true,
   }),
   'coredns-absent': cause({
     code: 'cluster-dns',
@@ -176,19 +244,23 @@ export const NETWORK_CAUSES = {
     repair: () => '`kubectl --namespace kube-system describe deployment coredns` shows why',
     follows: ['dns', 'workloads'],
     isTransient: true,
+    isOfSettings: true,
   }),
   'coredns-fails': cause<PodError & { readonly on: string; readonly unready: number; readonly all: number }>({
     code: 'cluster-dns',
     what: ({ why, unready, all }) =>
       `CoreDNS: ${why}; ${unready === all ? 'pods cannot resolve names' : `${unready} of ${all} pods are not ready`}`,
-    repair: ({ why, on }) => fixFor(why, on) ?? logHint('kube-dns'),
+    repair: (all, place) => podHint(all, { ...place, node: all.on }, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'workloads', 'writes'],
     isTransient,
+    isOfSettings: true,
   }),
   'dns-fails': cause<Subnets & { readonly address: string; readonly error: string; readonly isOnlyPods: boolean }>({
     code: 'cluster-dns',
     what: ({ address, error }) => `cluster DNS does not work at ${address}: ${error}`,
-    repair: (all) => (all.isOnlyPods ? forwardingHint(all) : logHint('kube-dns')),
+    repair: (all, place) =>
+      all.isOnlyPods ? forwardingHint(all) : podHint({}, place, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'services', 'pod-network', 'workloads'],
+    isOfSettings: true,
   }),
 };

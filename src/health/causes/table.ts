@@ -7,6 +7,7 @@ import { ETCD_CAUSES } from './etcd.ts';
 import { FILE_CAUSES } from './files.ts';
 import { MACHINE_CAUSES } from './machines.ts';
 import { NETWORK_CAUSES } from './network.ts';
+import { WORK_CAUSES } from './work.ts';
 
 const { 'nothing-applied': nothingApplied, outdated } = FILE_CAUSES;
 const { 'etcd-damaged': damaged, 'etcd-data-missing': dataMissing, 'etcd-removed': removed } = ETCD_CAUSES;
@@ -36,6 +37,7 @@ export const CAUSES = {
   ...COMPONENT_CAUSES,
   ...ETCD_CAUSES,
   ...API_CAUSES,
+  ...WORK_CAUSES,
   ...NETWORK_CAUSES,
   ...BACKUP_CAUSES,
 };

@@ -1,7 +1,7 @@
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import type { ApiEvent } from '../../kubernetes/objects.ts';
-import { isFinished, isTerminating, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
+import type { Node, Pod } from '../../kubernetes/objects.ts';
+import { isFinished, isReady, isTerminating, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
@@ -11,7 +11,17 @@ import type { PodError } from '../causes/network.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { hasSchedulableNode } from '../schedulable.ts';
-import { DNS_PODS, errorOf, errorsByNode, FLANNEL_PODS, isUninitialized, isUp, MAX_PODS, PROXY_PODS } from './pods.ts';
+import {
+  DNS_PODS,
+  errorOf,
+  errorsByNode,
+  FLANNEL_PODS,
+  isUninitialized,
+  isUp,
+  MAX_PODS,
+  PROXY_PODS,
+  timeOf,
+} from './pods.ts';
 import { checkNetwork, type NetworkChecks, type NetworkInput, type NodeNetwork, withoutPodNetwork } from './probe.ts';
 
 export interface PodNetwork extends NetworkChecks {
@@ -19,6 +29,8 @@ export interface PodNetwork extends NetworkChecks {
   readonly findings: readonly Finding[];
   /** Whether a node accepts pods without tolerations. */
   readonly schedulable?: boolean;
+  /** All Nodes of the cluster. */
+  readonly objects?: readonly Node[];
 }
 
 /**
@@ -40,7 +52,8 @@ export async function observePodNetwork(
   const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
   const input = { ...request, objects, dnsPods };
   const checks = await checkNetwork(input, nodes);
-  return { ...checks, findings: await networkFindings(input, checks.nodes), schedulable: hasSchedulableNode(objects) };
+  const findings = await networkFindings(input, checks.nodes);
+  return { ...checks, findings, objects, schedulable: hasSchedulableNode(objects) };
 }
 
 /**
@@ -85,6 +98,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
       ? await dnsFindings(input, nodes, explained, lost)
       : []),
     ...(lost.length ? [lostPackets(cluster, lost)] : []),
+    ...lostLargePackets(cluster, nodes),
   ];
 }
 
@@ -122,7 +136,14 @@ async function dnsFindings(
   const errors = (await Promise.all(own.map((pod) => errorOf(input, pod)))).flatMap((error) => error ?? []);
   const error = errors.find(({ isStarting }) => !isStarting) ?? errors[0];
   if (error && (isDown || !error.isStarting)) {
-    const evidence = { ...error, on: oneLine(nodeNameOf(own[0]), 63), unready: unready.length, all: dnsPods.length };
+    const cordoned = own.some((pod) => !nodeNameOf(pod)) ? cordonedNodes(input.objects, own[0]) : [];
+    const evidence = {
+      ...error,
+      cordoned,
+      on: oneLine(nodeNameOf(own[0]), 63),
+      unready: unready.length,
+      all: dnsPods.length,
+    };
     return [finding(isDown ? 'error' : 'warning', 'coredns-fails', evidence)];
   }
   return failing
@@ -135,6 +156,23 @@ async function dnsFindings(
         { node },
       ),
     );
+}
+
+/** The nodes that could run a pod, if all of them are cordoned. */
+function cordonedNodes(objects: readonly Node[], pod: Pod | undefined): readonly string[] {
+  const fitting = objects.filter((node) => isReady(node) && hasSchedulableNode([node], pod?.spec?.tolerations));
+  return fitting.every(({ spec }) => spec?.unschedulable) ? fitting.map((node) => oneLine(nameOf(node), 63)) : [];
+}
+
+function lostLargePackets({ networking }: Cluster, nodes: readonly NodeNetwork[]): readonly Finding[] {
+  const pairs = nodes.flatMap(({ node, onlySmall = [] }) => onlySmall.map((to) => [node.toLowerCase(), to] as const));
+  const common = pairs[0]?.filter((name) => pairs.every((pair) => pair.includes(name))) ?? [];
+  const evidence = {
+    pairs,
+    common: common.length === 1 ? `${common}` : '',
+    isFlannel: networking.plugin === 'flannel',
+  };
+  return pairs.length ? [finding('error', 'large-packets-lost', evidence)] : [];
 }
 
 /** All of it is one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
@@ -163,12 +201,15 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
     [...newest].slice(-MAX_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
       const { namespace = '', name = '' } = event.involvedObject ?? {};
       const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
-      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending') return [];
+      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending' || hasOwnSandbox(pod)) return [];
       return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
     }),
   );
   return new Map(found.flat());
 }
 
-const timeOf = (event: ApiEvent): string =>
-  event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
+/** A pod with such settings can fail to get a sandbox on a node that works. */
+const hasOwnSandbox = ({ metadata, spec }: Pod): boolean =>
+  Boolean(spec?.runtimeClassName || spec?.securityContext?.sysctls?.length) ||
+  spec?.hostUsers === false ||
+  Object.keys(metadata?.annotations ?? {}).some((key) => /cni|bandwidth/.test(key));

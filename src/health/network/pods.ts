@@ -1,8 +1,10 @@
 import { type ApiClient, isSuccess } from '../../clients/api-client.ts';
+import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import type { DaemonSet, Node, Pod } from '../../kubernetes/objects.ts';
-import { conditionOf, isReady, namespaceOf, nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
+import type { ApiEvent, ApiObject, DaemonSet, Node, Pod } from '../../kubernetes/objects.ts';
+import { conditionOf, isReady, namespaceOf, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
+import { objectPath } from '../../render/cluster/object.ts';
 import { count, oneLine } from '../../util/text.ts';
 import type { PodError } from '../causes/network.ts';
 import { mirrorPodOf } from '../pods/mirror-pod.ts';
@@ -21,6 +23,29 @@ export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' }
 export const PROXY_DAEMON_SET = PATHS.daemonSets.named('kube-system', 'kube-proxy');
 export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
 export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
+
+const APPS = { apiVersion: 'apps/v1', kind: 'DaemonSet', namespace: 'kube-system' } as const;
+
+const OWN_WORKLOADS = [
+  { ...APPS, workload: 'kube-proxy', name: 'kube-proxy', config: 'kube-proxy', pods: PROXY_PODS },
+  {
+    ...APPS,
+    workload: 'flannel',
+    namespace: 'kube-flannel',
+    name: 'kube-flannel-ds',
+    config: 'kube-flannel-cfg',
+    pods: FLANNEL_PODS,
+  },
+  { ...APPS, workload: 'CoreDNS', kind: 'Deployment', name: 'coredns', config: 'coredns', pods: DNS_PODS },
+] as const;
+
+/** A DaemonSet or Deployment that bootstrap installs, with the name of its ConfigMap. */
+export type OwnWorkload = (typeof OWN_WORKLOADS)[number];
+
+export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnWorkload[] {
+  const isUsed = { 'kube-proxy': !proxy.disabled, flannel: networking.plugin === 'flannel', CoreDNS: !dns.disabled };
+  return OWN_WORKLOADS.filter(({ workload }) => isUsed[workload]);
+}
 
 /** Their DaemonSet or Deployment replaces them. @returns the deleted pods */
 export async function deletePods(
@@ -47,11 +72,6 @@ export async function errorsByNode(input: NetworkInput, { path, labelSelector }:
   return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
 }
 
-const DAEMON_SETS = {
-  'kube-proxy': [PROXY_DAEMON_SET, PROXY_PODS],
-  flannel: [PATHS.daemonSets.named('kube-flannel', 'kube-flannel-ds'), FLANNEL_PODS],
-} as const;
-
 /** Infinite until its controller has seen it. */
 const desiredPodsOf = ({ status }: DaemonSet): number =>
   status?.observedGeneration ? (status.desiredNumberScheduled ?? 0) : Number.POSITIVE_INFINITY;
@@ -72,28 +92,30 @@ export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 
     .filter((node) => isReady(node) || (isFlannel && withoutPodNetwork([node]).length))
     .filter((node) => !isUninitialized(node))
     .map(nameOf);
-  const starting = async (what: keyof typeof DAEMON_SETS, works: (pod: Pod) => boolean) => {
-    const [daemonSet, { path, labelSelector }] = DAEMON_SETS[what];
-    const owner = await api.get(daemonSet, { signal });
+  const starting = async (own: OwnWorkload, works: (pod: Pod) => boolean) => {
+    const { path, labelSelector } = own.pods;
+    const owner = await api.get<DaemonSet>(objectPath(own), { signal });
     const pods = owner ? await api.list(path, { query: { labelSelector }, signal }) : [];
     // it need not run on every node
     const lacksPods = owner && pods.filter(nodeNameOf).length < desiredPodsOf(owner);
     return nodes.flatMap((node) => {
       const pod = pods.find((each) => nodeNameOf(each) === node);
       const isStarting = pod ? !hasFailed(pod) && !(isUp(input, pod) && works(pod)) : lacksPods;
-      return isStarting ? `${what} on ${node}` : [];
+      return isStarting ? `${own.workload} on ${node}` : [];
     });
   };
-  const proxies = async () => {
+  const proxies = async (own: OwnWorkload) => {
     // it has no readiness probe, but records this event just before it writes its rules
     const query = { fieldSelector: 'reason=Starting,reportingComponent=kube-proxy' };
     const events = await api.list(PATHS.events.in('default'), { query, signal });
     const hasRules = (pod: Pod) =>
       events.some(({ involvedObject }) => involvedObject?.name === nodeNameOf(pod)) || ageOf(pod) > PROXY_START_MS;
-    return starting('kube-proxy', hasRules);
+    return starting(own, hasRules);
   };
   if (!nodes.length) return [];
-  const found = [cluster.proxy.disabled ? [] : proxies(), isFlannel ? starting('flannel', () => true) : []];
+  const found = ownWorkloads(cluster)
+    .filter(({ kind }) => kind === 'DaemonSet')
+    .map((own) => (own.workload === 'kube-proxy' ? proxies(own) : starting(own, () => true)));
   return (await Promise.all(found)).flat();
 }
 
@@ -126,30 +148,57 @@ export function isUp({ settleMs = 0 }: PodsInput, pod: Pod): boolean {
 /** kube-proxy logs this as an error with its default configuration. */
 const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
 
-export async function errorOf(input: NetworkInput, pod: Pod): Promise<PodError | undefined> {
+export const timeOf = (event: ApiEvent): string =>
+  event.series?.lastObservedTime || event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
+
+/** The message of the newest warning event of an object; '' if there is none, or events cannot be read. */
+export async function newestWarning({ api, signal }: PodsInput, object: ApiObject, reason?: string): Promise<string> {
+  const fieldSelector = `involvedObject.uid=${uidOf(object)},type=Warning${reason ? `,reason=${reason}` : ''}`;
+  const path = PATHS.events.in(namespaceOf(object));
+  const events = await api.list(path, { query: { fieldSelector }, seconds: 5, signal }).catch(() => []);
+  return oneLine(events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b))).at(-1)?.message ?? '', 400);
+}
+
+/** Milliseconds for which a pod may be not ready without a reason. */
+const STARTING_MS = 60_000;
+
+const isLongAgo = (time: string | undefined): boolean => Date.now() - Date.parse(time ?? '') > STARTING_MS;
+
+/** What keeps a pod from being ready; undefined if it is. */
+export async function errorOf(input: PodsInput, pod: Pod): Promise<PodError | undefined> {
   const { api, signal } = input;
   const { restarts } = mirrorPodOf(pod);
   if (isUp(input, pod)) return undefined;
   if (mirrorPodOf(pod).ready && !restarts)
     return { why: `its container is ready; that must last ${(input.settleMs ?? 0) / 1000} s`, isStarting: true };
+  const started =
+    containersOf(pod).findLast(
+      ({ ready, state, lastState }) => !ready && (lastState?.terminated ?? state?.terminated ?? state?.running),
+    ) ?? pod.status?.containerStatuses?.find(({ state }) => state?.running);
   const waiting = blockedContainer(pod);
   if (waiting) {
     const message = runtimeWords(waiting.message ?? '');
-    return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false };
+    return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false, hasNoLog: !started };
   }
   const scheduled = conditionOf(pod, 'PodScheduled');
   if (scheduled?.status === 'False')
-    return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false };
-  const started = containersOf(pod).find(
-    ({ state, lastState }) => lastState?.terminated ?? state?.terminated ?? state?.running,
-  );
-  if (!started) return { why: 'its containers are starting', isStarting: true };
+    return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false, hasNoLog: true };
+  const isLate = isLongAgo(conditionOf(pod, 'Ready')?.lastTransitionTime);
+  if (!started) {
+    // pulling an image can take long, but causes no warning
+    const warning = isLate ? await newestWarning(input, pod) : '';
+    const why = warning ? `its containers do not start: ${warning}` : 'its containers are starting';
+    return { why, isStarting: !warning, hasNoLog: true };
+  }
+  // a restarted kubelet reports running containers as not ready until it has probed them
+  const isCrashing = restarts > 0 && !(started.state?.running && isLongAgo(started.state.running.startedAt));
   const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
   // one that has just been restarted has not failed again yet
-  const previous = restarts > 0 && started.state?.running !== undefined;
+  const previous = isCrashing && started.state?.running !== undefined;
   const query = { container: started.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
   const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
-  const state = restarts ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
-  return { why: `its container ${state}${message && `: "${message}"`}`, isStarting: !restarts };
+  const state = isCrashing ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
+  const evidence = message ? `"${message}"` : await newestWarning(input, pod);
+  return { why: `its container ${state}${evidence && `: ${evidence}`}`, isStarting: !isCrashing && !isLate };
 }

@@ -5,7 +5,7 @@ import { dnsQuery, readDnsResponse } from '../../kubernetes/dns-message.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isReady, isServing, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
-import type { ProbeOutcome } from '../../machines/probe.ts';
+import { ONLY_SMALL, type ProbeOutcome } from '../../machines/probe.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
 import { errorTextOn } from '../../util/errors.ts';
@@ -32,6 +32,8 @@ export interface NodeNetwork {
   readonly api: string | undefined;
   /** Other pods are reachable, by the name of their node. */
   readonly pods: ReadonlyMap<string, string>;
+  /** The other nodes with which only small packets can be exchanged. */
+  readonly onlySmall?: readonly string[];
   /** The node itself can use everything that its pods cannot. */
   readonly isOnlyPods?: boolean;
 }
@@ -91,7 +93,8 @@ async function checkNode(
   const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsCheck(input, node, dnsAddress) : undefined;
   const toApi = apiCheck(input);
   const peers = peersOf(input, self);
-  const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat()];
+  const large = [...peers].flatMap(([name, [first]]) => (first && name !== self ? [largeTarget(name, first)] : []));
+  const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...large];
   // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
   const preferred = podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
@@ -112,7 +115,12 @@ async function checkNode(
     ['the Service address of the API', api] as const,
     ...[...pods.values()].map((verdict) => ['connections to other pods', verdict] as const),
   ];
+  const onlySmall = large.filter((target) => {
+    const result = results[questions.indexOf(target)];
+    return result && 'error' in result && result.error === ONLY_SMALL;
+  });
   const network = {
+    ...(onlySmall.length > 0 && { onlySmall: onlySmall.map(({ peer }) => peer) }),
     node: node.name,
     dns: dns && errorOf(dns),
     dnsAddress,
@@ -258,6 +266,13 @@ function peersOf(
   const own = toPods(self).slice(0, 2);
   return new Map([...others.filter(([, asked]) => asked.length), ...(own.length > 1 ? [[self, own] as const] : [])]);
 }
+
+/** The port of CoreDNS's metrics, which are larger than any MTU. */
+const DNS_METRICS_PORT = 9153;
+
+/** A kubelet responds with only a few bytes, so without a pod of CoreDNS, the other node checks the opposite direction. */
+const largeTarget = (peer: string, { address, port, servers }: NetworkCheck) =>
+  ({ peer, protocol: 'tcp', address, port: servers.length ? DNS_METRICS_PORT : port, isLarge: true }) as const;
 
 /** A DNS query over TCP (RFC 1035, section 4.2.2). A ping would prove less: firewalld may forward only ICMP. */
 function podCheck({ networking }: Cluster, pod: Pod): Omit<NetworkCheck, 'excuseOfNode'> {

@@ -140,6 +140,20 @@ export function lastMessage(log: string): string {
   return fatalMessage(log) || oneLine((lines.findLast(({ level }) => level === 'error') ?? lines.at(-1))?.text ?? '');
 }
 
+/** The last error in a log; '' if it has none. */
+export const lastError = (log: string): string =>
+  oneLine(linesIn(log).findLast(({ level }) => level !== 'other')?.text ?? '', 400);
+
+/** systemd's line in the log of a service. */
+const EXIT = /^\S+\.service: Main process exited.*$/m;
+
+/** The last error of the last process of a service that has exited. The process that runs now may have logged others since. */
+export function errorBeforeExit(log: string): string {
+  const runs = log.split(EXIT);
+  const run = runs.at(-2) ?? log;
+  return fatalMessage(run) || lastError(run);
+}
+
 /** Whether a log ends with an ordinary entry, and has no fatal error: then its process was killed. */
 export function endsWithoutError(log: string): boolean {
   const last = log.trimEnd().split('\n').at(-1) ?? '';

@@ -16,7 +16,7 @@ export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
   const milliseconds = Math.round(contact.facts.clock - (sent + received) / 2) + 0;
   const uncertainty = Math.ceil(Math.abs(received - sent) / 2);
   const isOff = Math.abs(milliseconds) - uncertainty > CLOCK_WARNING_MS;
-  return { milliseconds, uncertainty, isOff, perhapsOff: !isOff && Math.abs(milliseconds) > CLOCK_WARNING_MS };
+  return { milliseconds, uncertainty, isOff };
 }
 
 /** `1.4 s ahead (± 0.2 s)`, `3 s behind this machine's`. */

@@ -10,6 +10,7 @@ import type { MirrorPod } from '../pods/mirror-pod.ts';
 import { exitMessage, fatalMessage, lastMessage } from '../pods/problems.ts';
 import { judgePod, mirrorState } from '../pods/verdict.ts';
 import { MAX_LAG_ENTRIES } from '../quorum.ts';
+import { exitText, keepsExiting } from '../work/kubelet.ts';
 import type { EtcdObservation } from './observe.ts';
 import type { ComponentStatus } from './status.ts';
 
@@ -92,6 +93,8 @@ function kubeletVerdict(node: NodeState): ComponentVerdict {
     return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'kubelet-missing' };
   const [service, fatal] = [`kubelet.service is ${oneLine(active, 40)}`, fatalMessage(logs.get('kubelet') ?? '')];
   if (active === 'inactive' || active === 'deactivating') return failing(service, 'kubelet-stopped');
+  const { kubeletProcess: process } = contact.facts;
+  if (process && keepsExiting(process)) return failing(exitText(process, logs.get('kubelet') ?? ''), 'crashes');
   // systemd restarts it every ten seconds, so it is active in between
   if (fatal && (active === 'failed' || (!asked?.ok && asked?.problem !== 'timeout')))
     return failing(`it crashes: "${fatal}"`, 'crashes');
@@ -117,7 +120,7 @@ function componentVerdict(
   // if the manifest was not read, the running pod counts as current
   const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
   const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
-  const reported = pod && podVerdict(component, pod, digest, log, nodeTime(node, now));
+  const reported = pod && podVerdict(component, pod, digest, log, nodeTime(node, now), own?.state === 'ok');
   if (contact.kind === 'api' && node.health.kubelet?.ok)
     return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
   if (contact.kind !== 'reached') {
@@ -215,6 +218,7 @@ const SCHEDULER_BACK_OFF = 'if its API server was down, it retries up to a minut
  * @param wanted the digest of the manifest on the node
  * @param log the last lines of its container's log; '' if they were not read
  * @param now by the node's clock, milliseconds since the epoch
+ * @param isServing its own health check passes
  */
 function podVerdict(
   component: PodComponent,
@@ -222,6 +226,7 @@ function podVerdict(
   wanted: string | undefined,
   log: string,
   now: number,
+  isServing: boolean,
 ): ComponentVerdict {
   if (digestIn(pod.annotations) !== wanted)
     return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
@@ -234,6 +239,8 @@ function podVerdict(
   const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
   const detail = isPlain ? what : crashText(what, pod, log);
   const isSyncing = component === 'kube-scheduler' && isPlain && pod.startedAt !== undefined;
+  // between two crashes, its container runs for a moment
+  if (state === 'starting' && restarts > 1 && fatalMessage(log) && !isServing) return failing(detail, 'crashes');
   if (state === 'starting') return starting(isSyncing ? `${detail}; ${SCHEDULER_BACK_OFF}` : detail);
   if (reason === 'CrashLoopBackOff' || state === 'exited') return failing(detail, 'crashes');
   return failing(detail, /Image/.test(reason ?? '') ? 'image' : 'unhealthy');

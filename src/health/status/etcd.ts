@@ -2,7 +2,7 @@ import { argValue } from '../../render/flag-use.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { isReached } from '../node-state.ts';
-import { type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
+import { DEFAULT_QUOTA, type EtcdMemberView, etcdView, quorumOf } from '../quorum.ts';
 import type { ClusterObservation } from './observe.ts';
 import type { EtcdStatus, MemberStatus } from './status.ts';
 
@@ -73,9 +73,6 @@ function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding 
     return finding('error', 'no-leader', undefined);
   return disagreements.length ? finding('warning', 'members-disagree', { disagreements }) : undefined;
 }
-
-/** etcd, server/storage/quota.go. */
-const DEFAULT_QUOTA = 2 * 1024 ** 3;
 
 /** The part of the quota at which there is a warning. */
 const NEAR_QUOTA = 0.8;

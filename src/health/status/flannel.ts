@@ -1,4 +1,5 @@
 import { contains, familyOf, parseCidr } from '../../kubernetes/addresses.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node } from '../../kubernetes/objects.ts';
 import type { Records } from '../../machines/node-script.ts';
 import { oneLine } from '../../util/text.ts';
@@ -33,14 +34,36 @@ export function outdatedRange(machine: Records, { spec }: Node) {
 /** flannel sets a node up only when its pod starts. It does not notice if that is undone, or if the Node is created again. */
 export function flannelFindings(
   { node, machine, object, contact }: ReachedNode,
-  { cluster, flannel }: ClusterObservation,
+  { cluster, flannel, podNetwork }: ClusterObservation,
 ): readonly Finding[] {
   if (cluster?.networking.plugin !== 'flannel' || !object || object === 'missing') return [];
   const old = outdatedRange(machine, object);
   if (old) return [finding('error', 'pod-range-changed', old)];
   const since = flannel?.get(node.toLowerCase());
   if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
-  const isAnnotated = object.metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'] !== undefined;
-  const [missing] = machine.get('no-flannel-file')?.[0] ?? (isAnnotated ? [] : ['the annotation of its Node']);
-  return missing === undefined ? [] : [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
+  const [missing] = machine.get('no-flannel-file')?.[0] ?? (backendOf(object) ? [] : ['the annotation of its Node']);
+  if (missing !== undefined) return [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
+  const isSettled = (peer: Node) => contact.facts.clock - (flannel?.get(nameOf(peer)) ?? Number.NaN) > SETUP_MS;
+  const peers = (podNetwork?.objects ?? []).filter((peer) => nameOf(peer) !== nameOf(object) && isSettled(peer));
+  return machine.has('route') && backendOf(object) === 'vxlan' ? routeFindings(machine, object, peers) : [];
+}
+
+const backendOf = ({ metadata }: Node) => metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'];
+
+/** The devices of flannel, and the routes to the pods of this node and of these other ones. */
+function routeFindings(machine: Records, object: Node, peers: readonly Node[]): readonly Finding[] {
+  const routes = new Set(machine.get('route')?.map(([range]) => range));
+  const stateOf = (device: string) => {
+    const [, isUp] = machine.get('device')?.find(([name]) => name === device) ?? [];
+    return isUp === undefined ? 'missing' : isUp === '1' ? 'up' : 'down';
+  };
+  const unrouted = (nodes: readonly Node[]) =>
+    nodes.flatMap(({ spec }) => spec?.podCIDRs ?? []).flatMap((range) => (routes.has(range) ? [] : oneLine(range)));
+  const ranges = unrouted(peers.filter(backendOf));
+  const device = ranges[0]?.includes(':') ? 'flannel-v6.1' : 'flannel.1';
+  const [range] = unrouted([object]);
+  return [
+    ...(ranges.length ? [finding('error', 'routes-missing', { device, state: stateOf(device), ranges })] : []),
+    ...(range ? [finding('error', 'bridge-broken', { state: stateOf('cni0'), range })] : []),
+  ];
 }

@@ -10,6 +10,7 @@ import type { DiskUser } from '../causes/machines.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { ReachedNode } from '../node-state.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
+import { hasRunningContainer } from '../pods/verdict.ts';
 import { brokenRequirements, MIN_FREE_BYTES } from '../preflight/checks.ts';
 import { addressesOf, flannelFindings } from './flannel.ts';
 import type { ClusterObservation } from './observe.ts';
@@ -36,7 +37,15 @@ function runtimeUnit(machine: Records) {
   return load === 'loaded' || load === 'masked' ? { unit, isMasked: load === 'masked', active } : undefined;
 }
 
-function runtimeFindings({ runtime, machine }: ReachedNode): readonly Finding[] {
+/** A runtime that has restarted without its data knows none of the processes that still run. */
+function hasLostContainers({ runtime, machine, containers }: ReachedNode): boolean {
+  const knowsNone = runtime?.source === 'crictl' && !runtime.problem && !runtime.pods.some(hasRunningContainer);
+  return machine.has('runtime-lost') || (knowsNone && containers.running.size > 1);
+}
+
+function runtimeFindings(seen: ReachedNode): readonly Finding[] {
+  if (hasLostContainers(seen)) return [finding('error', 'runtime-lost', undefined)];
+  const { runtime, machine } = seen;
   const service = runtimeUnit(machine);
   const why = runtime?.problem;
   const isStopped = service !== undefined && service.active !== 'active' && runtime?.source !== 'crictl';

@@ -1,5 +1,4 @@
 import { basename } from 'node:path/posix';
-import { conditionOf, isReady } from '../../kubernetes/objects.ts';
 import { releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { begunRestore } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
@@ -10,9 +9,10 @@ import { OWN_PODS, type Part } from '../causes/cause.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { Drift } from '../drift.ts';
 import { ETCD_MANIFEST } from '../managed-node.ts';
-import { withoutPodNetwork } from '../network/probe.ts';
 import { isReached, type NodeState, type ReachedNode } from '../node-state.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
+import { lastError } from '../pods/problems.ts';
+import { reportFindings } from '../work/kubelet.ts';
 import { backupFindings } from './backups.ts';
 import { machineFindings } from './machines.ts';
 import type { ClusterObservation } from './observe.ts';
@@ -137,29 +137,17 @@ function readersOf({ path, what }: Drift, wanted: NodeFiles | undefined): readon
     : [];
 }
 
-const PRESSURES = { DiskPressure: 'disk space', MemoryPressure: 'memory', PIDPressure: 'process IDs' } as const;
-
 export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigIn(files), 'registerNode') !== false;
 
 /** The state of its Node in the API. */
-function objectFindings({ object, contact }: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
+function objectFindings(
+  { object, contact, silenceMs, logs }: ReachedNode,
+  wanted: NodeFiles | undefined,
+): readonly Finding[] {
   if (!object || contact.facts.transaction) return [];
   if (object === 'missing')
     return wanted && !registersNode(wanted) ? [] : [finding('error', 'node-missing', undefined)];
-  const ready = conditionOf(object, 'Ready');
-  const message = oneLine(ready?.message || 'the kubelet has not reported its state');
-  const unready =
-    ready?.status === 'Unknown'
-      ? finding('error', 'node-silent', undefined)
-      : finding('error', 'node-not-ready', { message });
-  // a missing pod network is reported separately
-  const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;
-  return [
-    ...(isUp ? [] : [unready]),
-    ...Object.entries(PRESSURES).flatMap(([type, resource]) =>
-      conditionOf(object, type)?.status === 'True' ? [finding('warning', 'node-pressure', { resource })] : [],
-    ),
-  ];
+  return reportFindings({ object, silenceMs, error: lastError(logs.get('kubelet') ?? '') });
 }
 
 function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {

@@ -52,7 +52,7 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     ...directory.findings,
     ...(observed.endpoints ? clientFindings(observed.endpoints) : []),
     ...(podNetwork?.findings ?? []),
-    ...(observed.findings ?? []),
+    ...(observed.findings ?? []).filter((each) => !isReportedBy(podNetwork?.findings ?? [], each)),
     ...(applied ? endpointFindings(observed) : []),
   ];
   const workers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
@@ -84,6 +84,13 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     ],
     problems: diagnose(findings, advice, workers),
   };
+}
+
+/** The checks of the network quote the error of a pod that explains their result. */
+function isReportedBy(network: readonly Finding[], found: Finding): boolean {
+  if (found.cause !== 'pod-fails') return false;
+  const same = found.evidence.workload === 'flannel' ? 'no-pod-network' : 'kube-proxy';
+  return network.some(({ cause, node }) => cause === same && node?.toLowerCase() === found.node);
 }
 
 function adviceFor(observed: ClusterObservation): Advice {

@@ -114,8 +114,6 @@ export interface ClockSkew {
   readonly uncertainty: number;
   /** Certainly more than a second. */
   readonly isOff: boolean;
-  /** Possibly more than a second: the connection is too slow to be certain. */
-  readonly perhapsOff: boolean;
 }
 
 export interface EtcdStatus {

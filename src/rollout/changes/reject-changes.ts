@@ -3,6 +3,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { dataDirectory, encryption, etcdMembership, storedData } from './etcd.ts';
 import { apiPort, endpoints, heldAddress, networks, ownBalancers } from './network.ts';
 import { containerRuntime, nodeName, serviceTokens } from './node.ts';
+import { etcdQuota } from './quota.ts';
 import type { AskingRule, ClusterChange, ProcessChange, Rejection, Rule } from './rejection.ts';
 import { noEtcdAlarms, readableObjects } from './upgrade.ts';
 import { versions } from './versions.ts';
@@ -20,7 +21,7 @@ const PROCESS_RULES: readonly (Rule<ProcessChange> | AskingRule<ProcessChange>)[
 ];
 
 /** Rules that need more than the API shows. */
-const RULES = [etcdMembership, encryption, ownBalancers, networks, noEtcdAlarms, readableObjects];
+const RULES = [etcdMembership, encryption, ownBalancers, networks, noEtcdAlarms, etcdQuota, readableObjects];
 
 /** Finds all changes that would harm a running cluster. */
 export async function rejectionsOf(change: ClusterChange): Promise<readonly Rejection[]> {

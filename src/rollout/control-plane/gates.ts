@@ -37,6 +37,8 @@ export interface Gates {
   readonly startedTogether?: ReadonlySet<string>;
   /** Its member accepts no connection until it is restarted, so waiting for a safer moment cannot help. */
   readonly isStuck?: boolean | undefined;
+  /** The change raises the quota, so it need not wait for the end of the alarm NOSPACE. */
+  readonly raisesQuota?: boolean | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
 }
@@ -48,7 +50,7 @@ export interface Gates {
 export async function passGates(
   context: ApplyContext,
   node: string,
-  { controlPlane, nodes, keepsMembers, startedTogether, joining, isStuck }: Gates,
+  { controlPlane, nodes, keepsMembers, startedTogether, joining, isStuck, raisesQuota }: Gates,
 ): Promise<void> {
   const { observer } = context;
   const others = controlPlane.filter(({ name }) => name !== node);
@@ -65,7 +67,7 @@ export async function passGates(
     const isLeaderless = etcd.members.length > 0 && etcd.leader === undefined;
     leaderlessSince = isLeaderless ? (leaderlessSince ?? performance.now()) : undefined;
     const mayElect = leaderlessSince !== undefined && performance.now() - leaderlessSince < ELECTION_MS;
-    const mayNotLose = isStuck && !etcd.answering.has(node) ? [] : etcd.mayNotLose(node, keepsMembers);
+    const mayNotLose = isStuck && !etcd.answering.has(node) ? [] : etcd.mayNotLose(node, keepsMembers, raisesQuota);
     return checkResult<Pending>([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
       ...quorumChecks(joining ? etcd.mayNotAdd(joining.peerUrls) : mayNotLose, etcd.slow),

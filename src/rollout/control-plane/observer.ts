@@ -28,6 +28,7 @@ import {
   reasonsNotToAdd,
   reasonsNotToRemove,
   reasonsNotToStop,
+  withoutNoSpace,
 } from '../../health/quorum.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
@@ -65,8 +66,8 @@ export interface ClusterView {
     readonly worksAs: Release | undefined;
     /** The member list of etcd; empty if no member returns it. */
     readonly members: EtcdView['members'];
-    /** Why this node's member must not be stopped now; always empty with an external etcd. See `Gates.keepsMembers`. */
-    readonly mayNotLose: (node: string, keepsMembers?: boolean) => readonly string[];
+    /** Why this node's member must not be stopped now; always empty with an external etcd. See `Gates` for the options. */
+    readonly mayNotLose: (node: string, keepsMembers?: boolean, raisesQuota?: boolean) => readonly string[];
     /** Why no member may be added now. @param peerUrls those of the new member */
     readonly mayNotAdd: (peerUrls: readonly string[]) => readonly string[];
     /** Why this member must not be removed now. */
@@ -262,9 +263,11 @@ function clusterView(
 function mayNotLose(view: EtcdView, nodes: readonly string[]) {
   const isMember = (name: string) => view.members.some((member) => (member.endpointNode ?? member.name) === name);
   const isPair = view.members.filter(({ voter }) => voter).length === 2;
-  return (node: string, keepsMembers = false): readonly string[] => {
+  return (node: string, keepsMembers = false, raisesQuota = false): readonly string[] => {
     const missing = isPair && !keepsMembers ? nodes.filter((name) => !isMember(name)) : [];
-    const against = reasonsNotToStop(view, node, { acceptOutage: !missing.length });
+    const against = reasonsNotToStop(raisesQuota ? withoutNoSpace(view) : view, node, {
+      acceptOutage: !missing.length,
+    });
     if (!missing.length || !against.length) return against;
     const first = `first \`bootstrap apply ${missing.map((name) => `--node ${name}`).join(' ')}\``;
     const [is, them] = missing.length === 1 ? ['is not an etcd member', 'it'] : ['are not etcd members', 'them'];

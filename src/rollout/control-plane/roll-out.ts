@@ -1,12 +1,15 @@
+import { disarmWhere } from '../../clients/etcd-client.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
+import { NO_SPACE } from '../../health/quorum.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
 import { revisionFiles } from '../../machines/revisions.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, pendingLine } from '../../util/failed-check.ts';
 import { checkResult, retryable, waitFor } from '../../util/wait.ts';
 import { mayStart } from '../changes/etcd.ts';
+import { relievesAlarm } from '../changes/quota.ts';
 import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
 import { type DisruptiveStep, disruptNode, runAction, type StepActions } from '../disrupt-node.ts';
@@ -19,6 +22,7 @@ import type { FileChange, Mode, Plan } from '../plan/types.ts';
 import {
   activation,
   commitStep,
+  drainOf,
   isHealthyAfterRollback,
   isInProgress,
   keepStep,
@@ -62,8 +66,15 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
     await rejectIfRunning(context, request, plan, steps);
     await startAllAtOnce(context, steps, plan.mode);
   }
+  if (steps.some(({ raisesQuota }) => raisesQuota)) await clearNoSpace(context, request);
   // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
   if (rolledBack) await checkRolledBack(context, planned, rolledBack, began);
+}
+
+/** A member whose quota is still too small raises the alarm again with the next write. */
+async function clearNoSpace({ observer, onEvent }: ApplyContext, { cluster }: RolloutRequest): Promise<void> {
+  await observer.changeMembers((etcd) => disarmWhere(etcd, ({ alarm }) => alarm === NO_SPACE));
+  onEvent({ kind: 'object', object: `the alarm NOSPACE of ${cluster}`, what: 'was cleared' });
 }
 
 /** Copies the revisions to the nodes that change. */
@@ -85,7 +96,8 @@ async function stageRevisions(
         !onlyRestoresFiles(planned);
       const joining = members.joining.find(({ node }) => node === name);
       const isStuck = survey.stuck.has(name) && planned.plan.recorded;
-      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(name), joining, isStuck };
+      const raisesQuota = relievesAlarm(survey.view.etcd, planned.running, runningWith(planned.node.fileSet));
+      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(name), joining, isStuck, raisesQuota };
     }),
   );
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
@@ -257,6 +269,7 @@ export interface ControlPlaneStep extends RevisionStep {
   readonly joining?: PendingMember | undefined;
   /** The step only restores the files of a member that needs them and a restart; see `Gates`. */
   readonly isStuck?: boolean;
+  readonly raisesQuota?: boolean;
 }
 
 /** @param heartbeat after a rollback, the kubelet must connect to the API again */
@@ -288,10 +301,11 @@ export function rollingSteps(
   steps: readonly ControlPlaneStep[],
 ): readonly NodeStep[] {
   return steps.map((step, i) => {
-    const { node, plan, hasBefore, minorUpgrade, joining, isStuck } = step;
+    const { node, plan, hasBefore, minorUpgrade, joining, isStuck, raisesQuota } = step;
     // because there was no quorum to lose
     const begun = steps.slice(i + 1).filter((each) => isInProgress(each.plan));
-    const gates = { controlPlane, nodes, keepsMembers, startedTogether: new Set(begun.map((each) => each.node.name)) };
+    const startedTogether = new Set(begun.map((each) => each.node.name));
+    const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
     const begin = async (): Promise<StepActions> => {
@@ -304,7 +318,12 @@ export function rollingSteps(
       });
       // no automatic rollback to a revision that can no longer start
       const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
-      return revisionChange({ ...context, confirmSeconds }, checks, { ...step, isLearner: joining !== undefined });
+      const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
+      return revisionChange(
+        { ...context, confirmSeconds },
+        { ...checks, awaitSafe },
+        { ...step, isLearner: joining !== undefined },
+      );
     };
     const disruption: DisruptiveStep = {
       node: node.name,
@@ -316,6 +335,7 @@ export function rollingSteps(
         stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start',
       },
       isMade,
+      drain: drainOf(context, step),
       verify: async () => rejectChangedNode(step, await node.agent.facts(factsRequest(node))),
       begin,
     };

@@ -118,6 +118,8 @@ export interface NodePlan {
   readonly kubeletWhy: readonly string[];
   /** The kubelet discards the client certificate that it has renewed itself, and uses the one from the revision. */
   readonly givesUpIdentity: boolean;
+  /** State files that the kubelet would reject with its new settings, and whether the node is drained before they are removed. */
+  readonly staleState?: { readonly files: readonly string[]; readonly drains: boolean };
   /** Pods that the kubelet creates, replaces or terminates. */
   readonly pods: readonly PodChange[];
   /** A revision that was interrupted or never confirmed. */

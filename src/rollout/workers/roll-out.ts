@@ -12,6 +12,7 @@ import { disruptNode, type StepActions } from '../disrupt-node.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
   blamedPods,
+  drainOf,
   isHealthyAfterRollback,
   isInProgress,
   rejectChangedNode,
@@ -54,7 +55,9 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
   const due = plans.filter(({ plan }) => nodeChanges(plan));
   if (!due.length) return;
   // new machines run no pods that a restart of containerd could disturb
-  const isOneByOne = due.some(({ plan }) => restartsRuntime(plan) && plan.currentRevision !== undefined);
+  const isOneByOne = due.some(
+    ({ plan }) => (restartsRuntime(plan) && plan.currentRevision !== undefined) || plan.staleState?.drains,
+  );
   const most = atOnce(due.length, context.maxUnavailable ?? (isOneByOne ? { nodes: 1 } : undefined));
   context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
   const steps = due.map((planned) => ({
@@ -68,7 +71,11 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   const due = await settled(context, planned);
   if (!due) return { kind: 'done' };
   await rejectLossOfAccess(due);
-  return disruptNode(context, { node: due.node.name, begin: () => stageRevision(context, due) });
+  return disruptNode(context, {
+    node: due.node.name,
+    drain: drainOf(context, due),
+    begin: () => stageRevision(context, due),
+  });
 }
 
 async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<StepActions> {

@@ -37,6 +37,7 @@ import {
 } from './api-objects.ts';
 import { gitCommitTasks } from './commit.ts';
 import { createCoreDns, updateCoreDns } from './coredns.ts';
+import { drainForNewPolicies } from './drains.ts';
 import { finishEarlyObjects, startEarlyObjects } from './early-objects.ts';
 import {
   awaitSharedAddress,
@@ -59,6 +60,7 @@ import {
   updateControlPlane,
   updateWorkerNodes,
 } from './node-tasks.ts';
+import { checkWorkOfNodes } from './node-work.ts';
 import { deleteUntrustedRevisions } from './old-revisions.ts';
 import { installNewPackages, upgradeInstalledPackages } from './packages.ts';
 import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
@@ -68,19 +70,22 @@ import { publishPods, publishPodsIntoVolume } from './published-pods.ts';
 import { deleteRemovedNodes } from './removed-nodes.ts';
 import { restartFailing, restartWorking, startRuntimes } from './repairs.ts';
 import { repairRestoredTrust, restartAfterExpiredCa } from './restored-trust.ts';
-import { verifyCluster } from './result.ts';
+import { verifyResult } from './result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { rejectMovedRuntime } from './runtime-places.ts';
 import { storeDirectoryInApi } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
 import { checkUpgrade } from './upgrade-checks.ts';
+import { checkFirstDnsPod, checkFirstNetworkPods, recordWorkloads } from './workload-changes.ts';
 
 const API_OBJECTS = [
   applyKubeVipObjects,
   repairRestoredTrust,
   checkNewEndpoint,
   checkNewEndpointFromHere,
+  recordWorkloads,
   applyApiObjects,
+  checkFirstNetworkPods,
   // before a missing node is awaited
   createCoreDns,
   markControlPlaneNodes,
@@ -110,6 +115,7 @@ export const APPLY: TasksFor = (cluster) => [
   recordGeneration,
   addFirewalldRules,
   restartFailing,
+  checkWorkOfNodes,
   takeEtcdSnapshot,
   updateProviderIds,
   allowKubeVipServices,
@@ -119,8 +125,10 @@ export const APPLY: TasksFor = (cluster) => [
   finishEarlyObjects,
   restartWorking,
   ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
+  drainForNewPolicies,
   setLabelsAndTaints,
   updateCoreDns,
+  checkFirstDnsPod,
   resetRestoredNetwork,
   restartAfterExpiredCa,
   upgradeInstalledPackages,
@@ -136,7 +144,7 @@ export const APPLY: TasksFor = (cluster) => [
   rejectSkippedCharts,
   awaitFirstPods,
   verifyRestoredNetwork,
-  verifyCluster,
+  verifyResult,
 ];
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */

@@ -166,8 +166,8 @@ export function workersTask(deliver?: (node: ManagedNode) => Promise<number>): N
         unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
         step: 'workers',
         obstacles,
-        run: ({ run: { who }, signal, onEvent, times }) =>
-          rollOutWorkers({ ...own, ...times, who, signal, onEvent }, plans),
+        run: ({ run: { who }, signal, onEvent, times, work, drains }) =>
+          rollOutWorkers({ ...own, ...times, who, signal, onEvent, work, drains }, plans),
       };
     },
   };

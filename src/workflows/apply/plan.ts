@@ -8,7 +8,7 @@ import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
-import { afterRejectedWrites, verifyCluster } from './result.ts';
+import { afterRejectedWrites, verifyRepaired, verifyResult } from './result.ts';
 import {
   type ApiContext,
   type ApiInput,
@@ -60,7 +60,7 @@ async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedT
     try {
       return await task(input, tasks);
     } catch (error) {
-      if (!list.includes(verifyCluster)) throw error;
+      if (!list.includes(verifyResult) && !list.includes(verifyRepaired)) throw error;
       return afterRejectedWrites(input, task, error);
     }
   };

@@ -1,5 +1,6 @@
 import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { CauseName } from '../../health/causes/table.ts';
+import type { NodeState } from '../../health/node-state.ts';
 import { statusOf } from '../../health/status/status-of.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -18,52 +19,71 @@ const matters = (cause: Problem, all: readonly Problem[]): boolean =>
     ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
     : cause.severity === 'error' || (cause.action !== undefined && cause.action !== 'plan');
 
-/**
- * What fails in the cluster, by the checks of `status`.
- * @param alsoStarting includes what has not finished starting
- * @param isPlanning the API servers have just been checked, which takes long while they fail
- * @returns causes, each followed by its consequences
- */
-export async function findProblems(
-  input: TaskInput,
-  options: Pick<HealthInput, 'quick'> & { readonly alsoStarting?: boolean; readonly isPlanning?: boolean } = {},
-): Promise<readonly Problem[]> {
+/** All problems, by the checks of `status`. */
+interface Observed {
+  readonly problems: readonly Problem[];
+  readonly nodes: readonly NodeState[];
+}
+
+/** @param isPlanning the API servers have just been checked, which takes long while they fail */
+async function observe(input: TaskInput, quick: HealthInput['quick'], isPlanning = false): Promise<Observed> {
   const { loaded, connections, machines, rendered } = input;
-  const api =
-    options.isPlanning && input.controlPlane ? input.api : await readyApi(connections, 0).catch(() => undefined);
+  const api = isPlanning && input.controlPlane ? input.api : await readyApi(connections, 0).catch(() => undefined);
   const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
   const chosen = new Set([
     ...loaded.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
     ...machines.map(({ name }) => name),
   ]);
-  const { problems } = statusOf(
-    await observeHealth({ ...input, chosen, api, quick: options.quick }),
-    rendered.fileSets,
-    Date.now(),
-  );
-  return problems.filter((each) => {
-    const cause = each.causedBy ?? each;
-    return matters(cause, problems) || (options.alsoStarting && cause.isTransient);
-  });
+  const observed = await observeHealth({ ...input, chosen, api, quick });
+  return { problems: statusOf(observed, rendered.fileSets, Date.now()).problems, nodes: observed.nodes };
 }
 
-/** The problems while the plan is made. A healthy cluster only gets the quick checks. */
-export const problemsBefore = shared(async (input): Promise<readonly Problem[]> => {
+/** The causes that `apply` must repair or report, each followed by its consequences. @param alsoStarting and what has not finished starting */
+export const thatMatter = (problems: readonly Problem[], alsoStarting = false): readonly Problem[] =>
+  problems.filter((each) => {
+    const cause = each.causedBy ?? each;
+    return matters(cause, problems) || (alsoStarting && cause.isTransient);
+  });
+
+/** @param isThorough also checks the pod network. Otherwise, a healthy cluster only gets the quick checks */
+export async function observeNow(input: TaskInput, isThorough: boolean): Promise<Observed> {
+  const quick = isThorough ? undefined : await observe(input, { facts: () => undefined });
+  return quick && !thatMatter(quick.problems).length ? quick : observe(input, undefined);
+}
+
+const observedInPlan = shared(async (input) => {
   const { controlPlane, connections, surveyed, generations } = input;
-  if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return [];
+  const at = performance.now();
+  if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], at };
   if (!controlPlane) await refreshAll(connections);
   else if (controlPlane.survey.view.readyApis.size < connections.controlPlane.length)
-    return findProblems(input, { isPlanning: true });
-  const [symptoms, diff] = await Promise.all([
-    findProblems(input, { isPlanning: true, quick: { facts: (node) => surveyed.get(node)?.facts } }),
+    return { ...(await observe(input, undefined, true)), at };
+  const [quick, diff] = await Promise.all([
+    observe(input, { facts: (node) => surveyed.get(node)?.facts }, true),
     // a later task reports its error
     objectDiff(input).catch(() => undefined),
   ]);
   const lacksWorkload = diff?.changes.some(
     ({ kind, ref }) => kind === 'create' && (ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet'),
   );
-  return symptoms.length || lacksWorkload ? findProblems(input, { isPlanning: true }) : [];
+  return {
+    ...(thatMatter(quick.problems).length || lacksWorkload ? await observe(input, undefined, true) : quick),
+    at,
+  };
 });
+
+/** The problems while the plan is made. */
+export const problemsBefore = shared(async (input) => thatMatter((await observedInPlan(input)).problems));
+
+/** Milliseconds for which the observations of the plan count as current. */
+const CURRENT_MS = 5000;
+
+/** The problems of the plan, and those since then: the confirmation prompt may have waited for hours. */
+export async function currentProblems(input: TaskInput, isThorough: boolean): Promise<readonly Problem[]> {
+  const { problems, at } = await observedInPlan(input);
+  const isCurrent = !isThorough && performance.now() - at < CURRENT_MS;
+  return isCurrent ? problems : [...problems, ...(await observeNow(input, isThorough)).problems];
+}
 
 export const causesIn = (problems: readonly Problem[]): readonly Problem[] =>
   problems.filter(({ causedBy }) => !causedBy);
@@ -85,7 +105,7 @@ export async function rejectIfDown(input: TaskInput, { signal, times }: TaskCont
   if (!nodeClients.size || !isComplete) return;
   const [down] = await waitFor(look, { seconds: Math.min(scaled(RETURN_SECONDS), times.readySeconds), signal });
   if (down === undefined) return;
-  const lines = causesIn(await findProblems(input)).flatMap((each) => [
+  const lines = causesIn(thatMatter((await observeNow(input, true)).problems)).flatMap((each) => [
     `  ${withSubject(each)}`,
     `    what to do: ${each.hint}`,
   ]);

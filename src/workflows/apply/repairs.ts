@@ -1,5 +1,6 @@
 import type { RepairAction } from '../../health/causes/cause.ts';
 import { isInBackOff, type Problem } from '../../health/causes/diagnose.ts';
+import { failingComponents, failingKubelet } from '../../health/failing-processes.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { POD_COMPONENTS } from '../../render/layout.ts';
 import { type DisruptiveStep, disruptNode } from '../../rollout/disrupt-node.ts';
@@ -10,7 +11,6 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
-import { failingComponents, failingKubelet } from '../repaired.ts';
 import { problemsBefore, rejectIfDown } from './problems.ts';
 import { shared, type Task, type TaskContext, type TaskInput } from './task.ts';
 

@@ -1,44 +1,236 @@
-import type { Cluster } from '../../config/cluster.ts';
-import { isInBackOff, type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../health/network/pods.ts';
-import { mirrorPodOf } from '../../health/pods/mirror-pod.ts';
-import { nodeNameOf } from '../../kubernetes/objects.ts';
+import { unlessRejected } from '../../health/addons.ts';
+import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
+import type { NodeState } from '../../health/node-state.ts';
+import { silentNodes } from '../../health/work/work.ts';
+import { readyApi, refreshAll } from '../../operation/connections.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { groupByKey } from '../../util/text.ts';
+import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { checkResult, waitFor } from '../../util/wait.ts';
-import { changingApi, deliverObjects, desiredObjects, objectDiff } from './api-objects.ts';
-import { causesIn, findProblems, problemsBefore, rejectIfDown } from './problems.ts';
-import { orWarn, plannedRepairs, REPAIR_SECONDS, repairsFor, restartNow } from './repairs.ts';
-import { always, isApiTask, type PlannedTask, type Task, type TaskContext, type TaskInput } from './task.ts';
+import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
+import { objectDiff } from './api-objects.ts';
+import { changedBy, changedNodes, concernsNetwork, reconfigured, stateOf } from './change-state.ts';
+import { finishingRepairs, keyOf } from './late-repairs.ts';
+import { causesIn, observeNow, problemsBefore, rejectIfDown, thatMatter } from './problems.ts';
+import { isOfNetwork, LASTING_SECONDS, lastingOnes, regressionsOf } from './regressions.ts';
+import { plannedRepairs, REPAIR_SECONDS } from './repairs.ts';
+import { takeBack } from './take-back.ts';
+import {
+  always,
+  isApiTask,
+  type PlannedTask,
+  replaceTasks,
+  type Task,
+  type TaskContext,
+  type TaskInput,
+  type TasksFor,
+} from './task.ts';
+import { awaitRollouts, workloadChanges } from './workload-changes.ts';
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const AFTERMATH_SECONDS = scaled(40);
 
-const keyOf = ({ cause, node, component }: Problem): string => [cause, node, component].join();
+/** @param isRepair the chosen nodes and the leaders must work in the end, also if they did not before */
+const resultTask =
+  (isRepair: boolean): Task =>
+  async (input) => {
+    const before = await problemsBefore(input);
+    const isRepaired = ({ action, node }: Problem) =>
+      action !== undefined && (node === undefined || input.chosen.has(node));
+    const lasting = before.filter((each) => !isRepaired(each.causedBy ?? each));
+    const run = async (context: TaskContext) => {
+      const { plan, results } = context;
+      const hasChanged = planChanges(plan);
+      if (plan.mode === 'first-boot' && !isRepair) return;
+      if (hasChanged || before.length) await rejectIfDown(input, context);
+      const repairs = hasChanged && before.length ? new Set(lasting.map(keyOf)) : undefined;
+      const isDue = isRepair || repairs || stateOf(input).before;
+      const end = isDue ? await awaitResult(input, context, { isRepair, repairs }) : undefined;
+      if (end?.broken.length) throw await afterRegression(input, context, end.broken, []);
+      if (end?.unhealthy.length) throw stillUnhealthy(hasChanged, end.unhealthy);
+      results.problems = end?.problems ?? before;
+      for (const cause of causesIn(results.problems)) context.run.warn(withSubject(cause), cause.hint);
+    };
+    // it would fail there, and blame the change
+    const lost = before.filter(({ cause }) => cause === 'runtime-lost');
+    const obstacles = lost
+      .filter((each) => input.changing.some(({ node }) => node.name === each.node))
+      .map((each) => `${withSubject(each)}; ${each.hint}`);
+    const isChecked = isRepair || before.length > 0 || reconfigured(input).length > 0;
+    const afterFailure = (context: TaskContext, error: unknown) => checkEarlierNodes(input, context, error);
+    return {
+      problems: lasting,
+      obstacles,
+      when: always,
+      run,
+      afterFailure,
+      ...(isChecked && { step: 'checking the result' }),
+    };
+  };
 
 /**
- * The last task: waits until what was repaired works, and reports what still fails. Only a control plane that is down is an error, so that
- * one failed machine does not fail every run.
+ * The last task: waits until what was repaired works, takes a change back that has broken something, and reports what still fails. Other
+ * problems are only an error if the control plane is down, so that one failed machine does not fail every run.
  */
-export const verifyCluster: Task = async (input) => {
-  const before = await problemsBefore(input);
-  const isRepaired = ({ action, node }: Problem) =>
-    action !== undefined && (node === undefined || input.chosen.has(node));
-  const lasting = before.filter((each) => !isRepaired(each.causedBy ?? each));
-  const run = async (context: TaskContext) => {
-    const { plan, results } = context;
-    const hasChanged = planChanges(plan);
-    if (plan.mode === 'first-boot') return;
-    if (hasChanged || before.length) await rejectIfDown(input, context);
-    const problems =
-      hasChanged && before.length ? await awaitRepairs(input, context, new Set(lasting.map(keyOf))) : before;
-    results.problems = problems;
-    for (const cause of causesIn(problems)) context.run.warn(withSubject(cause), cause.hint);
+export const verifyResult = resultTask(false);
+
+/** The same for a command that repairs. */
+export const verifyRepaired = resultTask(true);
+
+export const withVerifiedRepair = (tasks: TasksFor): TasksFor => replaceTasks(tasks, [verifyResult, verifyRepaired]);
+
+interface ResultOptions {
+  readonly isRepair?: boolean;
+  /** Set if the plan repairs something: the keys of the problems that it does not repair. */
+  readonly repairs?: ReadonlySet<string> | undefined;
+}
+
+interface Result {
+  /** Causes, each followed by its consequences. */
+  readonly problems: readonly Problem[];
+  /** The causes that worked before the change, and have lasted. */
+  readonly broken: readonly Problem[];
+  /** What a command that repairs must not leave. */
+  readonly unhealthy: readonly Problem[];
+}
+
+/** Observes the cluster until nothing is left that may still disappear. A healthy one is observed once. */
+async function awaitResult(input: TaskInput, context: TaskContext, { isRepair, repairs }: ResultOptions) {
+  const { run, signal, times } = context;
+  const { before } = stateOf(input);
+  const changed = changedBy(input, changedNodes(input, context));
+  // while flannel moves to a different port, its nodes cannot connect to each other
+  const isRolledOut = await awaitRollouts(input, context, [...workloadChanges(input).keys()]);
+  if (isRepair) await refreshAll(input.connections);
+  const isThorough = repairs !== undefined || (before !== undefined && (await concernsNetwork(input)));
+  const finish = repairs && (await finishingRepairs(input, context));
+  const began = performance.now();
+  const isWithin = (seconds: number, since = began) => performance.now() - since < seconds * 1000;
+  const firstSeen = new Map<string, number>();
+  const isAftermath = (cause: Problem) => {
+    const since = firstSeen.get(keyOf(cause)) ?? performance.now();
+    firstSeen.set(keyOf(cause), since);
+    return repairs?.has(keyOf(cause)) === false && (isWithin(AFTERMATH_SECONDS, since) || cause.isTransient);
   };
-  return { problems: lasting, when: always, run, ...(before.length > 0 && { step: 'checking the result' }) };
-};
+  const lasting = lastingOnes();
+  let result: Result = { problems: [], broken: [], unhealthy: [] };
+  const look = async (): Promise<CheckResult> => {
+    const observed = await observeNow(input, isThorough);
+    const problems = thatMatter(observed.problems, repairs !== undefined);
+    await finish?.(problems.filter((each) => !repairs?.has(keyOf(each.causedBy ?? each))));
+    const regressions = (before ? regressionsOf(before, observed.problems, changed) : []).filter(
+      (each) => isRolledOut || !isOfNetwork(each) || each.cause === 'pod-fails' || each.cause === 'pods-rejected',
+    );
+    const unhealthy = isRepair ? observed.problems.filter((each) => isUnrepaired(input, observed.nodes, each)) : [];
+    result = { problems, broken: lasting(regressions), unhealthy };
+    if (result.broken.length) return { kind: 'failed', pending: result.broken.map(withSubject) };
+    const isPatient = isWithin(Math.min(REPAIR_SECONDS, times.readySeconds));
+    const awaited = [...causesIn(problems).filter(isAftermath), ...unhealthy];
+    const suspects = regressions.filter(({ isTransient }) => isPatient || !isTransient);
+    return checkResult([...suspects, ...(isPatient ? awaited : [])].map(withSubject));
+  };
+  const onPending = ([first = '']: readonly string[]) => run.waiting(`not working yet: ${first}`);
+  await waitFor(look, { seconds: REPAIR_SECONDS + LASTING_SECONDS, signal, pauseMs: 2000, onPending });
+  return result;
+}
+
+/** A pod that the kubelet has not reported yet works if its process responds. */
+function isUnrepaired({ machines, connections }: TaskInput, nodes: readonly NodeState[], problem: Problem): boolean {
+  const { node, component, code, severity, cause } = problem;
+  const isChosen = machines.some(({ name }) =>
+    node === undefined ? connections.nodeClients.has(name) : name === node,
+  );
+  if (!isChosen) return false;
+  if (severity === 'error') return code === 'work' || cause === 'unreachable' || component !== undefined;
+  const health = Object.entries(nodes.find((each) => each.node === node)?.health ?? {});
+  return cause === 'starting' && health.some(([name, { ok }]) => name === component && !ok);
+}
+
+function stillUnhealthy(hasChanged: boolean, problems: readonly Problem[]): BootstrapError {
+  const done = hasChanged ? 'the change was made' : 'there was nothing to change';
+  const lines = [...new Set(problems.flatMap((each) => [each.causedBy ?? each, each]))].map(withSubject);
+  return new BootstrapError('failed', [`${done}, but the cluster is not healthy:`, ...lines].join('\n  '), {
+    timedOut: problems.some(({ cause }) => cause === 'slow' || cause === 'hangs'),
+    hint: '`bootstrap status` shows the cause, and what repairs it',
+  });
+}
+
+/** After a failure: the nodes that were changed before may be its cause, or have broken since their checks. */
+async function checkEarlierNodes(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
+  const state = stateOf(input);
+  const hasChanged = changedNodes(input, context).length > 0 || workloadChanges(input).size > 0;
+  if (!state.before || state.isSettled || !hasChanged || context.signal.aborted) return;
+  if (!(error instanceof BootstrapError) || (error.code !== 'failed' && error.code !== 'refused')) return;
+  if (state.isSpread) {
+    const { lines } = await takeBack(input, context, error.message.split('\n')[0] ?? '');
+    throw new BootstrapError('failed', [error.message, ...lines].join('\n'), { hint: CORRECT, cause: error });
+  }
+  const { broken } = await context.run.step('checking the changed nodes', () => awaitResult(input, context, {}));
+  if (broken.length) throw await afterRegression(input, context, broken, [error.message]);
+}
+
+const CORRECT = 'correct cluster.yaml and run `bootstrap apply` again';
+
+/** Takes the change back, unless something else can explain these problems. @returns the error of the command */
+async function afterRegression(
+  input: TaskInput,
+  context: TaskContext,
+  broken: readonly Problem[],
+  earlier: readonly string[],
+): Promise<BootstrapError> {
+  const state = stateOf(input);
+  state.isSettled = true;
+  const evidence = [
+    ...earlier,
+    'the change has broken what worked before:',
+    ...broken.map((each) => `  ${withSubject(each)}`),
+  ];
+  const failure = (lines: readonly string[], hint: string) =>
+    new BootstrapError('failed', [...evidence, ...lines].join('\n'), { hint });
+  const advice = broken[0]?.hint ?? '';
+  const other = broken.every(isOfNetwork) ? await otherExplanation(input, context) : undefined;
+  if (other) return failure([`it was not rolled back, because ${other}`], `\`bootstrap status\` shows more; ${advice}`);
+  const { lines, isComplete } = await takeBack(input, context, broken.map(withSubject)[0] ?? '');
+  if (!isComplete) return failure(lines, advice);
+  const keys = new Set(broken.map(({ key }) => key));
+  const look = async () => {
+    const { problems } = await observeNow(await withInstalledFiles(input), broken.some(isOfNetwork));
+    return checkResult(problems.filter(({ key }) => keys.has(key)).map(withSubject));
+  };
+  const left = await waitFor(look, { seconds: REPAIR_SECONDS, signal: context.signal, pauseMs: 2000 });
+  return left.length
+    ? failure([...lines, `but the problem remains: ${left[0]}`], '`bootstrap status` shows its cause')
+    : failure([...lines, 'this works again'], CORRECT);
+}
+
+/** The checks compare each node with its desired files, which it no longer has after a rollback. */
+async function withInstalledFiles(input: TaskInput): Promise<TaskInput> {
+  const { connections } = input;
+  const installed = async <Node extends TaskInput['machines'][number]>(node: Node): Promise<Node> => ({
+    ...node,
+    fileSet: (await connections.observer.asFound(node)).fileSet,
+  });
+  await refreshAll(connections);
+  const controlPlane = await Promise.all(connections.controlPlane.map(installed));
+  const workers = await Promise.all(connections.workers.map(installed));
+  return { ...input, connections: { ...connections, controlPlane, workers } };
+}
+
+/** What else has happened during the run that can break the pod network. */
+async function otherExplanation(input: TaskInput, { plan }: TaskContext): Promise<string | undefined> {
+  const { connections, signal, changing } = input;
+  const api = await readyApi(connections, 0).catch(unlessRejected);
+  const silent = [...(api ? await silentNodes({ api, signal }) : [])].filter(
+    (node) => !stateOf(input).silent?.has(node),
+  );
+  if (silent.length) return `${listed(silent)} may have failed`;
+  const added = changing.filter((each) => !each.plan.recorded && !reconfigured(input).includes(each));
+  if (added.length)
+    return `the new ${added.length > 1 ? 'nodes' : 'node'} ${listed(added.map(({ node }) => node.name))} may be the cause`;
+  const own = new Set((await objectDiff(input).catch(unlessRejected))?.changes);
+  const addons = (plan.objects ?? []).filter((each) => !own.has(each) && !each.isApproval && each.ref?.kind !== 'Node');
+  return addons.length ? `${listed(addons.map(({ object }) => object))} also changed` : undefined;
+}
 
 /**
  * Replaces a task that could not plan itself because the API rejects writes, so that nodes are still repaired: a webhook may need them.
@@ -61,82 +253,4 @@ export async function afterRejectedWrites(input: TaskInput, task: Task, error: u
     when: always,
     run: () => Promise.reject(new BootstrapError('failed', message, { hint })),
   };
-}
-
-/** @param lasting the keys of the problems that `apply` does not repair. @returns the problems in the end */
-async function awaitRepairs(
-  input: TaskInput,
-  context: TaskContext,
-  lasting: ReadonlySet<string>,
-): Promise<readonly Problem[]> {
-  const { run, signal, times } = context;
-  const finish = await finishingRepairs(input, context);
-  const since = new Map<string, number>();
-  let problems: readonly Problem[] = [];
-  const isAwaited = (cause: Problem) => {
-    const began = since.get(keyOf(cause)) ?? performance.now();
-    since.set(keyOf(cause), began);
-    const isRecent = performance.now() - began < AFTERMATH_SECONDS * 1000;
-    return !lasting.has(keyOf(cause)) && (isRecent || cause.isTransient);
-  };
-  const look = async () => {
-    problems = await findProblems(input, { alsoStarting: true });
-    await finish(problems.filter((each) => !lasting.has(keyOf(each.causedBy ?? each))));
-    return checkResult(causesIn(problems).filter(isAwaited).map(withSubject));
-  };
-  const onPending = ([first = '']: readonly string[]) => run.waiting(`not repaired yet: ${first}`);
-  await waitFor(look, { seconds: Math.min(REPAIR_SECONDS, times.readySeconds), signal, pauseMs: 2000, onPending });
-  return problems;
-}
-
-/**
- * Does the part of the repairs that needs the API, or that only becomes visible after the others.
- * @returns a function that does each of them once
- */
-async function finishingRepairs(input: TaskInput, context: TaskContext) {
-  const { machines, loaded } = input;
-  const [before, planned] = [await problemsBefore(input), await plannedRepairs(input)];
-  const registered = before
-    .filter(({ cause, node = '' }) => cause === 'node-missing' && input.chosen.has(node))
-    .map(({ node }) => node);
-  const marks = desiredObjects(input)?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
-  if (marks.length) await deliverObjects(context.run, await changingApi(input), { objects: [], nodes: marks });
-  const withNetwork = [
-    ...registered,
-    ...planned.filter(({ action }) => action === 'restart-flannel').map(({ node }) => node.name),
-  ];
-  const done = new Set<string>();
-  const isFirst = (key: string) => !done.has(key) && done.add(key);
-  return async (problems: readonly Problem[]): Promise<void> => {
-    const repairs = repairsFor(problems, machines);
-    const ofKubelets = repairs.filter(({ problem }) => isInBackOff(problem) || problem.cause === 'node-silent');
-    for (const [node, own] of groupByKey(ofKubelets.map((each) => [each.node, each])))
-      if (isFirst(node.name)) await orWarn(context, node, () => restartNow(own));
-    for (const { node, action, problem } of repairs) {
-      if (action !== 'restart-flannel' || !withNetwork.includes(node.name) || !isFirst(keyOf(problem))) continue;
-      await orWarn(context, node, async () => {
-        if (problem.cause === 'pod-range-changed') await node.agent.resetPodNetwork();
-        await deletePods(await changingApi(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === node.name.toLowerCase());
-        context.run.onEvent({ kind: 'note', about: node.name, text: 'flannel restarted' });
-      });
-    }
-    for (const pods of crashedWorkloads(loaded.cluster, problems))
-      if (input.controlPlane && isFirst(pods.labelSelector))
-        await deletePods(
-          await changingApi(input),
-          pods,
-          (pod) => !mirrorPodOf(pod).ready && mirrorPodOf(pod).restarts > 0,
-        );
-  };
-}
-
-/** The built-in workloads that fail. A new pod starts without the kubelet's back-off. */
-function crashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly Problem[]) {
-  const fails = (...causes: readonly Problem['cause'][]) =>
-    problems.some(({ cause, isTransient }) => causes.includes(cause) && !isTransient);
-  return [
-    ...(!dns.disabled && fails('coredns-fails') ? [DNS_PODS] : []),
-    ...(!proxy.disabled && fails('kube-proxy') ? [PROXY_PODS] : []),
-    ...(networking.plugin === 'flannel' && fails('no-pod-network', 'no-sandbox', 'packets-lost') ? [FLANNEL_PODS] : []),
-  ];
 }

@@ -1,6 +1,9 @@
+import { unlessRejected } from '../../health/addons.ts';
 import type { Reverted, RollbackCode } from '../../machines/node-facts.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
 import type { Task } from './task.ts';
+import { revertedBefore } from './workload-changes.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
 const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
@@ -19,15 +22,20 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
   code ? INTERRUPTIONS.has(code) : isInterruptionInOldRecord(why);
 
 /** A pipeline that retries would otherwise break the same node again each time. */
-export const rejectRolledBack: Task = ({ changing, surveyed }) => ({
-  check: () => {
+export const rejectRolledBack: Task = async (input) => {
+  const { changing, surveyed } = input;
+  const workloads = (await revertedBefore(input).catch(unlessRejected)) ?? [];
+  const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
+  const check = () => {
+    if (workloads.length)
+      throw new BootstrapError('refused', `the same change of ${listed(workloads)} was rolled back before`, { hint });
     for (const { node } of changing) {
       const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
       const isSame = revisions.some(({ number, digest }) => number === reverted?.revision && digest === node.digest);
       if (!reverted || !isSame || wasInterrupted(reverted)) continue;
       const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
-      const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
       throw new BootstrapError('refused', message, { hint });
     }
-  },
-});
+  };
+  return { check };
+};

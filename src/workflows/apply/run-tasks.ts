@@ -50,7 +50,7 @@ export async function runTasks(
   // `runMore` has its own history entry
   const revisions = new Map<string, number>();
   const { times } = request;
-  const context: TaskContext = {
+  const common: TaskContext = {
     ...{ run, signal, times, plan, results },
     observer: desired.connections.observer,
     onEvent: (event) => {
@@ -65,13 +65,14 @@ export async function runTasks(
     gateSeconds: GATE_SECONDS,
     readySeconds: plan.mode === 'rolling' ? times.readySeconds : times.bootSeconds,
     confirmSeconds: times.confirmSeconds,
-    runMore: async (next, more) => {
-      const { space, loaded, chosen, show } = request;
-      const unasked = { space, loaded, chosen, times, show, confirm: async () => {} };
+    runMore: async (next, more, own) => {
+      const { space, loaded, chosen, show, force } = request;
+      const unasked = { space, loaded, chosen, times, show, force, confirm: async () => {}, ...own };
       const later = await runTasks(run, unasked, change, next, more);
       for (const [node, revision] of later.revisions) results.revisions.set(node, revision);
     },
   };
+  const context: TaskContext = Object.assign({}, common, ...planned.tasks.map(({ rollout }) => rollout?.(common)));
   const changes = () => ({
     revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, revisions)),
     restarted: restartedBy(plan),
@@ -100,7 +101,7 @@ export async function runPlanned<Context extends ApiContext>(
     try {
       for (const task of due) if (!task.onlyPrepares) await runTask(task);
     } catch (error) {
-      for (const { afterFailure } of due) await afterFailure?.(context);
+      for (const { afterFailure } of due) await afterFailure?.(context, error);
       throw error;
     }
   });

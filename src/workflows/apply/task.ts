@@ -71,8 +71,10 @@ export interface PlannedTask<Context = TaskContext> {
   readonly run?: (context: Context) => Promise<unknown>;
   /** Runs when another task has installed the files of a node, before that node is checked. */
   readonly afterActivation?: (node: string) => Promise<void>;
-  /** Runs if this task or another one fails. */
-  readonly afterFailure?: (context: Context) => Promise<unknown>;
+  /** What it adds to each step on a node. */
+  readonly rollout?: (context: TaskContext) => Pick<TaskContext, 'work' | 'drains'>;
+  /** Runs if this task or another one fails. @throws an error that replaces this one */
+  readonly afterFailure?: (context: Context, error: unknown) => Promise<unknown>;
 }
 
 /** For `PlannedTask.when`. */
@@ -160,7 +162,11 @@ export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds'
 export interface TaskContext extends ApplyContext, ApiContext {
   readonly times: RolloutTimes;
   /** Plans, shows and runs more tasks, which could not be planned before. The user is not asked again. */
-  readonly runMore: (desired: DesiredState, tasks: TaskList) => Promise<void>;
+  readonly runMore: (
+    desired: DesiredState,
+    tasks: TaskList,
+    own?: { readonly chosen: ReadonlySet<string>; readonly command: string },
+  ) => Promise<void>;
 }
 
 /** For tasks that need the same answer: `find` is called once for each plan. */

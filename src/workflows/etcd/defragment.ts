@@ -1,7 +1,14 @@
 import { compact, defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
 import { healthFailure } from '../../health/component-health.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
-import { type EtcdMemberView, type EtcdView, etcdView, reasonsNotToStop } from '../../health/quorum.ts';
+import {
+  type EtcdMemberView,
+  type EtcdView,
+  etcdView,
+  NO_SPACE,
+  reasonsNotToStop,
+  withoutNoSpace,
+} from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { clientOf, refreshAll } from '../../operation/connections.ts';
@@ -130,16 +137,13 @@ function apiServerNotReady(node: string, { message, pending }: NotReady): Bootst
 async function passDefragGate(context: ApplyContext, look: () => Promise<EtcdView>, node: string): Promise<void> {
   const safe = async () => {
     const view = await look();
-    const members = view.members.map((each) => ({ ...each, alarms: each.alarms.filter((one) => one !== NO_SPACE) }));
     return checkResult(
-      quorumChecks(reasonsNotToStop({ ...view, members }, node, { acceptOutage: true }), view.slowNodes),
+      quorumChecks(reasonsNotToStop(withoutNoSpace(view), node, { acceptOutage: true }), view.slowNodes),
     );
   };
   const pending = await waitAtGate(context, node, safe);
   if (pending.length) throw unsafe(node, pending);
 }
-
-const NO_SPACE = 'NOSPACE';
 
 export type Alarm = {
   readonly member: string;

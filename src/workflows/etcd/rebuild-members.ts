@@ -1,5 +1,6 @@
 import { disarmWhere, type EtcdAlarm } from '../../clients/etcd-client.ts';
 import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd-data/damage.ts';
+import { unhealthyComponents } from '../../health/failing-processes.ts';
 import type { NodeClient } from '../../health/node-client.ts';
 import { hasRestored } from '../../machines/node-facts.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -12,7 +13,6 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { unhealthyComponents } from '../repaired.ts';
 import { membersToDiscard } from './data-state.ts';
 import { awaitQuorum, judgeData, observeMembers } from './observe-data.ts';
 import { timeInName } from './snapshot.ts';

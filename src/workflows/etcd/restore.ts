@@ -1,6 +1,7 @@
 import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
 import { allNodes } from '../../config/cluster.ts';
+import { unhealthyComponents } from '../../health/failing-processes.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { nameOnNode } from '../../health/manifest.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
@@ -23,7 +24,6 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
 import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
-import { unhealthyComponents } from '../repaired.ts';
 import { type CheckedSnapshot, noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
 import { revisionAfterRestore } from './choose-data.ts';
 import { findUnfinishedRestore } from './data-state.ts';

@@ -1,11 +1,14 @@
 # Uses: etcd-data transaction revisions compare kubelet apiserver place timers runtime rollback
 
-# TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later] [learner|runtime]: with `-later`, the kubelet is not restarted yet. A restarted kubelet
+# TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later] [learner|runtime] [FILE…]: with `-later`, the kubelet is not restarted yet. A restarted kubelet
 # does not wait for old pods to terminate before it starts the pods of changed manifests, so both would run at the same time. If a revision
 # changes both, the pods are replaced first. With `learner`, the API server stays hidden until a call without it.
-# With `runtime`, only the files of containerd are installed.
+# With `runtime`, only the files of containerd are installed. The FILEs are state of the kubelet that its new settings invalidate.
 do_activate() {
-  case $#${5:-} in 4 | 5runtime) ;; 5learner) is_learner=yes ;; *) usage ;; esac
+  [ $# -ge 4 ] || usage
+  case ${5:-} in '' | runtime | /*) ;; learner) is_learner=yes ;; *) usage ;; esac
+  stale=
+  for file; do case $file in /*_manager_state) stale=$stale$file$nl ;; esac done
   is_number "$2" && is_number "$3" || usage
   action=${4%-later}
   set_rank "$action"
@@ -32,6 +35,7 @@ do_activate() {
   else
     resume_activation "$3" "$action" || fail "$(describe_error 'the journal cannot be written' "$state")"
   fi
+  [ -z "$stale" ] || put "$tx/stale" "$stale" || abort_activation 'the journal cannot be written'
   [ "$tx_state" = placed ] || install_runtime || abort_activation 'containerd does not start with its new settings'
   [ "${5:-}" != runtime ] || return 0
   if [ "$tx_state" != placed ]; then
@@ -52,7 +56,7 @@ do_activate() {
   if [ "$action" = "$4" ] && [ ! -e "$tx/kubelet-done" ]; then
     [ -e "$tx/kubelet-begun" ] || try mv -T -- "$tx/kubelet-due" "$tx/kubelet-begun" ||
       fail "$(describe_error 'the journal cannot be written' "$state")"
-    tell_kubelet "$tx_action" || fail "revision $2 is installed, but the kubelet could not be restarted: $said"
+    remove_stale_state && tell_kubelet "$tx_action" || fail "revision $2 is installed, but the kubelet could not be restarted: $said"
     try mv -T -- "$tx/kubelet-begun" "$tx/kubelet-done" || fail "$(describe_error 'the journal cannot be written' "$state")"
   fi
   print_changes

@@ -36,21 +36,28 @@ needs_reboot() {
 }
 
 do_kubelet() {
-  active=unknown enabled=unknown
+  active=unknown enabled=unknown process=''
   if find_tool systemctl &&
-    unit=$("$tool" show -p LoadState -p ActiveState -p UnitFileState kubelet.service 2>/dev/null); then
-    load=
+    unit=$("$tool" show -p LoadState -p ActiveState -p UnitFileState -p SubState -p NRestarts -p ExecMainStartTimestampMonotonic \
+      kubelet.service 2>/dev/null); then
+    load='' phase='' restarts='' started=''
     for line in $unit; do
       case $line in
         LoadState=*) load=${line#*=} ;;
         ActiveState=*) active=${line#*=} ;;
         UnitFileState=*) enabled=${line#*=} ;;
+        SubState=*) phase=${line#*=} ;;
+        NRestarts=*) restarts=${line#*=} ;;
+        ExecMainStartTimestampMonotonic=*) started=${line#*=} ;;
       esac
     done
+    now
+    process=$phase$tab$restarts$tab$started$tab$uptime
     [ "$load" != not-found ] || active=absent enabled=absent
     [ -n "$enabled" ] || enabled=unknown
   fi
   printf 'kubelet\t%s\t%s\n' "$active" "$enabled"
+  [ -z "$process" ] || printf 'kubelet-process\t%s\n' "$process"
 }
 
 facts_manifests() {

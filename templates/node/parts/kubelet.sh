@@ -15,8 +15,16 @@ tell_kubelet() {
   esac
 }
 
+# The kubelet writes its state again until it has stopped. The caller starts it.
+remove_stale_state() {
+  [ -f "$tx/stale" ] && [ "$tx_action" != none ] || return 0
+  [ -n "$at_boot" ] || systemd stop kubelet.service || return 1
+  while IFS= read -r file; do [ -z "$file" ] || rm -f -- "$root$file"; done <"$tx/stale"
+}
+
 # For a rollback. At boot, the kubelet starts later anyway. A kubelet that the revision has started keeps running.
 tell_kubelet_back() {
+  [ "$1" = start ] || remove_stale_state || return 1
   case $1${at_boot:+-at-boot} in
     none*) ;;
     restart-at-boot) ;;

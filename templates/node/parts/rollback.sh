@@ -11,6 +11,15 @@ do_revert() {
   roll_back_uncommitted "$2" "$3"
 }
 
+# N REASON: records why this revision was left after it had been confirmed.
+do_note_rollback() {
+  [ $# = 2 ] && is_number "$1" || usage
+  note_rollback "$1" not-working "$2" || fail "$(describe_error 'the rollback cannot be recorded' "$state")"
+}
+
+# N CODE REASON. Earlier releases read only the first line, and take all of its rest as the reason.
+note_rollback() { put "$state/reverted" "$1$tab$(utc)$tab$(one_line "$3")$nl$2"; }
+
 # CODE REASON: rolls back or deletes the open transaction, if there is one.
 roll_back_uncommitted() {
   case $tx_state in
@@ -57,8 +66,7 @@ roll_back() {
   restore_runtime
   schedule_backup || say "the timer for etcd snapshots could not be restarted: $said"
   if [ -z "$restart_first" ] && { [ ! -e "$tx/kubelet-due" ] || [ -n "$at_boot" ]; }; then tell_kubelet_back "$tx_action" || kubelet_error=$said; fi
-  # earlier releases read only the first line, and take all of its rest as the reason
-  put "$state/reverted" "$tx_to$tab$(utc)$tab$(one_line "$reason")$nl$reason_code" # ignored on a full disk
+  note_rollback "$tx_to" "$reason_code" "$reason" # ignored on a full disk
   { : >"$state/revisions/$tx_to/taken-back"; } 2>/dev/null || :
   stop_rollback_timer
   trash "$tx" || return 1

@@ -1,0 +1,181 @@
+import { count, listed, timeInWords } from '../../util/text.ts';
+import { cause, type Part, type ProblemPlace } from './cause.ts';
+import { type PodError, podHint } from './network.ts';
+
+/** kube-proxy, flannel or CoreDNS. */
+interface OfWorkload {
+  readonly workload: 'kube-proxy' | 'flannel' | 'CoreDNS';
+  /** `daemonset kube-proxy`. */
+  readonly object: string;
+  readonly namespace: string;
+}
+
+const WORKLOAD_CODES = { 'kube-proxy': 'service-network', flannel: 'pod-network', CoreDNS: 'cluster-dns' } as const;
+
+const BROKEN_BY: Readonly<Record<OfWorkload['workload'], readonly Part[]>> = {
+  'kube-proxy': ['services', 'dns'],
+  flannel: ['pod-network', 'services', 'dns', 'workloads'],
+  CoreDNS: ['dns'],
+};
+
+const workloadCode = ({ workload }: OfWorkload) => WORKLOAD_CODES[workload];
+
+const workOf = ({ component }: Pick<ProblemPlace, 'component'>): Part =>
+  component === 'kube-scheduler' ? 'scheduling' : 'controllers';
+
+/** Without the scheduler or the controllers, no new pod starts. */
+const stopsWork = (_: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] => [workOf(place), 'workloads'];
+
+const logOf = ({ component }: ProblemPlace, node: string): string =>
+  `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
+
+const quoted = (error: string): string => error && `: "${error}"`;
+
+/** API servers reconcile the default roles and bindings when they start (pkg/registry/rbac/rest, EnsureRBACPolicy). */
+const RESTORE_DEFAULTS =
+  'an API server restores the default roles and bindings when it starts: run `crictl stop $(crictl ps -q --name kube-apiserver)` on one control-plane node';
+
+/** Causes that keep components from doing their work, although their processes respond. */
+export const WORK_CAUSES = {
+  'api-not-served': cause<{ readonly versions: readonly string[] }>({
+    code: 'work',
+    what: ({ versions }) => `the API server does not serve ${listed(versions)}, which the control plane needs`,
+    repair: () => 'enable it in the flag runtime-config of kube-apiserver',
+    breaks: ['rights', 'scheduling', 'controllers', 'workloads'],
+    isOfSettings: true,
+    isCertain: true,
+  }),
+  'binding-missing': cause<{ readonly name: string; readonly subject: string; readonly exists: boolean }>({
+    code: 'work',
+    what: ({ name, exists }) =>
+      `the default ClusterRoleBinding ${name} ${exists ? 'has no subjects' : 'does not exist'}`,
+    repair: ({ name, subject, exists }, { kubectl }) =>
+      subject && !exists
+        ? `\`${kubectl} create clusterrolebinding ${name} --clusterrole=${name} ${subject}\` creates it`
+        : RESTORE_DEFAULTS,
+    breaks: ['rights'],
+    identity: ({ name }) => name,
+  }),
+  'rights-missing': cause<{ readonly user: string; readonly action: string; readonly role: string }>({
+    code: 'work',
+    what: ({ user, action }) => `the user ${user} may not ${action}`,
+    repair: ({ role }) =>
+      `that needs the ClusterRole ${role}, its binding and the authorizer RBAC; ${RESTORE_DEFAULTS}`,
+    breaks: (evidence, place) => (place.component ? stopsWork(evidence, place) : ['services']),
+    follows: (_, { component }) => (component ? ['rights'] : ['rights', 'services']),
+    identity: ({ user }) => user,
+    isOfSettings: true,
+    isCertain: true,
+  }),
+  'cannot-lead': cause<{ readonly why: string; readonly isFromLog?: boolean }>({
+    code: 'work',
+    what: ({ why }) => `it cannot become the leader: ${why}`,
+    repair: () => 'correct its leader-elect flags, or give it the namespace and the rights that its Lease needs',
+    breaks: (_, place) => [workOf(place)],
+    follows: ['rights', 'kube-apiserver', 'writes'],
+    isOfSettings: true,
+    isCertain: ({ isFromLog }) => !isFromLog,
+  }),
+  'work-disabled': cause<{ readonly what: string; readonly setting: string }>({
+    code: 'work',
+    what: ({ what, setting }) => `${setting} disables ${what}`,
+    repair: ({ what, setting }) => `enable ${what} in ${setting}`,
+    breaks: stopsWork,
+    isOfSettings: true,
+    isCertain: true,
+  }),
+  'leader-missing': cause<{
+    readonly namespace: string;
+    readonly name: string;
+    /** Undefined if the Lease does not exist. */
+    readonly holder: string | undefined;
+    /** It is valid for much longer than the processes ask for, so no other one takes it. */
+    readonly heldForMs: number | undefined;
+    /** It expires within two minutes. */
+    readonly isExpiring: boolean;
+    /** A node whose process responds; undefined if none does. */
+    readonly standby: string | undefined;
+    readonly error: string;
+  }>({
+    code: 'work',
+    what: ({ namespace, name, holder, heldForMs, error }) => {
+      const lease = `its Lease ${namespace}/${name}`;
+      if (holder === undefined) return `it has no leader: ${lease} does not exist${quoted(error)}`;
+      const until = heldForMs === undefined ? '' : `, and stays valid for ${timeInWords(heldForMs)}`;
+      return `it has no leader: ${lease} is not renewed${holder && ` by its holder ${holder}`}${until}${quoted(error)}`;
+    },
+    repair: ({ namespace, name, heldForMs, standby }, place) =>
+      heldForMs === undefined
+        ? `${logOf(place, standby ?? 'a control-plane node')} shows why it does not acquire the Lease`
+        : `\`${place.kubectl} --namespace ${namespace} delete lease ${name}\` lets a standby take over`,
+    breaks: stopsWork,
+    follows: ({ standby, heldForMs }, place) => {
+      if (heldForMs !== undefined) return [];
+      const process = place.component === 'kube-scheduler' ? 'kube-scheduler' : 'kube-controller-manager';
+      return [workOf(place), 'quorum', 'writes', ...(standby === undefined ? ([process] as const) : [])];
+    },
+    isTransient: ({ isExpiring }) => isExpiring,
+    isOfSettings: true,
+  }),
+  'controller-behind': cause<{ readonly objects: readonly string[]; readonly controller: string }>({
+    code: 'work',
+    what: ({ objects, controller }) => `its ${controller} controller has not processed ${listed(objects)}`,
+    repair: (_, place) => `check its flags; ${logOf(place, 'the node of its leader')} shows its errors`,
+    breaks: ['workloads'],
+    follows: ['controllers', 'rights', 'quorum', 'writes'],
+    identity: ({ controller }) => controller,
+    isOfSettings: true,
+  }),
+  'pods-unscheduled': cause<{ readonly pods: readonly string[] }>({
+    code: 'work',
+    what: ({ pods }) => `it makes no decision about ${count(pods.length, 'waiting pod')}: ${listed(pods, 2)}`,
+    repair: (_, place) => `${logOf(place, 'the node of its leader')} shows its errors`,
+    breaks: ['workloads'],
+    follows: ['scheduling', 'rights', 'quorum', 'writes'],
+    isOfSettings: true,
+  }),
+  'kubelet-silent': cause<{ readonly ageMs: number | undefined; readonly error: string }>({
+    code: 'node',
+    what: ({ ageMs, error }) =>
+      `its kubelet has not renewed its Lease ${ageMs === undefined ? 'since its API server started' : `for ${timeInWords(ageMs)}`}${quoted(error)}`,
+    repair: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
+    breaks: ['workloads'],
+    follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint', 'rights'],
+    isOfSettings: true,
+  }),
+  'pods-rejected': cause<OfWorkload & { readonly why: string }>({
+    code: workloadCode,
+    what: ({ workload, why }) => `new pods of ${workload} cannot be created: ${why}`,
+    repair: ({ namespace, object, why }, { kubectl }) =>
+      why.includes('violates PodSecurity')
+        ? `\`${kubectl} label --overwrite namespace ${namespace} pod-security.kubernetes.io/enforce=privileged\` allows them`
+        : `correct what it reports; \`${kubectl} --namespace ${namespace} describe ${object}\` shows more`,
+    breaks: ({ workload }) => BROKEN_BY[workload],
+    follows: ({ workload, why }) => [
+      'writes',
+      'rights',
+      ...(why.includes('serviceaccount') ? BROKEN_BY[workload].slice(0, 1) : []),
+    ],
+    identity: ({ workload }) => workload,
+    isOfSettings: true,
+  }),
+  'pods-excluded': cause<OfWorkload & { readonly nodes: readonly string[]; readonly field: string }>({
+    code: workloadCode,
+    what: ({ workload, nodes, field }) =>
+      `${workload} has no pod on ${listed(nodes, 5)}, because the ${field} of its DaemonSet was changed`,
+    repair: ({ namespace, object, field }, { kubectl }) =>
+      `restore the ${field} with \`${kubectl} --namespace ${namespace} edit ${object}\`, or delete the DaemonSet and run \`bootstrap apply\``,
+    breaks: ({ workload }) => BROKEN_BY[workload],
+  }),
+  'pod-fails': cause<OfWorkload & PodError & { readonly pod: string }>({
+    code: workloadCode,
+    what: ({ workload, why }) => `${workload}: ${why}`,
+    repair: (all, place) => podHint(all, place, all.namespace, all.pod),
+    breaks: ({ workload }) => BROKEN_BY[workload],
+    follows: ({ workload }) => [
+      ...(['runtime', 'kubelet', 'node', 'writes', 'endpoint', 'scheduling'] as const),
+      ...BROKEN_BY[workload].slice(0, 1),
+    ],
+    isOfSettings: true,
+  }),
+};

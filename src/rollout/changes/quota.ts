@@ -1,0 +1,27 @@
+import { etcdSetting } from '../../health/process.ts';
+import { DEFAULT_QUOTA, NO_SPACE } from '../../health/quorum.ts';
+import { bytesInWords } from '../../util/text.ts';
+import type { ClusterView } from '../control-plane/observer.ts';
+import type { Rule } from './rejection.ts';
+import type { Running } from './running.ts';
+
+/** In bytes. A negative value disables it (etcd, server/storage/quota.go). */
+function quotaOf({ processes }: Running): number {
+  const etcd = processes.get('etcd');
+  const quota = Number(etcd && etcdSetting(etcd, 'quota-backend-bytes')) || DEFAULT_QUOTA;
+  return quota < 0 ? Number.POSITIVE_INFINITY : quota;
+}
+
+/** One member that exceeds its quota stops the writes of all. */
+export const etcdQuota: Rule = ({ controlPlane, etcd }) =>
+  controlPlane.flatMap(({ node, now, wanted }) => {
+    const { dbSize = 0 } = etcd.members.find(({ endpointNode }) => endpointNode === node) ?? {};
+    const quota = quotaOf(wanted);
+    if (quota === quotaOf(now) || quota > dbSize) return [];
+    const what = `the database of ${node} has ${bytesInWords(dbSize)}, so with a quota of ${bytesInWords(quota)} the cluster would accept no writes`;
+    return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what }];
+  });
+
+/** Whether a change is the way out of the alarm NOSPACE, which otherwise prevents all changes. */
+export const relievesAlarm = ({ members }: ClusterView['etcd'], now: Running, wanted: Running): boolean =>
+  members.some(({ alarms }) => alarms.includes(NO_SPACE)) && quotaOf(wanted) > quotaOf(now);

@@ -1,0 +1,55 @@
+import type { Problem } from '../../health/causes/diagnose.ts';
+import { processChanges } from '../../rollout/plan/has-changes.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
+import type { Changed } from './regressions.ts';
+import { type ChangingNode, shared, type TaskContext, type TaskInput } from './task.ts';
+import { plannedWorkloads, workloadChanges } from './workload-changes.ts';
+
+/** What the checks of one run know about its change. */
+interface ChangeState {
+  /** The problems just before it; undefined if the control plane did not run, or the command only repairs. */
+  before?: readonly Problem[];
+  /** The Nodes whose kubelets were silent then. */
+  silent?: ReadonlySet<string>;
+  /** The check of a node has found a problem that other changed nodes have too, or may have. */
+  isSpread?: boolean;
+  /** It was rolled back, or that was rejected. */
+  isSettled?: boolean;
+}
+
+export const stateOf = shared((): ChangeState => ({}));
+
+/** Whether the node ran before, and gets new settings. Restoring its files is not a change. */
+const getsNewSettings = ({ plan }: ChangingNode): boolean =>
+  !plan.recorded && (plan.currentRevision !== undefined || plan.changes.some(({ before }) => before));
+
+export const reconfigured = ({ changing }: TaskInput): readonly ChangingNode[] => changing.filter(getsNewSettings);
+
+/** The plan does not list what an interrupted run has installed. */
+const ANYTHING = ['kubelet', 'containerd', 'etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
+
+export const restartedOn = ({ node, plan }: ChangingNode): readonly string[] =>
+  plan.unfinished
+    ? ANYTHING.filter((_, i) => i < 2 || node.node.role !== 'worker')
+    : processChanges(plan).map(({ what }) => what);
+
+/** The nodes that this run has changed and confirmed, in that order. */
+export const changedNodes = (input: TaskInput, { results }: Pick<TaskContext, 'results'>): readonly ChangingNode[] =>
+  [...results.revisions.keys()].flatMap((name) => reconfigured(input).filter(({ node }) => node.name === name));
+
+export const changedBy = (input: TaskInput, nodes: readonly ChangingNode[]): Changed => ({
+  restarted: new Map(nodes.map((each) => [each.node.name, restartedOn(each)])),
+  hasWorkloads: workloadChanges(input).size > 0,
+});
+
+/** Whether the plan can break the pod network, which only the slower checks find. */
+export const concernsNetwork = async (input: TaskInput): Promise<boolean> =>
+  reconfigured(input).some((each) => restartedOn(each).some((process) => /^(kubelet|containerd)$/.test(process))) ||
+  (await plannedWorkloads(input)).length > 0;
+
+/** Why no node may return to its previous revision; undefined if the plan shows no reason. */
+export function irreversibleStep({ controlPlane, loaded }: TaskInput, plan: Plan): string | undefined {
+  if (plan.members.length) return 'the members of etcd have changed';
+  const isFinal = plan.emulationEnd || (controlPlane?.isMinorUpgrade && !loaded.cluster.upgradedFrom);
+  return isFinal ? 'a finished upgrade cannot be undone' : undefined;
+}

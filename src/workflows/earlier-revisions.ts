@@ -1,0 +1,112 @@
+import {
+  type DirectoryTrust,
+  generationText,
+  revisionProviders,
+  revisionsWithRemovedTrust,
+  revisionTrustPaths,
+} from '../health/generations.ts';
+import { factsRequest, type ManagedNode } from '../health/managed-node.ts';
+import type { NodeFacts } from '../machines/node-facts.ts';
+import { revisionFiles } from '../machines/revisions.ts';
+import type { RenderedDirectory } from '../operation/cluster-directory.ts';
+import { storedUnencrypted } from '../pki/encryption.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { listed } from '../util/text.ts';
+import { drainForNewPolicies } from './apply/drains.ts';
+import { prePullPodImages } from './apply/images.ts';
+import { controlPlaneTask, ONLY_FILES, workersTask } from './apply/node-tasks.ts';
+import { rejectMovedRuntime } from './apply/runtime-places.ts';
+import type { NodesTask, Task, TaskList } from './apply/task.ts';
+import { newestRevision, type RollbackTarget } from './rollback-targets.ts';
+
+/**
+ * A node whose desired files are those of a revision that is stored on it.
+ * @param to the number of that revision, or a function that chooses it
+ * @throws BootstrapError `refused` if it does not exist, or would undo a rotation or the encryption
+ */
+export async function earlierNode<T extends ManagedNode>(
+  node: T,
+  { trust, identities }: Pick<RenderedDirectory, 'trust' | 'identities'>,
+  to: number | ((facts: NodeFacts) => number | undefined),
+): Promise<{ readonly node: T; readonly target: RollbackTarget }> {
+  const facts = await node.agent.facts(factsRequest(node));
+  const [revision, asked] = typeof to === 'number' ? [to, to] : [to(facts), undefined];
+  const kept = facts.revisions.find(({ number }) => number === revision);
+  const fileSet = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
+  if (!kept || !fileSet || revision === undefined) throw noRevision(node.name, asked, facts, trust);
+  const files = await node.agent.read(revisionTrustPaths([revision]));
+  if (revisionsWithRemovedTrust(files, [revision], trust.trust).length)
+    throw removedTrustError(node.name, revision, trust);
+  const plain = storedUnencrypted(revisionProviders(files, revision), identities.encryption?.providers ?? new Map());
+  if (plain.length) throw notEncrypted(node.name, revision, plain);
+  return { node: { ...node, fileSet, digest: kept.digest }, target: { revision, newest: newestRevision(facts) } };
+}
+
+/**
+ * What a rollback does, in this order. It may be urgent, so obstacles such as a wrong clock do not prevent it.
+ * @param before tasks that run just before the first node
+ */
+export function rollbackTasks(revisionOf: (node: string) => number, ...before: TaskList): TaskList {
+  const deliver = async ({ name }: ManagedNode) => revisionOf(name);
+  const tasks = [
+    rejectExpiredCertificates,
+    rejectMovedRuntime,
+    prePullPodImages,
+    ...before,
+    controlPlaneTask({ ...ONLY_FILES, deliver }),
+    workersTask(deliver),
+    drainForNewPolicies,
+  ];
+  return tasks.map(despiteObstacles);
+}
+
+function despiteObstacles(task: Task | NodesTask): Task | NodesTask {
+  const clear = <T>(planned: T | undefined) => planned && { ...planned, obstacles: [] };
+  return typeof task === 'function'
+    ? async (input, earlier) => clear(await task(input, earlier))
+    : { planNodes: async (input) => clear(await task.planNodes(input)) };
+}
+
+/** The certificates in an old revision may have expired since it was applied. */
+const rejectExpiredCertificates: Task = ({ surveyed, chosen }) => {
+  for (const [node, { expired }] of surveyed) {
+    const [path] = expired.wanted;
+    if (path === undefined || !chosen.has(node)) continue;
+    const message = `${node} cannot be rolled back: certificates of that revision have expired, such as ${path}`;
+    const hint = 'restore the previous cluster file and run `bootstrap apply`, which installs valid certificates';
+    throw new BootstrapError('refused', message, { hint });
+  }
+  return undefined;
+};
+
+function removedTrustError(node: string, revision: number, { generations }: DirectoryTrust): BootstrapError {
+  const last = generations.at(-1);
+  const message = `${node} cannot be rolled back to revision ${revision}: it trusts a CA or key that was removed later${last ? ` (${generationText(last)})` : ''}`;
+  const hint =
+    'restore the previous cluster file and run `bootstrap apply`, which installs the same with current certificates';
+  return new BootstrapError('refused', message, { hint });
+}
+
+function notEncrypted(node: string, revision: number, resources: readonly string[]): BootstrapError {
+  const message = `${node} cannot be rolled back to revision ${revision}: its API server would store ${listed(resources)} unencrypted`;
+  const hint =
+    'restore the other settings of the cluster file and run `bootstrap apply`; use `bootstrap encryption rotate` to end the encryption';
+  return new BootstrapError('refused', message, { hint });
+}
+
+function noRevision(
+  node: string,
+  to: number | undefined,
+  { revisions, current }: NodeFacts,
+  { generations }: DirectoryTrust,
+): BootstrapError {
+  if (current === undefined) {
+    const hint = `run \`bootstrap apply\` to create the first one`;
+    return new BootstrapError('refused', `${node} has no revision: nothing was ever applied to it`, { hint });
+  }
+  const last = generations.length > 1 ? generations.at(-1) : undefined;
+  const kept = revisions.map(({ number }) => (number === current ? `${number} (current)` : number)).join(', ');
+  const deleted = last ? `; revisions with removed CAs or keys were deleted (${generationText(last)})` : '';
+  const what = to === undefined ? `no other revision before ${current}` : `no revision ${to}`;
+  return new BootstrapError('refused', `${node} has ${what}`, { hint: `revisions on ${node}: ${kept}${deleted}` });
+}

@@ -1,0 +1,150 @@
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { bootstrap } from '../support/bootstrap.ts';
+import { edit, must, NAMES } from '../support/cluster.ts';
+import { figure } from '../support/figures.ts';
+import { CLUSTER, KEEP, ROOT } from '../support/places.ts';
+import { flannelCluster, probeCluster } from '../support/probe.ts';
+import { inHost, rig } from '../support/rig.ts';
+
+const FILE = join(CLUSTER, 'cluster.yaml');
+
+interface BadChange {
+  readonly title: string;
+  readonly change: () => unknown;
+  /** Default: 1, after a rollback. */
+  readonly exits?: number;
+  /** What the output of `apply` must contain. */
+  readonly evidence: RegExp;
+  /** It is found before a second node has changed. */
+  readonly isFoundEarly?: boolean;
+}
+
+const flags = (component: string, extraArgs: object) => () => edit({ [`spec.${component}.extraArgs`]: extraArgs });
+const kubelet = (config: object) => () => edit({ 'spec.kubelet.config': { failCgroupV1: false, ...config } });
+
+function replaceInTemplate(name: string, text: string, replacement: string): void {
+  const path = join(CLUSTER, 'templates', name);
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, readFileSync(join(ROOT, 'templates', name), 'utf8').replace(text, replacement));
+}
+
+/** Settings that pass validation, and break a cluster if they are installed without further steps. */
+const CHANGES: readonly BadChange[] = [
+  {
+    title: 'the kubelet gets a different CPU manager policy',
+    change: kubelet({ cpuManagerPolicy: 'static', kubeReserved: { cpu: '100m' } }),
+    exits: 0,
+    evidence: /drain/,
+  },
+  {
+    title: 'the kubelet evicts pods at a threshold that is always met',
+    change: kubelet({ evictionHard: { 'nodefs.available': '99%' } }),
+    evidence: /short of disk space/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'the kubelet gives pods a DNS server that does not exist',
+    change: kubelet({ clusterDNS: ['10.32.0.99'] }),
+    evidence: /cluster DNS does not work at 10\.32\.0\.99/,
+  },
+  {
+    title: 'the controller manager has its Lease in a namespace that does not exist',
+    change: flags('controllerManager', { 'leader-elect-resource-namespace': 'absent' }),
+    evidence: /cannot become the leader.*absent/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'the controllers run without their service accounts',
+    change: flags('controllerManager', { 'use-service-account-credentials': false }),
+    evidence: /system:kube-controller-manager may not/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'the ReplicaSet controller has no workers',
+    change: flags('controllerManager', { 'concurrent-replicaset-syncs': 0 }),
+    evidence: /replicaset/,
+  },
+  {
+    title: 'the controller manager exits as soon as it leads',
+    change: flags('controllerManager', { 'pv-recycler-pod-template-filepath-nfs': '/etc/kubernetes/pki/ca.crt' }),
+    evidence: /recycler/i,
+  },
+  {
+    title: 'the scheduler uses a Lease for which it has no rights',
+    change: flags('scheduler', { 'leader-elect-resource-namespace': 'kube-public' }),
+    evidence: /cannot become the leader.*kube-public/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'the API server does not serve the group apps',
+    change: flags('apiServer', { 'runtime-config': 'apps/v1=false' }),
+    evidence: /apps\/v1/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'the quota of etcd is below the size of its database',
+    change: flags('etcd.local', { 'quota-backend-bytes': 200_000 }),
+    exits: 76,
+    evidence: /quota/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'kube-proxy gets a kernel setting that it may not write',
+    change: () => edit({ 'spec.proxy.config': { conntrack: { maxPerCore: 4_000_000 } } }),
+    evidence: /kube-proxy.*(permission denied|read-only)/,
+    isFoundEarly: true,
+  },
+  {
+    title: 'CoreDNS serves a different domain',
+    change: () => replaceInTemplate('cluster/Corefile.hbs', 'kubernetes {{word dnsDomain}}', 'kubernetes example.org'),
+    evidence: /cluster DNS does not work/,
+  },
+  {
+    title: 'flannel moves to a port that the firewall blocks',
+    change: async () => {
+      await Promise.all(NAMES.map((node) => inHost(node, 'iptables -I INPUT -p udp --dport 4789 -j DROP')));
+      edit({ 'spec.networking.vxlanPort': 4789 });
+    },
+    evidence: /packets between nodes are lost/,
+  },
+];
+
+describe('a valid setting that breaks a cluster', { timeout: 15 * 60_000 }, () => {
+  let isUsable = false;
+  let passed = 0;
+  beforeEach(async () => {
+    if (!isUsable) await flannelCluster();
+    isUsable = false;
+  });
+  afterAll(async () => {
+    figure('bad changes', 'the probe passes afterwards', `${passed} of ${CHANGES.length}`);
+    if (!KEEP) await rig('down');
+  });
+
+  test.each(CHANGES.map((each) => [each.title, each] as const))(
+    'leaves it working if %s',
+    async (_, { title, change, exits = 1, evidence, isFoundEarly }) => {
+      const before = readFileSync(FILE);
+      await change();
+      const applied = await bootstrap('apply', '--yes');
+      const error = await probeCluster();
+      figure(
+        'bad changes',
+        title,
+        `exit status ${applied.status} after ${Math.round(applied.seconds)} s; probe: ${error || 'passed'}`,
+      );
+      expect(error, applied.stderr).toBe('');
+      passed++;
+      expect.soft(applied.status, applied.stderr).toBe(exits);
+      expect.soft(applied.stdout + applied.stderr).toMatch(evidence);
+      if (isFoundEarly) expect.soft(applied.stderr).not.toMatch(/revision \d+ is healthy/);
+      writeFileSync(FILE, before);
+      rmSync(join(CLUSTER, 'templates'), { recursive: true, force: true });
+      must(await bootstrap('apply', '--yes'));
+      isUsable = (await bootstrap('status')).status === 0;
+      expect(isUsable).toBe(true);
+    },
+  );
+});

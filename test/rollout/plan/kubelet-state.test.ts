@@ -1,0 +1,47 @@
+import { expect, onTestFinished, test } from 'vitest';
+import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../../src/render/layout.ts';
+import { withStaleState } from '../../../src/rollout/plan/kubelet-state.ts';
+import type { NodePlan } from '../../../src/rollout/plan/types.ts';
+import { apply, file, makeBox, nodeFiles, sample } from '../../support/node-box.ts';
+
+const [CPU, MEMORY] = ['/var/lib/kubelet/cpu_manager_state', '/var/lib/kubelet/memory_manager_state'];
+const STATIC = { cpuManagerPolicy: 'static' };
+
+function staleState({ now = {}, wanted = {}, flags = '', recorded = '', active = 'active', kubelet = 'restart' }) {
+  const files = nodeFiles([file(KUBELET_CONFIG, JSON.stringify(wanted)), file(KUBELET_DROP_IN, `ExecStart=kubelet ${flags}`)]);
+  const contents = new Map(recorded ? [[CPU, Buffer.from(JSON.stringify({ policyName: recorded }))]] : []);
+  const facts = { kubelet: { active, enabled: 'enabled' } };
+  const plan = { kubelet, kubeletWhy: [] } as unknown as NodePlan;
+  return withStaleState(plan, files, { facts, config: now, contents }).staleState;
+}
+
+test.each([
+  ['the CPU policy is set', { wanted: STATIC }, { files: [CPU], drains: true }],
+  ['it is removed', { now: STATIC, recorded: 'static' }, { files: [CPU], drains: true }],
+  ['it is set with a flag', { flags: '--cpu-manager-policy=static', recorded: 'none' }, { files: [CPU], drains: true }],
+  ['the memory policy is set', { wanted: { memoryManagerPolicy: 'Static' } }, { files: [MEMORY], drains: true }],
+  ['its CPUs change', { now: STATIC, wanted: { ...STATIC, reservedSystemCPUs: '0' } }, { files: [CPU], drains: true }],
+  ['the kubelet has another directory', { wanted: STATIC, flags: '--root-dir=/k' }, { files: ['/k/cpu_manager_state'], drains: true }],
+  ['the kubelet does not run', { wanted: STATIC, active: 'activating' }, { files: [CPU], drains: false }],
+  ['the default is written out', { wanted: { cpuManagerPolicy: 'none', memoryManagerPolicy: 'None' } }, undefined],
+  ['the kubelet already had it, from a flag', { wanted: STATIC, recorded: 'static' }, undefined],
+  ['the kubelet does not restart', { wanted: STATIC, kubelet: 'none' }, undefined],
+])('what a plan removes and drains if %s', (_, given, expected) => expect(staleState(given)).toEqual(expected));
+
+test('a node removes the state file while its kubelet is stopped, and again in a rollback', async () => {
+  const box = makeBox();
+  onTestFinished(() => box.remove());
+  const agent = box.agent();
+  await apply(agent, sample('old'));
+  await agent.lock('a test');
+  const revision = await agent.stage(sample('new'), nodeFilesDigest(sample('new')), 'ann@desk');
+  const activate = () => agent.activate(revision, { kubelet: 'restart', confirmSeconds: 0, staleFiles: [CPU] });
+  for (const step of [activate, () => agent.rollBack('it fails')]) {
+    for (const path of [CPU, MEMORY]) box.write(path, '{}');
+    box.systemctl();
+    await step();
+    expect(box.systemctl().filter((call) => call.includes('kubelet'))).toEqual(['stop kubelet.service', 'restart kubelet.service']);
+    expect([box.has(CPU), box.has(MEMORY)]).toEqual([false, true]);
+  }
+});
