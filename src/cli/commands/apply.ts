@@ -2,7 +2,7 @@ import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
+import { type ApplyClusterRequest, applyCluster, withoutTakingBack } from '../../workflows/apply/apply.ts';
 import { rejectRolledBack } from '../../workflows/apply/rolled-back.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
 import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
@@ -34,7 +34,8 @@ export async function apply(options: ApplyOptions, planFile?: string): Promise<n
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [rejectRolledBack]), ...tasksFor(options)(cluster)];
+  const own = options.retry && options.force ? withoutTakingBack(tasksFor(options)) : tasksFor(options);
+  const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [rejectRolledBack]), ...own(cluster)];
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
   return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
 }

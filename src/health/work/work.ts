@@ -11,7 +11,7 @@ import { leasePath, type NodeClient } from '../node-client.ts';
 import { mirrorPods } from '../pods/mirror-pod.ts';
 import { fatalMessage, KUBELET_LINES, lastError } from '../pods/problems.ts';
 import { type Candidate, CONTROLLERS, candidatesOn, disabledWork, type Elected, electionOf } from './candidates.ts';
-import { checkGenerations, checkScheduling, leaderQueues } from './controllers.ts';
+import { checkGenerations, checkScheduling, leaderQueues, type Queue } from './controllers.ts';
 import { exitText, hasJustExited, keepsExiting, reportFindings, silenceOf } from './kubelet.ts';
 import { checkLeaders, electionError, readLease } from './leaders.ts';
 import { authorizerOf, checkAdminRights, checkDefaultBindings, checkRights } from './rights.ts';
@@ -128,6 +128,19 @@ export async function checkStandbys(input: WorkInput, node: string, components: 
   return (await Promise.all(found)).flat();
 }
 
+/** The controllers that do not run, or have never taken anything from their queue. */
+const idleIn = (queues: ReadonlyMap<string, Queue> | undefined): readonly string[] =>
+  CONTROLLERS.map(({ name }) => name).filter((name) => {
+    const queue = queues?.get(name);
+    return queues && (!queue || (queue.waiting > 0 && !queue.done));
+  });
+
+/** Whether a controller manager leads, and has controllers that have never worked. */
+export async function hasIdleControllers(input: WorkInput): Promise<boolean> {
+  const queues = await leaderQueues(await candidatesOf(input));
+  return Boolean(queues?.size) && idleIn(queues).length > 0;
+}
+
 /**
  * For a component whose processes have all restarted. Some settings take effect only in a leader, so one must be seen at work.
  * @returns a check, whose result is what has not been seen yet; '' once it has
@@ -141,10 +154,7 @@ export function newLeaderCheck(component: Elected): (input: WorkInput) => Promis
     renewals.add(lease?.spec?.holderIdentity ? lease.spec.renewTime : undefined);
     const queues = await leaderQueues(candidates);
     const isLed = !election || (renewals.size > 1 && Boolean(lease?.spec?.holderIdentity));
-    const idle = CONTROLLERS.map(({ name }) => name).filter((name) => {
-      const queue = queues?.get(name);
-      return queues && (!queue || (queue.waiting > 0 && !queue.done));
-    });
+    const idle = idleIn(queues);
     if (isLed && !idle.length) return '';
     const logs = await Promise.all(
       candidates.map(({ node }) => node.agent.logs(component, 5, 'fatal').catch(() => '')),

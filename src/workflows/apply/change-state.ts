@@ -1,6 +1,8 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
 import { processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { objectDiff } from './api-objects.ts';
 import type { Changed } from './regressions.ts';
 import { type ChangingNode, shared, type TaskContext, type TaskInput } from './task.ts';
 import { plannedWorkloads, workloadChanges } from './workload-changes.ts';
@@ -11,8 +13,11 @@ interface ChangeState {
   before?: readonly Problem[];
   /** The Nodes whose kubelets were silent then. */
   silent?: ReadonlySet<string>;
-  /** The check of a node has found a problem that other changed nodes have too, or may have. */
-  isSpread?: boolean;
+  hasIdleControllers?: boolean;
+  /** The `SETTINGS_OBJECTS` that change, with their previous data. */
+  settings?: readonly ClusterObject[];
+  /** What the check of a node has found on other changed nodes, or in the entire cluster. */
+  spread?: string;
   /** It was rolled back, or that was rejected. */
   isSettled?: boolean;
 }
@@ -46,6 +51,13 @@ export const changedBy = (input: TaskInput, nodes: readonly ChangingNode[]): Cha
 export const concernsNetwork = async (input: TaskInput): Promise<boolean> =>
   reconfigured(input).some((each) => restartedOn(each).some((process) => /^(kubelet|containerd)$/.test(process))) ||
   (await plannedWorkloads(input)).length > 0;
+
+/** The charts, addons and other objects of the plan that are not those of the cluster itself. */
+export async function changedAddons(input: TaskInput, plan: Plan): Promise<readonly string[]> {
+  const own = new Set((await objectDiff(input).catch(() => undefined))?.changes);
+  const others = (plan.objects ?? []).filter((each) => !own.has(each) && !each.isApproval && each.ref?.kind !== 'Node');
+  return others.map(({ object }) => object);
+}
 
 /** Why no node may return to its previous revision; undefined if the plan shows no reason. */
 export function irreversibleStep({ controlPlane, loaded }: TaskInput, plan: Plan): string | undefined {

@@ -1,21 +1,24 @@
 import { unlessRejected } from '../../health/addons.ts';
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { Finding } from '../../health/causes/table.ts';
+import { observePodNetwork } from '../../health/network/findings.ts';
 import { kubeletConfigIn } from '../../health/pods/desired.ts';
-import { ELECTED } from '../../health/work/candidates.ts';
+import { ELECTED, type Elected } from '../../health/work/candidates.ts';
 import {
   checkClusterWork,
   checkKubeletWork,
   checkPodAdmission,
   checkStandbys,
+  hasIdleControllers,
   newLeaderCheck,
   silentNodes,
   type WorkInput,
 } from '../../health/work/work.ts';
 import { checkWorkloads } from '../../health/work/workloads.ts';
 import { readyApi } from '../../operation/connections.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
 import type { WorkChecks } from '../../rollout/step.ts';
-import type { FailedCheck } from '../../util/failed-check.ts';
+import { blame, type FailedCheck, pendingLine } from '../../util/failed-check.ts';
 import { below, sameJson, textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
@@ -30,6 +33,7 @@ import {
 } from './change-state.ts';
 import { currentProblems } from './problems.ts';
 import { lastingOnes, regressionsOf } from './regressions.ts';
+import { readSettings, SETTINGS_OBJECTS } from './take-back.ts';
 import type { ChangingNode, Task, TaskContext, TaskInput } from './task.ts';
 import { plannedWorkloads } from './workload-changes.ts';
 
@@ -53,19 +57,22 @@ export const checkWorkOfNodes: Task = async (input) => {
   const state = stateOf(input);
   return {
     step: 'checking what works now',
-    run: async () => {
+    run: async ({ plan }) => {
       const ready = await readyApi(input.connections, 0).catch(unlessRejected);
       if (!ready) return;
       const work = workInput(input, ready);
-      const [problems, rejected, silent] = await Promise.all([
+      const [problems, rejected, silent, isIdle] = await Promise.all([
         currentProblems(input, await concernsNetwork(input)),
         nodes.some((each) => restarts(each, 'kube-apiserver')) ? checkPodAdmission(work) : [],
         silentNodes(work),
+        nodes.some((each) => restarts(each, 'kube-controller-manager')) && hasIdleControllers(work),
       ]);
       // without writes, nothing does its work
       if (problems.some(({ cause }) => cause === 'quota-exceeded')) return;
       state.before = [...problems.filter((each) => !isOfThisChange(input, each)), ...diagnose(rejected)];
       state.silent = silent;
+      state.settings = await readSettings(input, ready, plan);
+      state.hasIdleControllers = isIdle;
     },
     rollout: (context) => ({ work: workChecks(input, context) }),
   };
@@ -89,78 +96,104 @@ const PRESSURE_SECONDS = 20;
 
 const THRESHOLDS = ['evictionHard', 'evictionSoft', 'kubeReserved', 'systemReserved'];
 
-const changesThresholds = ({ surveyed }: TaskInput, { node }: ChangingNode): boolean =>
-  THRESHOLDS.some(
+const changesKubelet = ({ surveyed }: TaskInput, { node }: ChangingNode, fields: readonly string[]): boolean =>
+  fields.some(
     (field) =>
       !sameJson(below(surveyed.get(node.name)?.running.kubelet, field), below(kubeletConfigIn(node.fileSet), field)),
   );
 
-const asCheck = (problem: Problem): FailedCheck => ({ code: 'not-working', text: withSubject(problem) });
+const isWorker = ({ node }: ChangingNode): boolean => node.node.role === 'worker';
+
+/** The node that is being changed, and those that were changed before it. */
+interface Position {
+  readonly own: ChangingNode;
+  readonly earlier: readonly ChangingNode[];
+}
+
+const isFirstWith = ({ own, earlier }: Position, process: string): boolean =>
+  restarts(own, process) && !earlier.some((each) => restarts(each, process));
+
+/** The components whose last old process stops with this node, and that worked before. */
+function newLeadersAt(input: TaskInput, { own, earlier }: Position): readonly Elected[] {
+  const { before = [], hasIdleControllers: wasIdle } = stateOf(input);
+  const changed = [own, ...earlier];
+  if (isWorker(own) || !reconfigured(input).every((each) => changed.includes(each) || isWorker(each))) return [];
+  const hasWorked = (component: Elected) =>
+    !before.some((each) => each.code === 'work' && each.component === component) &&
+    !(wasIdle && component === 'kube-controller-manager');
+  return ELECTED.filter((component) => hasWorked(component) && changed.some((each) => restarts(each, component)));
+}
 
 function workChecks(input: TaskInput, context: TaskContext): WorkChecks {
-  const state = stateOf(input);
   const checkOf = (name: string) => {
     const own = reconfigured(input).find(({ node }) => node.name === name);
-    const { before } = state;
+    const { before } = stateOf(input);
     if (!own || !before || !restartedOn(own).length) return undefined;
-    const earlier = changedNodes(input, context);
-    const isFirstWith = (process: string) => restarts(own, process) && !earlier.some((each) => restarts(each, process));
-    const isLast = reconfigured(input).every(
-      (each) => each === own || earlier.includes(each) || each.node.node.role === 'worker',
-    );
-    const leaders = ELECTED.filter((component) => isLast && [own, ...earlier].some((each) => restarts(each, component)))
-      .filter(
-        (component) =>
-          own.node.node.role !== 'worker' && !before.some((each) => each.key.startsWith(`work,,${component}`)),
-      )
-      .map((component) => ({ component, check: newLeaderCheck(component) }));
-    const watchSeconds = isFirstWith('kubelet') && changesThresholds(input, own) ? PRESSURE_SECONDS : 0;
-    const lasting = lastingOnes();
-    let began: number | undefined;
-    return async (): Promise<CheckResult<FailedCheck>> => {
-      began ??= performance.now();
-      const seconds = (performance.now() - began) / 1000;
-      const client = input.connections.nodeClients.get(name);
-      const work = workInput(input, await (client?.api() ?? readyApi(input.connections)));
-      const [findings, ofLeaders] = await Promise.all([
-        findingsOn(work, own, earlier, isFirstWith),
-        Promise.all(leaders.map(async ({ component, check }) => ({ component, text: await check(work) }))),
-      ]);
-      const regressions = regressionsOf(before, diagnose(findings), changedBy(input, [...earlier, own]));
-      const idle = ofLeaders.filter(({ text }) => text).map((each): FailedCheck => ({ ...each, code: 'not-working' }));
-      const broken = lasting(regressions);
-      // a Lease that the previous leader has left can be valid for longer
-      const isExpiring = regressions.some(({ isTransient }) => isTransient);
-      if (broken.length || (idle.length && seconds > LEADER_SECONDS && !isExpiring)) {
-        state.isSpread = !broken.length || broken.some(({ node }) => node?.toLowerCase() !== name.toLowerCase());
-        return { kind: 'failed', pending: broken.length ? broken.map(asCheck) : idle };
-      }
-      const text = `has new eviction thresholds, and its node must stay without pressure for ${watchSeconds} s`;
-      const watching = seconds < watchSeconds ? [{ code: 'settling', component: 'kubelet', text } as const] : [];
-      return checkResult([...regressions.map(asCheck), ...idle, ...watching]);
-    };
+    return nodeCheck(input, context, { own, earlier: changedNodes(input, context) }, before);
   };
   return { checkOf, irreversible: irreversibleStep(input, context.plan) };
 }
 
-/** Checks that take a while run only on the first node. The first node that has changed is also checked again with each later one. */
-async function findingsOn(
-  work: WorkInput,
-  own: ChangingNode,
-  earlier: readonly ChangingNode[],
-  isFirstWith: (process: string) => boolean,
-): Promise<readonly Finding[]> {
-  const { node } = own;
-  const isWorker = node.node.role === 'worker';
-  const first = earlier.find((each) => (each.node.node.role === 'worker') === isWorker);
+function nodeCheck(input: TaskInput, { plan }: TaskContext, position: Position, before: readonly Problem[]) {
+  const { own, earlier } = position;
+  const { name } = own.node;
+  const isOwn = ({ node }: Problem) => node?.toLowerCase() === name.toLowerCase();
+  const asCheck = (problem: Problem): FailedCheck => ({
+    code: 'not-working',
+    text: withSubject(isOwn(problem) ? { ...problem, node: undefined } : problem),
+  });
+  const leaders = newLeadersAt(input, position).map((component) => ({ component, check: newLeaderCheck(component) }));
+  const isWatched = isFirstWith(position, 'kubelet') && changesKubelet(input, own, THRESHOLDS);
+  const lasting = lastingOnes();
+  let began: number | undefined;
+  return async (): Promise<CheckResult<FailedCheck>> => {
+    began ??= performance.now();
+    const seconds = (performance.now() - began) / 1000;
+    const client = input.connections.nodeClients.get(name);
+    const work = workInput(input, await (client?.api() ?? readyApi(input.connections)));
+    const [findings, ofDns, ofLeaders] = await Promise.all([
+      findingsOn(work, position),
+      dnsFindings(input, plan, work, position),
+      Promise.all(leaders.map(async ({ component, check }) => ({ component, text: await check(work) }))),
+    ]);
+    const regressions = regressionsOf(before, diagnose([...findings, ...ofDns]), changedBy(input, [...earlier, own]));
+    const idle = ofLeaders.filter(({ text }) => text).map((each): FailedCheck => ({ ...each, code: 'not-working' }));
+    const broken = lasting(regressions);
+    // a Lease that the previous leader has left can be valid for longer
+    const isExpiring = regressions.some(({ isTransient }) => isTransient);
+    if (broken.length || (idle.length && seconds > LEADER_SECONDS && !isExpiring)) {
+      const failures = broken.length ? broken.map(asCheck) : idle;
+      if (!broken.length || !broken.every(isOwn)) stateOf(input).spread = pendingLine(failures);
+      return { kind: 'failed', pending: failures };
+    }
+    const text = `has new eviction thresholds, and its node must stay without pressure for ${PRESSURE_SECONDS} s`;
+    const watching = isWatched && seconds < PRESSURE_SECONDS ? blame('kubelet', { code: 'settling', text }) : [];
+    return checkResult([...regressions.map(asCheck), ...idle, ...watching]);
+  };
+}
+
+/** Checks that take a while run only on the first node. That node is also checked again with each later one. */
+async function findingsOn(work: WorkInput, position: Position): Promise<readonly Finding[]> {
+  const { own, earlier } = position;
+  const isFirst = (process: string) => isFirstWith(position, process);
+  const first = earlier.find((each) => isWorker(each) === isWorker(own));
   const found = await Promise.all([
-    checkKubeletWork(work, node, isFirstWith('kube-apiserver')),
+    checkKubeletWork(work, own.node, isFirst('kube-apiserver')),
     // its machine may have failed since
     first && checkKubeletWork(work, first.node).catch(unlessRejected),
     // each worker would read the pods of all others
-    isWorker ? !first && checkWorkloads(work).catch(unlessRejected) : checkClusterWork(work),
-    isFirstWith('kube-apiserver') && checkPodAdmission(work),
-    checkStandbys(work, node.name, ELECTED.filter(isFirstWith)),
+    isWorker(own) ? !first && checkWorkloads(work).catch(unlessRejected) : checkClusterWork(work),
+    isFirst('kube-apiserver') && checkPodAdmission(work),
+    checkStandbys(work, own.node.name, ELECTED.filter(isFirst)),
   ]);
   return found.flatMap((findings) => findings || []);
+}
+
+/** Whether the first kubelet with a new DNS server gives its pods one that works. Objects that follow may install that server. */
+async function dnsFindings(input: TaskInput, plan: Plan, work: WorkInput, { own, earlier }: Position) {
+  const hasNewDns = (node: ChangingNode) => changesKubelet(input, node, ['clusterDNS', 'clusterDomain']);
+  if (!hasNewDns(own) || earlier.some(hasNewDns)) return [];
+  if (!plan.objects?.every(({ object }) => SETTINGS_OBJECTS.includes(object))) return [];
+  const found = await observePodNetwork(work, [own.node]).catch(unlessRejected);
+  return found?.findings.filter(({ cause }) => cause === 'dns-fails') ?? [];
 }

@@ -1,11 +1,8 @@
-import { unlessRejected } from '../../health/addons.ts';
 import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { NodeState } from '../../health/node-state.ts';
-import { silentNodes } from '../../health/work/work.ts';
-import { readyApi, refreshAll } from '../../operation/connections.ts';
+import { refreshAll } from '../../operation/connections.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { objectDiff } from './api-objects.ts';
@@ -14,7 +11,7 @@ import { finishingRepairs, keyOf } from './late-repairs.ts';
 import { causesIn, observeNow, problemsBefore, rejectIfDown, thatMatter } from './problems.ts';
 import { isOfNetwork, LASTING_SECONDS, lastingOnes, regressionsOf } from './regressions.ts';
 import { plannedRepairs, REPAIR_SECONDS } from './repairs.ts';
-import { takeBack } from './take-back.ts';
+import { afterFailedNode, afterRegression } from './take-back.ts';
 import {
   always,
   isApiTask,
@@ -161,75 +158,9 @@ async function checkEarlierNodes(input: TaskInput, context: TaskContext, error: 
   const hasChanged = changedNodes(input, context).length > 0 || workloadChanges(input).size > 0;
   if (!state.before || state.isSettled || !hasChanged || context.signal.aborted) return;
   if (!(error instanceof BootstrapError) || (error.code !== 'failed' && error.code !== 'refused')) return;
-  if (state.isSpread) {
-    const { lines } = await takeBack(input, context, error.message.split('\n')[0] ?? '');
-    throw new BootstrapError('failed', [error.message, ...lines].join('\n'), { hint: CORRECT, cause: error });
-  }
+  if (state.spread !== undefined) throw await afterFailedNode(input, context, state.spread, error);
   const { broken } = await context.run.step('checking the changed nodes', () => awaitResult(input, context, {}));
   if (broken.length) throw await afterRegression(input, context, broken, [error.message]);
-}
-
-const CORRECT = 'correct cluster.yaml and run `bootstrap apply` again';
-
-/** Takes the change back, unless something else can explain these problems. @returns the error of the command */
-async function afterRegression(
-  input: TaskInput,
-  context: TaskContext,
-  broken: readonly Problem[],
-  earlier: readonly string[],
-): Promise<BootstrapError> {
-  const state = stateOf(input);
-  state.isSettled = true;
-  const evidence = [
-    ...earlier,
-    'the change has broken what worked before:',
-    ...broken.map((each) => `  ${withSubject(each)}`),
-  ];
-  const failure = (lines: readonly string[], hint: string) =>
-    new BootstrapError('failed', [...evidence, ...lines].join('\n'), { hint });
-  const advice = broken[0]?.hint ?? '';
-  const other = broken.every(isOfNetwork) ? await otherExplanation(input, context) : undefined;
-  if (other) return failure([`it was not rolled back, because ${other}`], `\`bootstrap status\` shows more; ${advice}`);
-  const { lines, isComplete } = await takeBack(input, context, broken.map(withSubject)[0] ?? '');
-  if (!isComplete) return failure(lines, advice);
-  const keys = new Set(broken.map(({ key }) => key));
-  const look = async () => {
-    const { problems } = await observeNow(await withInstalledFiles(input), broken.some(isOfNetwork));
-    return checkResult(problems.filter(({ key }) => keys.has(key)).map(withSubject));
-  };
-  const left = await waitFor(look, { seconds: REPAIR_SECONDS, signal: context.signal, pauseMs: 2000 });
-  return left.length
-    ? failure([...lines, `but the problem remains: ${left[0]}`], '`bootstrap status` shows its cause')
-    : failure([...lines, 'this works again'], CORRECT);
-}
-
-/** The checks compare each node with its desired files, which it no longer has after a rollback. */
-async function withInstalledFiles(input: TaskInput): Promise<TaskInput> {
-  const { connections } = input;
-  const installed = async <Node extends TaskInput['machines'][number]>(node: Node): Promise<Node> => ({
-    ...node,
-    fileSet: (await connections.observer.asFound(node)).fileSet,
-  });
-  await refreshAll(connections);
-  const controlPlane = await Promise.all(connections.controlPlane.map(installed));
-  const workers = await Promise.all(connections.workers.map(installed));
-  return { ...input, connections: { ...connections, controlPlane, workers } };
-}
-
-/** What else has happened during the run that can break the pod network. */
-async function otherExplanation(input: TaskInput, { plan }: TaskContext): Promise<string | undefined> {
-  const { connections, signal, changing } = input;
-  const api = await readyApi(connections, 0).catch(unlessRejected);
-  const silent = [...(api ? await silentNodes({ api, signal }) : [])].filter(
-    (node) => !stateOf(input).silent?.has(node),
-  );
-  if (silent.length) return `${listed(silent)} may have failed`;
-  const added = changing.filter((each) => !each.plan.recorded && !reconfigured(input).includes(each));
-  if (added.length)
-    return `the new ${added.length > 1 ? 'nodes' : 'node'} ${listed(added.map(({ node }) => node.name))} may be the cause`;
-  const own = new Set((await objectDiff(input).catch(unlessRejected))?.changes);
-  const addons = (plan.objects ?? []).filter((each) => !own.has(each) && !each.isApproval && each.ref?.kind !== 'Node');
-  return addons.length ? `${listed(addons.map(({ object }) => object))} also changed` : undefined;
 }
 
 /**

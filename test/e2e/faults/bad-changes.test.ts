@@ -4,6 +4,7 @@ import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
+import { kubectl } from '../support/kube.ts';
 import { CLUSTER, KEEP, ROOT } from '../support/places.ts';
 import { flannelCluster, probeCluster } from '../support/probe.ts';
 import { inHost, rig } from '../support/rig.ts';
@@ -13,6 +14,8 @@ const FILE = join(CLUSTER, 'cluster.yaml');
 interface BadChange {
   readonly title: string;
   readonly change: () => unknown;
+  /** Brings forward what would happen some minutes later. */
+  readonly later?: () => Promise<unknown>;
   /** Default: 1, after a rollback. */
   readonly exits?: number;
   /** What the output of `apply` must contain. */
@@ -48,6 +51,7 @@ const CHANGES: readonly BadChange[] = [
     title: 'the kubelet gives pods a DNS server that does not exist',
     change: kubelet({ clusterDNS: ['10.32.0.99'] }),
     evidence: /cluster DNS does not work at 10\.32\.0\.99/,
+    isFoundEarly: true,
   },
   {
     title: 'the controller manager has its Lease in a namespace that does not exist',
@@ -99,6 +103,8 @@ const CHANGES: readonly BadChange[] = [
   {
     title: 'CoreDNS serves a different domain',
     change: () => replaceInTemplate('cluster/Corefile.hbs', 'kubernetes {{word dnsDomain}}', 'kubernetes example.org'),
+    // instead of waiting until they reload their Corefile
+    later: () => kubectl('delete', 'pod', '--namespace', 'kube-system', '-l', 'k8s-app=kube-dns'),
     evidence: /cluster DNS does not work/,
   },
   {
@@ -107,6 +113,7 @@ const CHANGES: readonly BadChange[] = [
       await Promise.all(NAMES.map((node) => inHost(node, 'iptables -I INPUT -p udp --dport 4789 -j DROP')));
       edit({ 'spec.networking.vxlanPort': 4789 });
     },
+    later: () => kubectl('rollout', 'status', '--namespace', 'kube-flannel', 'daemonset/kube-flannel-ds'),
     evidence: /packets between nodes are lost/,
   },
 ];
@@ -125,10 +132,11 @@ describe('a valid setting that breaks a cluster', { timeout: 15 * 60_000 }, () =
 
   test.each(CHANGES.map((each) => [each.title, each] as const))(
     'leaves it working if %s',
-    async (_, { title, change, exits = 1, evidence, isFoundEarly }) => {
+    async (_, { title, change, later, exits = 1, evidence, isFoundEarly }) => {
       const before = readFileSync(FILE);
       await change();
       const applied = await bootstrap('apply', '--yes');
+      await later?.();
       const error = await probeCluster();
       figure(
         'bad changes',

@@ -1,0 +1,78 @@
+import { describe, expect, test } from 'vitest';
+import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { alive, begin, run, sharedWorld } from '../../world/commands.ts';
+import { callEtcd, mark } from '../../world/damage.ts';
+import { listAt, textAt } from '../../world/json.ts';
+import { eventually } from '../../world/world.ts';
+
+// @module-tag slow: 110 s
+
+const NODES = ['cp1', 'cp2', 'cp3'];
+
+describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(3);
+  const apply = (status: number) => run(given().dir, ['apply', '--yes'], { status }).stderr;
+  const nodesWith = (path: string, text: string) =>
+    NODES.filter((node) => given().node(node).read(path)?.includes(text));
+  const setPressure = (node: string, status: string) =>
+    given()
+      .api()
+      .request(`/api/v1/nodes/${node}/status`, {
+        method: 'PATCH',
+        type: 'application/merge-patch+json',
+        body: {
+          status: {
+            conditions: [
+              { type: 'Ready', status: 'True' },
+              { type: 'DiskPressure', status },
+            ],
+          },
+        },
+      });
+
+  test('rolls the first node back if its controller manager could never lead', () => {
+    apply(0);
+    const before = NODES.map((node) => alive(given(), node).pods['kube-controller-manager']);
+    given().clusterFile({ controllerManager: { extraArgs: { 'leader-elect-resource-namespace': 'absent' } } });
+    expect(apply(1)).toContain('the namespace absent of its Lease does not exist');
+    expect(nodesWith('/etc/kubernetes/manifests/kube-controller-manager.yaml', 'absent')).toEqual([]);
+    const restarted = NODES.filter((node, i) => alive(given(), node).pods['kube-controller-manager'] !== before[i]);
+    expect(restarted).toHaveLength(1);
+  });
+
+  test('rolls all changed nodes back if the first one breaks later, and does not repeat the change', async () => {
+    given().clusterFile({ kubelet: { config: { maxPods: 77 } } });
+    const applying = begin(given().dir, ['apply', '--yes']);
+    const healthy = () => /(cp\d) +✓/.exec(applying.said())?.[1];
+    await eventually('a node is changed', () => healthy() !== undefined);
+    const first = healthy() ?? '';
+    await setPressure(first, 'True');
+    const { status, stderr } = await applying.ended;
+    expect(status, stderr).toBe(1);
+    expect(stderr).toContain(`${first}: it is short of disk space`);
+    expect(nodesWith('/var/lib/kubelet/config.yaml', '77\n')).toEqual([]);
+    const refused = run(given().dir, ['apply', '--yes', '--node', first], { status: 76 });
+    expect(refused.stderr).toContain(`${first} has rolled back the same change`);
+  });
+
+  test('does not blame a change for a problem that was there before', () => {
+    run(given().dir, ['apply', '--yes', '--retry'], { status: 0 });
+    expect(nodesWith('/var/lib/kubelet/config.yaml', 'maxPods: 77')).toEqual(NODES);
+  });
+
+  test('rejects a quota below the size of the database, and raises the quota during NOSPACE', async () => {
+    const withQuota = (quota: number) =>
+      given().clusterFile({
+        kubelet: { config: { maxPods: 77 } },
+        etcd: { local: { extraArgs: { 'quota-backend-bytes': quota } } },
+      });
+    withQuota(1000);
+    expect(apply(76)).toContain('the cluster would accept no writes');
+    const memberID = textAt(await callEtcd(given(), 'maintenance/status', {}), 'header', 'member_id');
+    await callEtcd(given(), 'maintenance/alarm', { action: 'ACTIVATE', alarm: 'NOSPACE', memberID });
+    withQuota(4 * 1024 ** 3);
+    apply(0);
+    expect(listAt(await callEtcd(given(), 'maintenance/alarm', { action: 'GET' }), 'alarms')).toEqual([]);
+    await mark(given(), 'after-the-alarm');
+  });
+});

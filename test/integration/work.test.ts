@@ -1,0 +1,112 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, onTestFinished, test, vi } from 'vitest';
+import { openApi } from '../../src/clients/api-client.ts';
+import { readKubeconfig } from '../../src/clients/kubeconfig.ts';
+import type { Cluster } from '../../src/config/cluster.ts';
+import { diagnose } from '../../src/health/causes/diagnose.ts';
+import type { ManagedNode } from '../../src/health/managed-node.ts';
+import type { NodeClient } from '../../src/health/node-client.ts';
+import { checkClusterWork, checkPodAdmission } from '../../src/health/work/work.ts';
+import { realApi } from '../support/real-api.ts';
+import { needTool } from '../support/tools.ts';
+
+// @module-tag slow: 40 s
+
+const RBAC = '/apis/rbac.authorization.k8s.io/v1';
+const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases';
+const ELECTED = ['kube-controller-manager', 'kube-scheduler'];
+
+describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of the work of components', () => {
+  const { dir, get, send, apply } = realApi();
+  const renew = (name: string, spec = {}) =>
+    send('PATCH', `${LEASES}/${name}`, {
+      spec: {
+        holderIdentity: 'cp1_a',
+        leaseDurationSeconds: 15,
+        renewTime: new Date().toISOString().replace('Z', '000Z'),
+        ...spec,
+      },
+    });
+
+  /** With the rendered manifests of a node whose processes respond, and whose logs are empty. */
+  async function check(edit = (manifest: string) => manifest, run = checkClusterWork) {
+    const api = openApi(readKubeconfig(join(dir, 'super-admin.conf'), 'super-admin.conf'));
+    const manifests = ELECTED.map((name) => {
+      const path = `/etc/kubernetes/manifests/${name}.yaml`;
+      return { path, text: edit(readFileSync(join(dir, 'nodes/cp1', path), 'utf8')) };
+    });
+    const client = {
+      manifests: () => manifests,
+      health: async () => ({ ok: true }),
+      controllerMetrics: async () => {},
+    };
+    const findings = await run({
+      api,
+      cluster: { proxy: {}, dns: {}, networking: {} } as Cluster,
+      controlPlane: [{ name: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode],
+      nodeClients: new Map([['cp1', client as unknown as NodeClient]]),
+      signal: new AbortController().signal,
+    }).finally(() => api.close());
+    return diagnose(findings).map(({ causedBy, what, hint }) => (causedBy ? `- ${what}` : `${what}: ${hint}`));
+  }
+  const checkWithLeaders = async (...args: Parameters<typeof check>) => {
+    await Promise.all(ELECTED.map((name) => renew(name)));
+    return check(...args);
+  };
+
+  test('find nothing in a cluster with leaders', async () => {
+    await apply();
+    for (const name of ELECTED) await send('POST', LEASES, { metadata: { name } });
+    await expect.poll(checkWithLeaders, { timeout: 20_000 }).toEqual([]);
+  });
+
+  test.each([
+    ['leader-elect=true', 'leader-elect-resource-namespace=absent', /namespace absent of its Lease does not exist/],
+    ['use-service-account-credentials=true', 'use-service-account-credentials=false', /manager may not create/],
+  ])('find what breaks if %s becomes %s', async (flag, other, expected) =>
+    expect((await checkWithLeaders((text) => text.replace(flag, other))).join('\n')).toMatch(expected),
+  );
+
+  test('name a deleted binding as the cause of missing rights', async () => {
+    const name = 'system:controller:replicaset-controller';
+    const { metadata, ...binding } = await get(`${RBAC}/clusterrolebindings/${name}`);
+    await send('DELETE', `${RBAC}/clusterrolebindings/${name}`);
+    await expect
+      .poll(checkWithLeaders, { timeout: 20_000 })
+      .toEqual([
+        expect.stringMatching(/does not exist.*--serviceaccount=kube-system:replicaset-controller`/),
+        expect.stringMatching(/^- .*may not create pods/),
+      ]);
+    // as the advised command creates it: without labels
+    await send('POST', `${RBAC}/clusterrolebindings`, { ...binding, metadata: { name: metadata.name } });
+    await expect.poll(checkWithLeaders, { timeout: 20_000 }).toEqual([]);
+  });
+
+  test('advise deleting a Lease whose holder does not renew it', async () => {
+    await renew('kube-controller-manager');
+    await renew('kube-scheduler', { holderIdentity: 'ghost', leaseDurationSeconds: 86_400 });
+    expect(await check()).toEqual([
+      expect.stringMatching(/not renewed by its holder ghost.*delete lease kube-scheduler/),
+    ]);
+  });
+
+  test('find pods without a decision, but not those of another scheduler', async () => {
+    await send('POST', '/api/v1/namespaces/default/serviceaccounts', { metadata: { name: 'default' } });
+    for (const schedulerName of ['default-scheduler', 'other']) {
+      const spec = { schedulerName, containers: [{ name: 'a', image: 'a' }] };
+      await send('POST', '/api/v1/namespaces/default/pods', { metadata: { name: schedulerName }, spec });
+    }
+    vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 60_000 });
+    onTestFinished(() => void vi.useRealTimers());
+    expect(await checkWithLeaders()).toEqual([expect.stringMatching(/1 waiting pod: default\/default-scheduler:/)]);
+  });
+
+  test('find that the pods of kube-proxy would be rejected', async () => {
+    const admission = () => check(undefined, checkPodAdmission);
+    expect(await admission()).toEqual([]);
+    const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' };
+    await send('PATCH', '/api/v1/namespaces/kube-system', { metadata: { labels } });
+    await expect.poll(admission).toEqual([expect.stringMatching(/kube-proxy cannot be created.*enforce=privileged/)]);
+  });
+});
