@@ -1,4 +1,5 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { fullName } from '../../kubernetes/manifest.ts';
 import type { ApiObject, ApiPath, List, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isTerminating, PATHS, uidOf } from '../../kubernetes/objects.ts';
@@ -124,4 +125,17 @@ export async function leaderQueues(candidates: readonly Candidate[]): Promise<Re
   const all = await Promise.all(managers.map(({ client }) => client.controllerMetrics(QUEUE_METRIC)));
   const queues = queuesIn(all.flatMap((lines) => lines ?? []));
   return queues.size || (all.some(Boolean) && !all.includes(undefined)) ? queues : undefined;
+}
+
+/** The controllers that do not run, or have not taken anything from their queue although objects of their kind exist. */
+export async function idleControllers(input: ProgressInput, queues: ReadonlyMap<string, Queue> | undefined) {
+  const found = CONTROLLERS.map(async ({ name }) => {
+    const queue = queues?.get(name);
+    if (!queues || queue?.done) return [];
+    // the Service `kubernetes` always exists
+    const [, , path] = KINDS.find(([controller]) => controller === name) ?? [];
+    const page = queue && path && (await firstPage<JsonMap>(input, path as string).catch(ignoreProbeError));
+    return page && !page.items?.length ? [] : [name];
+  });
+  return (await Promise.all(found)).flat();
 }

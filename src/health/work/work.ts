@@ -10,8 +10,8 @@ import { nameOnNode } from '../manifest.ts';
 import { leasePath, type NodeClient } from '../node-client.ts';
 import { mirrorPods } from '../pods/mirror-pod.ts';
 import { fatalMessage, KUBELET_LINES, lastError } from '../pods/problems.ts';
-import { type Candidate, CONTROLLERS, candidatesOn, disabledWork, type Elected, electionOf } from './candidates.ts';
-import { checkGenerations, checkScheduling, leaderQueues, type Queue } from './controllers.ts';
+import { type Candidate, candidatesOn, disabledWork, type Elected, electionOf } from './candidates.ts';
+import { checkGenerations, checkScheduling, idleControllers, leaderQueues } from './controllers.ts';
 import { exitText, hasJustExited, keepsExiting, reportFindings, silenceOf } from './kubelet.ts';
 import { checkLeaders, electionError, readLease } from './leaders.ts';
 import { authorizerOf, checkAdminRights, checkDefaultBindings, checkRights } from './rights.ts';
@@ -128,17 +128,10 @@ export async function checkStandbys(input: WorkInput, node: string, components: 
   return (await Promise.all(found)).flat();
 }
 
-/** The controllers that do not run, or have never taken anything from their queue. */
-const idleIn = (queues: ReadonlyMap<string, Queue> | undefined): readonly string[] =>
-  CONTROLLERS.map(({ name }) => name).filter((name) => {
-    const queue = queues?.get(name);
-    return queues && (!queue || (queue.waiting > 0 && !queue.done));
-  });
-
 /** Whether a controller manager leads, and has controllers that have never worked. */
 export async function hasIdleControllers(input: WorkInput): Promise<boolean> {
   const queues = await leaderQueues(await candidatesOf(input));
-  return Boolean(queues?.size) && idleIn(queues).length > 0;
+  return Boolean(queues?.size) && (await idleControllers(input, queues)).length > 0;
 }
 
 /**
@@ -154,7 +147,7 @@ export function newLeaderCheck(component: Elected): (input: WorkInput) => Promis
     renewals.add(lease?.spec?.holderIdentity ? lease.spec.renewTime : undefined);
     const queues = await leaderQueues(candidates);
     const isLed = !election || (renewals.size > 1 && Boolean(lease?.spec?.holderIdentity));
-    const idle = idleIn(queues);
+    const idle = await idleControllers(input, queues);
     if (isLed && !idle.length) return '';
     const logs = await Promise.all(
       candidates.map(({ node }) => node.agent.logs(component, 5, 'fatal').catch(() => '')),

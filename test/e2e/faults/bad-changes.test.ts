@@ -77,7 +77,10 @@ const CHANGES: readonly BadChange[] = [
   },
   {
     title: 'the scheduler uses a Lease for which it has no rights',
-    change: flags('scheduler', { 'leader-elect-resource-namespace': 'kube-public' }),
+    change: flags('scheduler', {
+      'leader-elect-resource-namespace': 'kube-public',
+      'leader-elect-resource-name': 'other',
+    }),
     evidence: /cannot become the leader.*kube-public/,
     isFoundEarly: true,
   },
