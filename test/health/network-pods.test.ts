@@ -32,7 +32,7 @@ function starting(plugin: string, lists: Record<string, readonly JsonMap[]>, dis
   };
   const list = async (path: string) => lists[PATHS[path] ?? ''] ?? [];
   const api = { list, get: async () => ({ status }) } as unknown as ApiClient;
-  const cluster = { networking: { plugin }, proxy: { disabled } } as Cluster;
+  const cluster = { networking: { plugin }, proxy: { disabled }, dns: {} } as Cluster;
   return startingNetworkPods({ api, cluster, signal: new AbortController().signal });
 }
 

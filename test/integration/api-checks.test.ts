@@ -8,13 +8,15 @@ import { json } from 'node:stream/consumers';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { openApi } from '../../src/clients/api-client.ts';
 import { readKubeconfig } from '../../src/clients/kubeconfig.ts';
+import type { Cluster } from '../../src/config/cluster.ts';
 import { checkAggregatedApis, checkWrites } from '../../src/health/api-checks.ts';
 import { diagnose } from '../../src/health/causes/diagnose.ts';
-import { authorizerOf, checkAdminRights } from '../../src/health/work/rights.ts';
+import { checkClusterWork } from '../../src/health/work/work.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 
 const ADMISSION = '/apis/admissionregistration.k8s.io/v1';
+const BARE = { proxy: { disabled: true }, dns: { disabled: true }, networking: {} } as Cluster;
 const rulesFor = (resource: string) => [
   { apiGroups: ['*'], apiVersions: ['*'], operations: ['CREATE', 'UPDATE'], resources: [resource] },
 ];
@@ -31,7 +33,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
       const all = [
         ...findings,
         ...(await checkAggregatedApis(api, signal)),
-        ...(await checkAdminRights(authorizerOf(api, signal))),
+        ...(await checkClusterWork({ api, signal, cluster: BARE, controlPlane: [], nodeClients: new Map() })),
       ];
       return { denials, problems: diagnose(all).map((each) => `${each.severity} ${each.what}: ${each.hint}`) };
     } finally {

@@ -1,5 +1,5 @@
 import type { ProblemCode } from '../../health/causes/cause.ts';
-import type { Problem } from '../../health/causes/diagnose.ts';
+import { diagnose, type Problem } from '../../health/causes/diagnose.ts';
 import { scaled } from '../../util/timeouts.ts';
 
 /** What a run has changed so far. */
@@ -41,18 +41,26 @@ function mayFollow(problem: Problem, { restarted, hasWorkloads }: Changed): bool
 /** Whether it makes the cluster or a node unusable. A node under pressure accepts no pods. */
 const isBreaking = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
 
-/** The causes that did not exist before. Whatever fails on a node that was down counts as old. Pure. */
-export function newProblems(before: readonly Problem[], now: readonly Problem[]): readonly Problem[] {
-  const broken = before.filter(isBreaking);
-  const keys = new Set(broken.map(({ key }) => key));
-  const down = broken
-    .filter(({ code, component = 'kubelet' }) => component === 'kubelet' && !OF_NETWORK.includes(code))
-    .filter(({ cause }) => cause !== 'node-pressure')
-    .flatMap(({ node }) => node?.toLowerCase() ?? []);
-  return now.filter(
-    (each) =>
-      !each.causedBy && isBreaking(each) && !keys.has(each.key) && !down.includes(each.node?.toLowerCase() ?? ''),
-  );
+/**
+ * The causes that did not exist before. Whatever fails on a node that was down counts as old. An old problem does not explain a new one:
+ * otherwise, one failed worker would excuse any failure of DNS.
+ */
+function newProblems(before: readonly Problem[], now: readonly Problem[]): readonly Problem[] {
+  const down = before
+    .filter(({ severity, component = 'kubelet' }) => severity === 'error' && component === 'kubelet')
+    .flatMap((each) => (isOfNetwork(each) ? [] : (each.node?.toLowerCase() ?? [])));
+  // a warning about what settings can break, such as a pod that is starting, may have become an error
+  const isSame = (old: Problem, { key, cause }: Problem) =>
+    old.key === key && (isBreaking(old) || (old.cause === cause && !old.isOfSettings));
+  const isOld = (each: Problem) =>
+    down.includes(each.node?.toLowerCase() ?? '') || before.some((old) => isSame(old, each));
+  const fresh = now.filter((each) => !isOld(each));
+  // with the advice for this cluster, if it has its own
+  const original = (cause: Problem) =>
+    fresh.find((each) => each.evidence === cause.evidence && each.key === cause.key && !each.causedBy);
+  return diagnose(fresh)
+    .filter((each) => !each.causedBy && isBreaking(each))
+    .map((cause) => original(cause) ?? cause);
 }
 
 /** The new causes that the change can explain. Pure. */

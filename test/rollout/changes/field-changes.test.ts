@@ -43,6 +43,8 @@ test('every change that is documented as rejected is tested', () => {
   const isTried = (field: string) =>
     // depends on the machine: test/workflows/runtime-places.test.ts
     field === 'spec.containerd' ||
+    // depends on the database: quota.test.ts
+    field === 'spec.etcd.local.extraArgs.quota-backend-bytes' ||
     DANGERS.some(([, , , named]) => named === field) ||
     (!all[field]?.refused?.when && samples.some(({ path }) => fieldOf(parsePath(path)) === field));
   expect(Object.keys(all).filter((field) => all[field]?.refused && !isTried(field))).toEqual([]);

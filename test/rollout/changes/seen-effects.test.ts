@@ -26,6 +26,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['cli/rollout/one-node', 'a file that no process reads', 'spec.files'],
   ['cli/rollout/upgrade', 'can be finished', 'spec.kubernetesVersion', 'spec.upgrade'],
   ['cli/rollout/versions', 'in the two suggested steps', 'spec.etcd.local.imageTag'],
+  ['cli/rollout/work', 'raises the quota during NOSPACE', 'spec.etcd.local.extraArgs.quota-backend-bytes'],
   ['cli/rotation/encryption', 'are not encrypted by `apply`', 'spec.encryption'],
   ['cli/rotation/there-and-back', 'the service-account key is replaced', 'spec.pki.serviceAccountAlgorithm'],
   ['cli/rotation/there-and-back', 'CAs are replaced on workers too', 'spec.pki.caValidity'],
@@ -36,6 +37,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['e2e/changes/rolling-change', 'a changed kubelet setting', 'spec.kubelet'],
   ['e2e/delivery/offline', 'is upgraded from a second file', 'spec.bundle'],
   ['e2e/etcd/backup', 'stops the timer', 'spec.etcd.backup'],
+  ['e2e/faults/bad-changes', 'a different CPU manager policy', 'spec.kubelet.config.cpuManagerPolicy'],
   ['e2e/network/charts', 'gives a Service an address', 'spec.loadBalancer.services'],
   ['e2e/network/company', 'roll back a wrong password', 'spec.registries'],
   ['e2e/network/company', 'get a second runtime', 'spec.containerd', 'spec.nodeGroups', 'spec.nodes[].group'],
@@ -63,6 +65,7 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
     'spec.httpProxy',
     'spec.extraImages',
   ],
+  'it takes the same steps as the CPU manager policy': ['spec.kubelet.config.memoryManagerPolicy'],
   'the machines of test clusters cannot change their addresses': ['spec.nodes[].addresses'],
   'no running test cluster has an external etcd or its own EncryptionConfiguration': [
     'spec.etcd.external',

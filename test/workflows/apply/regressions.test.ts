@@ -3,20 +3,36 @@ import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { type Finding, finding } from '../../../src/health/causes/table.ts';
 import { lastingOnes, regressionsOf } from '../../../src/workflows/apply/regressions.ts';
 
-const crash = (node: string, component: string) => finding('error', 'crashes', { detail: 'exit 1' }, { node, component });
+const crash = (node: string, component: string) =>
+  finding('error', 'crashes', { detail: 'exit 1' }, { node, component });
 const pressure = (node: string, resource: 'memory' | 'disk space' = 'memory') =>
   finding('warning', 'node-pressure', { resource }, { node });
 const unreachable = (node: string) =>
   finding('error', 'unreachable', { why: 'no route', hint: undefined, timedOut: false }, { node });
 const silent = (node: string) => finding('error', 'node-silent', { error: '' }, { node });
 const noRights = (user: string) =>
-  finding('error', 'rights-missing', { user, action: 'create pods', role: user }, { component: 'kube-controller-manager' });
+  finding(
+    'error',
+    'rights-missing',
+    { user, action: 'create pods', role: user },
+    { component: 'kube-controller-manager' },
+  );
 const noLeader = (isExpiring = false) => {
   const lease = { namespace: 'kube-system', name: 'kube-scheduler', holder: 'cp1_a', heldForMs: undefined };
-  return finding('error', 'leader-missing', { ...lease, isExpiring, standby: 'cp2', error: '' }, { component: 'kube-scheduler' });
+  return finding(
+    'error',
+    'leader-missing',
+    { ...lease, isExpiring, standby: 'cp2', error: '' },
+    { component: 'kube-scheduler' },
+  );
 };
 const noDns = (node: string) =>
-  finding('error', 'dns-fails', { address: '10.96.0.10', error: 'no response', isOnlyPods: false, podSubnets: [] }, { node });
+  finding(
+    'error',
+    'dns-fails',
+    { address: '10.96.0.10', error: 'no response', isOnlyPods: false, podSubnets: [] },
+    { node },
+  );
 const fullDisk = finding('error', 'disk-full', { path: '/', users: ['etcd'], freeBytes: 0 }, { node: 'cp1' });
 const noBinding = finding('warning', 'binding-missing', { name: 'a', subject: '', exists: false });
 
@@ -37,9 +53,23 @@ describe('a change is blamed', () => {
     ['for other pressure', { w1: ['kubelet'] }, [pressure('w1')], [pressure('w1', 'disk space')], ['node-pressure']],
     ['for a missing leader', { cp1: ['kube-scheduler'] }, [], [noLeader()], ['leader-missing']],
     ['not for a missing leader after a new kubelet', { w1: ['kubelet'] }, [], [noLeader()], []],
-    ['for the rights of another user', { cp1: ['kube-apiserver'] }, [noRights('a')], [noRights('b')], ['rights-missing']],
+    [
+      'for the rights of another user',
+      { cp1: ['kube-apiserver'] },
+      [noRights('a')],
+      [noRights('b')],
+      ['rights-missing'],
+    ],
     ['not for a deleted binding', { cp1: ['kube-apiserver'] }, [], [noBinding, noRights('a')], []],
     ['for DNS after a new kubelet', { w1: ['kubelet'] }, [], [noDns('w1')], ['dns-fails']],
+    [
+      'for DNS, although a worker was down before',
+      { w1: ['kubelet'] },
+      [unreachable('w2')],
+      [unreachable('w2'), noDns('w1')],
+      ['dns-fails'],
+    ],
+    ['not for DNS if a worker has just failed', { w1: ['kubelet'] }, [], [unreachable('w2'), noDns('w1')], []],
     ['not for DNS after a new scheduler', { cp1: ['kube-scheduler'] }, [], [noDns('cp1')], []],
   ])('%s', (_, restarted, before, now, expected) => {
     const changed = { restarted: new Map(Object.entries(restarted)), hasWorkloads: false };
@@ -47,7 +77,7 @@ describe('a change is blamed', () => {
   });
 
   test('for the network on any node if it has changed CoreDNS, and for nothing else', () => {
-    const now = diagnose([noDns('w1'), noLeader(), crash('cp1', 'etcd')]);
+    const now = diagnose([noDns('w1'), crash('cp1', 'etcd')]);
     const blamed = regressionsOf([], now, { restarted: new Map(), hasWorkloads: true });
     expect(blamed.map(({ cause }) => cause)).toEqual(['dns-fails']);
   });
