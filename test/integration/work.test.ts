@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
@@ -16,6 +17,9 @@ import { needTool } from '../support/tools.ts';
 const RBAC = '/apis/rbac.authorization.k8s.io/v1';
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases';
 const ELECTED = ['kube-controller-manager', 'kube-scheduler'];
+
+const { signal } = new AbortController();
+setMaxListeners(0, signal);
 
 describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of the work of components', () => {
   const { dir, get, send, apply } = realApi();
@@ -46,7 +50,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
       cluster: { proxy: {}, dns: {}, networking: {} } as Cluster,
       controlPlane: [{ name: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode],
       nodeClients: new Map([['cp1', client as unknown as NodeClient]]),
-      signal: new AbortController().signal,
+      signal,
     }).finally(() => api.close());
     return diagnose(findings).map(({ causedBy, what, hint }) => (causedBy ? `- ${what}` : `${what}: ${hint}`));
   }

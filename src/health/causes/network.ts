@@ -8,7 +8,7 @@ export interface PodError {
   readonly isStarting: boolean;
   /** No container has run, so it has no log. */
   readonly hasNoLog?: boolean;
-  /** It is not scheduled, and all nodes that could run it are cordoned. */
+  /** It is not scheduled, and these nodes that could run it are cordoned. */
   readonly cordoned?: readonly string[];
 }
 
@@ -40,7 +40,8 @@ export function podHint(
   namespace: string,
   pods: string,
 ): string {
-  if (cordoned.length) return `all nodes that could run it are cordoned: \`${kubectl} uncordon ${cordoned[0]}\``;
+  if (cordoned.length) 
+    return `nodes that could run it are cordoned: \`${kubectl} uncordon ${cordoned.slice(0, 5).join(' ')}\` allows new pods there`;
   const command = hasNoLog ? `describe pod ${pods}` : `logs ${pods} --prefix`;
   return fixFor(why ?? '', node) ?? `\`${kubectl} --namespace ${namespace} ${command}\` shows more`;
 }

@@ -158,11 +158,11 @@ async function dnsFindings(
     );
 }
 
-/** The nodes that could run a pod, if all of them are cordoned. */
-function cordonedNodes(objects: readonly Node[], pod: Pod | undefined): readonly string[] {
-  const fitting = objects.filter((node) => isReady(node) && hasSchedulableNode([node], pod?.spec?.tolerations));
-  return fitting.every(({ spec }) => spec?.unschedulable) ? fitting.map((node) => oneLine(nameOf(node), 63)) : [];
-}
+/** The cordoned nodes that could otherwise run a pod. */
+const cordonedNodes = (objects: readonly Node[], pod: Pod | undefined): readonly string[] =>
+  objects
+    .filter((node) => node.spec?.unschedulable && isReady(node) && hasSchedulableNode([node], pod?.spec?.tolerations))
+    .map((node) => oneLine(nameOf(node), 63));
 
 function lostLargePackets({ networking }: Cluster, nodes: readonly NodeNetwork[]): readonly Finding[] {
   const pairs = nodes.flatMap(({ node, onlySmall = [] }) => onlySmall.map((to) => [node.toLowerCase(), to] as const));

@@ -1,6 +1,8 @@
 import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { NodeState } from '../../health/node-state.ts';
 import { refreshAll } from '../../operation/connections.ts';
+import { relievesAlarm } from '../../rollout/changes/quota.ts';
+import { runningWith } from '../../rollout/changes/running.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -27,13 +29,18 @@ import { awaitRollouts, workloadChanges } from './workload-changes.ts';
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const AFTERMATH_SECONDS = scaled(40);
 
+const raisesQuota = ({ controlPlane }: TaskInput): boolean =>
+  controlPlane?.nodes.some((node) => relievesAlarm(controlPlane.survey.view.etcd, node.running, runningWith(node.node.fileSet))) === true;
+
 /** @param isRepair the chosen nodes and the leaders must work in the end, also if they did not before */
 const resultTask =
   (isRepair: boolean): Task =>
   async (input) => {
     const before = await problemsBefore(input);
-    const isRepaired = ({ action, node }: Problem) =>
-      action !== undefined && (node === undefined || input.chosen.has(node));
+    const isRepaired = ({ action, node, cause }: Problem) =>
+      cause === 'quota-exceeded'
+        ? raisesQuota(input)
+        : action !== undefined && (node === undefined || input.chosen.has(node));
     const lasting = before.filter((each) => !isRepaired(each.causedBy ?? each));
     const run = async (context: TaskContext) => {
       const { plan, results } = context;

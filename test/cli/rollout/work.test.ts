@@ -1,11 +1,9 @@
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { alive, begin, run, sharedWorld } from '../../world/commands.ts';
-import { callEtcd, mark } from '../../world/damage.ts';
-import { listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 110 s
+// @module-tag slow: 70 s
 
 const NODES = ['cp1', 'cp2', 'cp3'];
 
@@ -50,7 +48,7 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     const { status, stderr } = await applying.ended;
     expect(status, stderr).toBe(1);
     expect(stderr).toContain(`${first}: it is short of disk space`);
-    expect(nodesWith('/var/lib/kubelet/config.yaml', '77\n')).toEqual([]);
+    expect(nodesWith('/var/lib/kubelet/config.yaml', 'maxPods: 77')).toEqual([]);
     const refused = run(given().dir, ['apply', '--yes', '--node', first], { status: 76 });
     expect(refused.stderr).toContain(`${first} has rolled back the same change`);
   });
@@ -60,19 +58,9 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     expect(nodesWith('/var/lib/kubelet/config.yaml', 'maxPods: 77')).toEqual(NODES);
   });
 
-  test('rejects a quota below the size of the database, and raises the quota during NOSPACE', async () => {
-    const withQuota = (quota: number) =>
-      given().clusterFile({
-        kubelet: { config: { maxPods: 77 } },
-        etcd: { local: { extraArgs: { 'quota-backend-bytes': quota } } },
-      });
-    withQuota(1000);
+  test('rejects a quota below the size of the database', () => {
+    given().clusterFile({ etcd: { local: { extraArgs: { 'quota-backend-bytes': 1000 } } } });
     expect(apply(76)).toContain('the cluster would accept no writes');
-    const memberID = textAt(await callEtcd(given(), 'maintenance/status', {}), 'header', 'member_id');
-    await callEtcd(given(), 'maintenance/alarm', { action: 'ACTIVATE', alarm: 'NOSPACE', memberID });
-    withQuota(4 * 1024 ** 3);
-    apply(0);
-    expect(listAt(await callEtcd(given(), 'maintenance/alarm', { action: 'GET' }), 'alarms')).toEqual([]);
-    await mark(given(), 'after-the-alarm');
+    expect(nodesWith('/etc/kubernetes/manifests/etcd.yaml', 'quota')).toEqual([]);
   });
 });

@@ -70,12 +70,11 @@ describe('a cluster with flannel', { timeout: 15 * 60_000 }, () => {
     must(await bootstrap('status'));
   });
 
-  test('gets the advice to uncordon a node if CoreDNS fits on none', async () => {
+  test('gets the advice to uncordon its nodes if CoreDNS fits on none', async () => {
     await kubectl('cordon', ...NAMES);
     await kubectl('delete', 'pod', '--namespace', 'kube-system', '-l', 'k8s-app=kube-dns');
     await asUser(CLUSTER, commandIn(await onlyCause('coredns-fails')));
     await waitUntilHealthy();
-    await kubectl('uncordon', ...NAMES);
   });
 
   test('gets a command that releases leaked addresses, and keeps those of running pods', async () => {

@@ -26,7 +26,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['cli/rollout/one-node', 'a file that no process reads', 'spec.files'],
   ['cli/rollout/upgrade', 'can be finished', 'spec.kubernetesVersion', 'spec.upgrade'],
   ['cli/rollout/versions', 'in the two suggested steps', 'spec.etcd.local.imageTag'],
-  ['cli/rollout/work', 'raises the quota during NOSPACE', 'spec.etcd.local.extraArgs.quota-backend-bytes'],
+  ['e2e/faults/work', 'gets a larger quota', 'spec.etcd.local.extraArgs.quota-backend-bytes'],
   ['cli/rotation/encryption', 'are not encrypted by `apply`', 'spec.encryption'],
   ['cli/rotation/there-and-back', 'the service-account key is replaced', 'spec.pki.serviceAccountAlgorithm'],
   ['cli/rotation/there-and-back', 'CAs are replaced on workers too', 'spec.pki.caValidity'],
