@@ -31,7 +31,7 @@ export interface NodeAgent {
   commit(revision: number, how?: 'unproven'): Promise<void>;
   /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
   rollBack(why: string, code?: RollbackCode): Promise<void>;
-  /** Records why a revision that was already confirmed has been rolled back. It needs no lock. */
+  /** Records why the current revision is about to be rolled back. It needs no lock. */
   noteRollback(revision: number, why: string): Promise<void>;
   /**
    * Records the current generation of the cluster on the node.

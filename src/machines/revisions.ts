@@ -1,5 +1,6 @@
 import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import { type IndexEntry, readDirectoryLine, readIndexLine } from '../node-files/revision-index.ts';
+import { KUBELET_CONFIG } from '../render/layout.ts';
 import { podOfFile } from '../render/static-pods/static-pod.ts';
 import type { NodeAgent } from './agent.ts';
 
@@ -7,8 +8,8 @@ import type { NodeAgent } from './agent.ts';
 export const REVISIONS = '/var/lib/bootstrap/revisions';
 
 /**
- * Reads a revision from a node as a file set. Contents that only root may read stay on the node, except for manifests: they can be
- * compared by their SHA-256.
+ * Reads a revision from a node as a file set. Contents that only root may read stay on the node, because they can be compared by their
+ * SHA-256. Plans and health checks need the manifests and the kubelet's configuration.
  * @returns undefined if the node has no such revision
  */
 export async function revisionFiles(agent: NodeAgent, revision: number): Promise<NodeFiles | undefined> {
@@ -17,18 +18,20 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
   if (!index) return undefined;
   const lines = index.toString().split('\n');
   const entries = lines.flatMap((line) => readIndexLine(line) ?? []);
-  const open = entries.filter(isOpen).map(({ path }) => `${base}/files${path}`);
+  const open = entries
+    .filter((entry) => isOpen(entry) || entry.path === KUBELET_CONFIG)
+    .map(({ path }) => `${base}/files${path}`);
   const contents = await agent.read(open);
   return makeNodeFiles(
     agent.node,
     lines.flatMap((line) => readDirectoryLine(line) ?? []),
     entries.map((entry): NodeFile => {
       const { path, sha256, mode, owner } = entry;
-      const content = isOpen(entry) ? contents.get(`${base}/files${path}`) : undefined;
+      const content = contents.get(`${base}/files${path}`);
       const common = { path, mode, owner, effect: effectOf(entry) };
-      return content
+      return content && isOpen(entry)
         ? { ...common, content, sensitive: false }
-        : { ...common, content: Buffer.alloc(0), sha256, sensitive: true };
+        : { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };
     }),
   );
 }

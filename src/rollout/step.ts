@@ -133,7 +133,7 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Rev
   const { onEvent, signal } = context;
   const { node, revision } = step;
   const began = performance.now();
-  const uncordon = async () => drainOf(context, step) && context.drains?.uncordon(node.name);
+  const uncordon = async () => (drainOf(context, step) || step.plan.unfinished) && context.drains?.uncordon(node.name);
   return {
     actions: [
       ...runtimeActions(context, checks, step),
@@ -175,8 +175,8 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Rev
   };
 }
 
-/** Seconds after which `WorkChecks` has certainly decided. */
-const WORK_SECONDS = scaled(180);
+/** `WorkChecks` decides sooner, unless a leader's Lease lasts for minutes. */
+const WORK_SECONDS = scaled(420);
 
 function workActions({ work }: StepContext, checks: NodeChecks, { node, hasBefore }: RevisionStep): readonly Action[] {
   const check = hasBefore ? work?.checkOf(node.name) : undefined;

@@ -29,6 +29,7 @@ export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Pro
   const request: RollbackRequest = {
     ...rolloutRequest(opened, options),
     to,
+    force: options.force,
     dryRun,
     show: (plan, unreached, targets) => {
       warnAboutSkipped(io, unreached);

@@ -136,11 +136,12 @@ export async function hasIdleControllers(input: WorkInput): Promise<boolean> {
 
 /**
  * For a component whose processes have all restarted. Some settings take effect only in a leader, so one must be seen at work.
- * @returns a check, whose result is what has not been seen yet; '' once it has
+ * @returns a check, whose `text` is what has not been seen yet, or '' once it has; and the duration of the Lease
  */
-export function newLeaderCheck(component: Elected): (input: WorkInput) => Promise<string> {
+export function newLeaderCheck(component: Elected) {
   const renewals = new Set<string | undefined>();
-  return async (input) => {
+  let leaseSeconds = 0;
+  return async (input: WorkInput) => {
     const candidates = (await candidatesOf(input)).filter((each) => each.component === component);
     const [election] = candidates.flatMap((each) => electionOf(each) ?? []);
     const lease = election && (await readLease(input, election).catch(ignoreProbeError));
@@ -148,13 +149,14 @@ export function newLeaderCheck(component: Elected): (input: WorkInput) => Promis
     const queues = await leaderQueues(candidates);
     const isLed = !election || (renewals.size > 1 && Boolean(lease?.spec?.holderIdentity));
     const idle = await idleControllers(input, queues);
-    if (isLed && !idle.length) return '';
+    leaseSeconds = Math.max(leaseSeconds, lease?.spec?.leaseDurationSeconds ?? 0);
+    if (isLed && !idle.length) return { component, text: '', leaseSeconds };
     const logs = await Promise.all(
       candidates.map(({ node }) => node.agent.logs(component, 5, 'fatal').catch(() => '')),
     );
     const error = logs.map(fatalMessage).find(Boolean);
     const what =
       isLed && queues?.size ? `its leader does not run the ${listed(idle)} controller` : 'no leader works yet';
-    return error ? `${what}; a process has exited: "${error}"` : what;
+    return { component, text: error ? `${what}; a process has exited: "${error}"` : what, leaseSeconds };
   };
 }

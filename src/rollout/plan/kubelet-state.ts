@@ -36,8 +36,8 @@ interface KubeletNow {
 
 /** Adds the state files that the restarted kubelet would reject. Pure. */
 export function withStaleState(plan: NodePlan, fileSet: NodeFiles, { facts, config, contents }: KubeletNow): NodePlan {
-  if (plan.kubelet === 'none' || !config) return plan;
-  const wanted = kubeletConfigIn(fileSet);
+  const wanted = plan.kubelet === 'none' ? undefined : kubeletConfigIn(fileSet);
+  if (!wanted || !config) return plan;
   const stale = MANAGERS.filter(({ name, field, options }) => {
     const recorded = textAt(parseJson(String(contents.get(stateFile(fileSet, name)) ?? '')), 'policyName');
     const flag = kubeletFlag(fileSet, `${name}-manager-policy`);

@@ -1,9 +1,12 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
+import { kubeletConfigIn } from '../../health/pods/desired.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
+import { KUBELET_DROP_IN, POD_COMPONENTS } from '../../render/layout.ts';
 import { processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { below, sameJson } from '../../util/json.ts';
 import { objectDiff } from './api-objects.ts';
-import type { Changed } from './regressions.ts';
+import { type Changed, THRESHOLDS } from './regressions.ts';
 import { type ChangingNode, shared, type TaskContext, type TaskInput } from './task.ts';
 import { plannedWorkloads, workloadChanges } from './workload-changes.ts';
 
@@ -30,13 +33,24 @@ const getsNewSettings = ({ plan }: ChangingNode): boolean =>
 
 export const reconfigured = ({ changing }: TaskInput): readonly ChangingNode[] => changing.filter(getsNewSettings);
 
-/** The plan does not list what an interrupted run has installed. */
-const ANYTHING = ['kubelet', 'containerd', 'etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
+const OF_WORKER = ['kubelet', 'containerd'];
 
-export const restartedOn = ({ node, plan }: ChangingNode): readonly string[] =>
-  plan.unfinished
-    ? ANYTHING.filter((_, i) => i < 2 || node.node.role !== 'worker')
-    : processChanges(plan).map(({ what }) => what);
+/** Whether the plan changes one of these fields of the kubelet's configuration. */
+export const changesKubelet = ({ node, running }: ChangingNode, fields: readonly string[]): boolean =>
+  fields.some((field) => !sameJson(below(running.kubelet, field), below(kubeletConfigIn(node.fileSet), field)));
+
+const changesThresholds = (node: ChangingNode): boolean =>
+  changesKubelet(node, ['evictionHard', 'evictionSoft', 'kubeReserved', 'systemReserved']) ||
+  node.plan.changes.some(
+    ({ path, diff = '' }) => path === KUBELET_DROP_IN && /^[+-].*--(eviction|\w+-reserved)/m.test(diff),
+  );
+
+export function restartedOn(changing: ChangingNode): readonly string[] {
+  const { node, plan } = changing;
+  // the plan does not list what an interrupted run has installed
+  if (plan.unfinished) return node.node.role === 'worker' ? OF_WORKER : [...OF_WORKER, ...POD_COMPONENTS];
+  return [...processChanges(plan).map(({ what }) => what), ...(changesThresholds(changing) ? [THRESHOLDS] : [])];
+}
 
 /** The nodes that this run has changed and confirmed, in that order. */
 export const changedNodes = (input: TaskInput, { results }: Pick<TaskContext, 'results'>): readonly ChangingNode[] =>

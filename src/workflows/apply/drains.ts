@@ -1,9 +1,9 @@
-import { type Connections, readyApi } from '../../operation/connections.ts';
+import { anyApi, type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { drainObstacles, uncordonNode } from '../../rollout/drain.ts';
 import type { Drains } from '../../rollout/step.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { errorText } from '../../util/errors.ts';
+import { BootstrapError, errorText } from '../../util/errors.ts';
 import { drainAndReport } from './removed-nodes.ts';
 import type { Task } from './task.ts';
 
@@ -17,21 +17,26 @@ async function uncordon(run: Run, connections: Connections, node: string): Promi
 }
 
 /** Drains the nodes whose kubelet gets a different CPU or memory manager policy: running pods keep what the old one has assigned. */
-export const drainForNewPolicies: Task = async ({ api, changing, connections, force = false, signal }) => {
+export const drainForNewPolicies: Task = async (input) => {
+  const { changing, connections, force = false, signal } = input;
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
-  if (!api) {
-    const what = (node: string) =>
-      `${node}: it must be drained for the new policy of its kubelet, but no API server was found`;
-    return connections.nodeClients.size ? { failedChecks: drained.map(what) } : undefined;
-  }
   // an interrupted run may have drained them
   const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
-  if (!drained.length && !resumed.length) return undefined;
-  const losses = await mapConcurrent(drained, async (node) =>
-    (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: it is drained, but ${loss}`),
+  if ((!drained.length && !resumed.length) || !input.loaded.cluster.controlPlaneNodes.length) return undefined;
+  const api = input.controlPlane ? input.api : await anyApi(connections);
+  if (!api) return { warnings: drained.map((node) => `${node} is not drained, because no API server is ready`) };
+  const losses = await mapConcurrent(force ? [] : drained, async (node) =>
+    (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: ${loss}`),
   );
   return {
-    failedChecks: force ? [] : losses.flat(),
+    check: () => {
+      if (!losses.flat().length) return;
+      const message = ['the new policy of the kubelet needs a drain, which would lose pods or data:', ...losses.flat()];
+      throw new BootstrapError('refused', message.join('\n  '), {
+        hint: 'move them first, or accept this with --force',
+      });
+    },
+    warnings: losses.flat(),
     rollout: ({ run, times }): { drains: Drains } => ({
       drains: {
         evict: async (node) => {
@@ -42,6 +47,7 @@ export const drainForNewPolicies: Task = async ({ api, changing, connections, fo
         uncordon: (node) => uncordon(run, connections, node),
       },
     }),
+    // if their revision is no longer desired, they have no step
     run: async ({ run }) => {
       for (const node of resumed) await uncordon(run, connections, node);
     },

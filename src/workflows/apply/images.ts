@@ -146,7 +146,10 @@ async function copyImages(
  * @param warn called for images that may need the kubelet's credentials
  * @throws BootstrapError `refused` with each image that cannot be pulled, and each container runtime that does not respond
  */
-export async function pullImages(machines: readonly ChangingNode[], warn: (text: string) => void): Promise<void> {
+export async function pullImages(
+  machines: readonly Pick<ChangingNode, 'node' | 'plan'>[],
+  warn: (text: string) => void,
+): Promise<void> {
   const problems = machines.map(async (machine): Promise<readonly { text: string; image?: string }[]> => {
     const { name, agent, node } = machine.node;
     const images = startingImages(machine);

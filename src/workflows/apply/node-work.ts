@@ -2,7 +2,6 @@ import { unlessRejected } from '../../health/addons.ts';
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { Finding } from '../../health/causes/table.ts';
 import { observePodNetwork } from '../../health/network/findings.ts';
-import { kubeletConfigIn } from '../../health/pods/desired.ts';
 import { ELECTED, type Elected } from '../../health/work/candidates.ts';
 import {
   checkClusterWork,
@@ -19,12 +18,13 @@ import { readyApi } from '../../operation/connections.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import type { WorkChecks } from '../../rollout/step.ts';
 import { blame, type FailedCheck, pendingLine } from '../../util/failed-check.ts';
-import { below, sameJson, textAt } from '../../util/json.ts';
+import { textAt } from '../../util/json.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import {
   changedBy,
   changedNodes,
+  changesKubelet,
   concernsNetwork,
   irreversibleStep,
   reconfigured,
@@ -32,7 +32,7 @@ import {
   stateOf,
 } from './change-state.ts';
 import { currentProblems } from './problems.ts';
-import { lastingOnes, regressionsOf } from './regressions.ts';
+import { lastingOnes, regressionsOf, THRESHOLDS } from './regressions.ts';
 import { readSettings, SETTINGS_OBJECTS } from './take-back.ts';
 import type { ChangingNode, Task, TaskContext, TaskInput } from './task.ts';
 import { plannedWorkloads } from './workload-changes.ts';
@@ -69,7 +69,7 @@ export const checkWorkOfNodes: Task = async (input) => {
       ]);
       // without writes, nothing does its work
       if (problems.some(({ cause }) => cause === 'quota-exceeded')) return;
-      state.before = [...problems.filter((each) => !isOfThisChange(input, each)), ...diagnose(rejected)];
+      state.before = [...problems.filter((each) => !isOfThisChange(input, each, problems)), ...diagnose(rejected)];
       state.silent = silent;
       state.settings = await readSettings(input, ready, plan);
       state.hasIdleControllers = isIdle;
@@ -78,29 +78,25 @@ export const checkWorkOfNodes: Task = async (input) => {
   };
 };
 
-/** Problems that exist before the run, but only because of its change. */
-function isOfThisChange({ changing, surveyed }: TaskInput, problem: Problem): boolean {
-  const installed = changing.filter(({ plan }) => plan.unfinished && plan.unfinished.state !== 'preparing');
-  const isOnInstalled = installed.some(({ node }) => node.name === problem.node);
-  if (problem.isOfSettings && (isOnInstalled || (installed.length > 0 && problem.code === 'work'))) return true;
+/** Whether a problem exists before the run only because of its change, which an interrupted run may have installed on a node. */
+function isOfThisChange({ changing, surveyed }: TaskInput, problem: Problem, all: readonly Problem[]): boolean {
+  const installed = changing
+    .filter(({ plan }) => plan.unfinished && plan.unfinished.state !== 'preparing')
+    .map(({ node }) => node.name);
+  const root = problem.causedBy?.cause === 'unfinished' ? problem : (problem.causedBy ?? problem);
+  const isElsewhere = all.some(({ cause, node }) => cause === root.cause && node && !installed.includes(node));
+  const isNear = root.node === undefined ? root.code === 'work' && installed.length > 0 : installed.includes(root.node);
+  if (root.isOfSettings && isNear && !isElsewhere) return true;
   // the check uses the address in the cluster file
   const running = surveyed.get(problem.node ?? '')?.running.kubelet;
   return problem.cause === 'dns-fails' && problem.evidence.address !== textAt(running, 'clusterDNS', 0);
 }
 
-/** Seconds for a new leader: its predecessor's Lease expires, and it fills its caches. */
-const LEADER_SECONDS = scaled(60);
+/** Seconds for a new leader to fill its caches, after the Lease of its predecessor has expired. */
+const LEADER_SECONDS = scaled(45);
 
 /** Seconds until a restarted kubelet reports pressure: it checks its thresholds, and updates its Node, every ten seconds. */
 const PRESSURE_SECONDS = 20;
-
-const THRESHOLDS = ['evictionHard', 'evictionSoft', 'kubeReserved', 'systemReserved'];
-
-const changesKubelet = ({ surveyed }: TaskInput, { node }: ChangingNode, fields: readonly string[]): boolean =>
-  fields.some(
-    (field) =>
-      !sameJson(below(surveyed.get(node.name)?.running.kubelet, field), below(kubeletConfigIn(node.fileSet), field)),
-  );
 
 const isWorker = ({ node }: ChangingNode): boolean => node.node.role === 'worker';
 
@@ -142,8 +138,8 @@ function nodeCheck(input: TaskInput, { plan }: TaskContext, position: Position, 
     code: 'not-working',
     text: withSubject(isOwn(problem) ? { ...problem, node: undefined } : problem),
   });
-  const leaders = newLeadersAt(input, position).map((component) => ({ component, check: newLeaderCheck(component) }));
-  const isWatched = isFirstWith(position, 'kubelet') && changesKubelet(input, own, THRESHOLDS);
+  const leaders = newLeadersAt(input, position).map(newLeaderCheck);
+  const isWatched = isFirstWith(position, THRESHOLDS);
   const lasting = lastingOnes();
   let began: number | undefined;
   return async (): Promise<CheckResult<FailedCheck>> => {
@@ -153,15 +149,16 @@ function nodeCheck(input: TaskInput, { plan }: TaskContext, position: Position, 
     const work = workInput(input, await (client?.api() ?? readyApi(input.connections)));
     const [findings, ofDns, ofLeaders] = await Promise.all([
       findingsOn(work, position),
-      dnsFindings(input, plan, work, position),
-      Promise.all(leaders.map(async ({ component, check }) => ({ component, text: await check(work) }))),
+      dnsFindings(plan, work, position),
+      Promise.all(leaders.map((check) => check(work))),
     ]);
     const regressions = regressionsOf(before, diagnose([...findings, ...ofDns]), changedBy(input, [...earlier, own]));
-    const idle = ofLeaders.filter(({ text }) => text).map((each): FailedCheck => ({ ...each, code: 'not-working' }));
+    const idle = ofLeaders.flatMap(({ component, text }) =>
+      text ? blame(component, { code: 'not-working', text }) : [],
+    );
     const broken = lasting(regressions);
-    // a Lease that the previous leader has left can be valid for longer
-    const isExpiring = regressions.some(({ isTransient }) => isTransient);
-    if (broken.length || (idle.length && seconds > LEADER_SECONDS && !isExpiring)) {
+    const isLate = ofLeaders.some(({ text, leaseSeconds }) => text && seconds > leaseSeconds + LEADER_SECONDS);
+    if (broken.length || isLate) {
       const failures = broken.length ? broken.map(asCheck) : idle;
       if (!broken.length || !broken.every(isOwn)) stateOf(input).spread = pendingLine(failures);
       return { kind: 'failed', pending: failures };
@@ -190,8 +187,8 @@ async function findingsOn(work: WorkInput, position: Position): Promise<readonly
 }
 
 /** Whether the first kubelet with a new DNS server gives its pods one that works. Objects that follow may install that server. */
-async function dnsFindings(input: TaskInput, plan: Plan, work: WorkInput, { own, earlier }: Position) {
-  const hasNewDns = (node: ChangingNode) => changesKubelet(input, node, ['clusterDNS', 'clusterDomain']);
+async function dnsFindings(plan: Plan, work: WorkInput, { own, earlier }: Position) {
+  const hasNewDns = (node: ChangingNode) => changesKubelet(node, ['clusterDNS', 'clusterDomain']);
   if (!hasNewDns(own) || earlier.some(hasNewDns)) return [];
   if (!plan.objects?.every(({ object }) => SETTINGS_OBJECTS.includes(object))) return [];
   const found = await observePodNetwork(work, [own.node]).catch(unlessRejected);

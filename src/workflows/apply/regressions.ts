@@ -14,12 +14,15 @@ const OF_NETWORK: readonly ProblemCode[] = ['pod-network', 'service-network', 'c
 
 export const isOfNetwork = ({ code }: Problem): boolean => OF_NETWORK.includes(code);
 
+/** In `Changed.restarted`: the settings of a kubelet that decide when its node is under pressure. */
+export const THRESHOLDS = 'eviction thresholds';
+
 const OF_NODE = ['kubelet', 'containerd'];
 const OF_API = [...OF_NODE, 'kube-apiserver', 'etcd'];
 
 /** The processes whose settings can break a component on their node. */
 function sourcesOf({ component, cause }: Problem): readonly string[] {
-  if (cause === 'node-pressure') return ['kubelet'];
+  if (cause === 'node-pressure') return [THRESHOLDS];
   if (component === 'kubelet') return OF_NODE;
   if (component === 'etcd') return [...OF_NODE, 'etcd'];
   return [...OF_API, 'haproxy', component ?? ''];

@@ -5,6 +5,7 @@ import { silentNodes } from '../../health/work/work.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { below, withEntries } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
@@ -15,7 +16,7 @@ import { changedAddons, changedNodes, irreversibleStep, reconfigured, stateOf } 
 import { observeNow } from './problems.ts';
 import { isOfNetwork } from './regressions.ts';
 import { REPAIR_SECONDS } from './repairs.ts';
-import type { ChangingNode, TaskContext, TaskInput } from './task.ts';
+import type { ChangingNode, Task, TaskContext, TaskInput } from './task.ts';
 import { revertWorkloads, workloadChanges } from './workload-changes.ts';
 
 /** Workers that join with a token, and kubeadm, read the settings of the nodes from these objects. */
@@ -139,22 +140,19 @@ async function rollBackNodes(
     const workers = await Promise.all(connections.workers.map(earlier));
     run.onEvent({ kind: 'note', text: `${why}: rolling back ${listed(names, 5)}` });
     const desired = { rendered, endpoints, connections: { ...connections, controlPlane, workers } };
-    const more = { chosen: new Set(names), command: 'rollback' };
-    await runMore(
-      desired,
-      rollbackTasks((node) => targets.get(node) ?? 0),
-      more,
-    );
+    // first, so that no later `apply` installs the change again if this is interrupted
+    const noteRollbacks: Task = () => ({
+      run: () => mapConcurrent(changed, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
+    });
+    const tasks = rollbackTasks((node) => targets.get(node) ?? 0, noteRollbacks);
+    await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
   } catch (error) {
-    if (signal.aborted || !(error instanceof BootstrapError)) throw error;
-    const resume = `\`bootstrap status\` shows which nodes have the change; restore the previous cluster file and apply it`;
-    return {
-      lines: [`${listed(names, 5)} could not all be rolled back: ${errorText(error)}`, resume],
-      isComplete: false,
-    };
+    if (!(error instanceof BootstrapError)) throw error;
+    const what = `${listed(names, 5)} could not all be rolled back: ${errorText(error)}`;
+    const hint = 'restore the previous cluster.yaml, and run `bootstrap apply`';
+    if (signal.aborted) throw new BootstrapError('failed', `${why}\n${what}`, { hint });
+    return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
   }
-  for (const { node } of changed)
-    await node.agent.noteRollback(committed.get(node.name) ?? 0, why).catch(unlessRejected);
   return { lines: [`${listed(names, 5)} ${names.length > 1 ? 'were' : 'was'} rolled back`], isComplete: true };
 }
 

@@ -106,7 +106,7 @@ export interface NodePlans {
   readonly unreached: ReadonlyMap<string, BootstrapError>;
 }
 
-export interface ChangingNode {
+export interface ChangingNode extends Pick<SurveyedNode, 'running'> {
   readonly node: ManagedNode;
   readonly plan: NodePlan;
 }

@@ -11,7 +11,7 @@ do_revert() {
   roll_back_uncommitted "$2" "$3"
 }
 
-# N REASON: records why this revision was left after it had been confirmed.
+# N REASON: records why this confirmed revision is about to be left.
 do_note_rollback() {
   [ $# = 2 ] && is_number "$1" || usage
   note_rollback "$1" not-working "$2" || fail "$(describe_error 'the rollback cannot be recorded' "$state")"

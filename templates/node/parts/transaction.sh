@@ -103,8 +103,10 @@ finish_commit() {
   write "$state/.current.new" "$tx_to$nl" && write "$state/.last-known-good.new" "$tx_to$nl" && try replace_numbers || return 1
   remove_hidden || return 1
   stop_rollback_timer
+  # a rollback keeps the reason why it has left a revision
+  { [ "$tx_to" -lt "$tx_from" ] && was_reverted "$tx_from"; } || try rm -f -- "$state/reverted" || return 1
   # earlier releases leave `unproven` in revisions that they commit
-  try rm -f -- "$state/reverted" "$state/held-back" "$state/revisions/$tx_from/unproven" "$state/revisions/$tx_to/unproven" || return 1
+  try rm -f -- "$state/held-back" "$state/revisions/$tx_from/unproven" "$state/revisions/$tx_to/unproven" || return 1
   # after the next change, `rollback` must not return to a revision that this rollback has left
   for revision in "$state"/revisions/[0-9]*; do
     is_number "${revision##*/}" && [ "${revision##*/}" -gt "$tx_to" ] && [ "${revision##*/}" -le "$tx_from" ] || continue

@@ -3,7 +3,7 @@ import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { alive, begin, run, sharedWorld } from '../../world/commands.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 70 s
+// @module-tag slow: 100 s
 
 const NODES = ['cp1', 'cp2', 'cp3'];
 
@@ -39,7 +39,7 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
   });
 
   test('rolls all changed nodes back if the first one breaks later, and does not repeat the change', async () => {
-    given().clusterFile({ kubelet: { config: { maxPods: 77 } } });
+    given().clusterFile({ kubelet: { config: { kubeReserved: { memory: '77Mi' } } } });
     const applying = begin(given().dir, ['apply', '--yes']);
     const healthy = () => /(cp\d) +✓/.exec(applying.said())?.[1];
     await eventually('a node is changed', () => healthy() !== undefined);
@@ -48,14 +48,22 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     const { status, stderr } = await applying.ended;
     expect(status, stderr).toBe(1);
     expect(stderr).toContain(`${first}: it is short of disk space`);
-    expect(nodesWith('/var/lib/kubelet/config.yaml', 'maxPods: 77')).toEqual([]);
+    expect(nodesWith('/var/lib/kubelet/config.yaml', '77Mi')).toEqual([]);
     const refused = run(given().dir, ['apply', '--yes', '--node', first], { status: 76 });
     expect(refused.stderr).toContain(`${first} has rolled back the same change`);
   });
 
-  test('does not blame a change for a problem that was there before', () => {
-    run(given().dir, ['apply', '--yes', '--retry'], { status: 0 });
-    expect(nodesWith('/var/lib/kubelet/config.yaml', 'maxPods: 77')).toEqual(NODES);
+  test('drains for a new CPU manager policy and for its rollback, but not for other rollbacks', () => {
+    const only = (...args: readonly string[]) =>
+      run(given().dir, [...args, '--yes', '--node', 'cp1'], { status: 0 }).stderr;
+    const withPolicy = (config: object) =>
+      given().clusterFile({ kubelet: { config: { cpuManagerPolicy: 'static', reservedSystemCPUs: '0', ...config } } });
+    withPolicy({});
+    expect(only('apply')).toContain('cp1  is drained');
+    withPolicy({ maxPods: 99 });
+    expect(only('apply') + only('rollback')).not.toContain('drained');
+    expect(only('rollback')).toContain('cp1  is drained');
+    expect(nodesWith('/var/lib/kubelet/config.yaml', 'cpuManagerPolicy')).toEqual([]);
   });
 
   test('rejects a quota below the size of the database', () => {

@@ -115,8 +115,9 @@ describe('a cluster with flannel', { timeout: 15 * 60_000 }, () => {
 
   test('gets as many requests from `status` and from a rolling change with 5,000 more pods', async () => {
     const measure = async () => {
+      const status = await requestsOf('status');
       toggleLogLevel('scheduler');
-      return { status: await requestsOf('status'), apply: await requestsOf('apply', '--yes') };
+      return { status, apply: await requestsOf('apply', '--yes') };
     };
     await measure();
     const before = await measure();

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { type Finding, finding } from '../../../src/health/causes/table.ts';
-import { lastingOnes, regressionsOf } from '../../../src/workflows/apply/regressions.ts';
+import { lastingOnes, regressionsOf, THRESHOLDS } from '../../../src/workflows/apply/regressions.ts';
 
 const crash = (node: string, component: string) =>
   finding('error', 'crashes', { detail: 'exit 1' }, { node, component });
@@ -47,10 +47,10 @@ describe('a change is blamed', () => {
     ['not for a machine that has failed', { w1: ['kubelet'] }, [], [unreachable('w1'), silent('w1')], []],
     ['for a silent kubelet on a machine that runs', { W1: ['kubelet'] }, [], [silent('w1')], ['node-silent']],
     ['not for anything on a node that was down', { w1: ['kubelet'] }, [crash('w1', 'kubelet')], [noDns('w1')], []],
-    ['for pressure after a new kubelet', { w1: ['kubelet'] }, [], [pressure('w1')], ['node-pressure']],
-    ['not for pressure after a new API server', { cp1: ['kube-apiserver'] }, [], [pressure('cp1')], []],
-    ['not for pressure that was there before', { w1: ['kubelet'] }, [pressure('w1')], [pressure('w1')], []],
-    ['for other pressure', { w1: ['kubelet'] }, [pressure('w1')], [pressure('w1', 'disk space')], ['node-pressure']],
+    ['for pressure after new thresholds', { w1: [THRESHOLDS] }, [], [pressure('w1')], ['node-pressure']],
+    ['not for pressure after other settings', { cp1: ['kubelet'] }, [], [pressure('cp1')], []],
+    ['not for pressure that was there before', { w1: [THRESHOLDS] }, [pressure('w1')], [pressure('w1')], []],
+    ['for other pressure', { w1: [THRESHOLDS] }, [pressure('w1')], [pressure('w1', 'disk space')], ['node-pressure']],
     ['for a missing leader', { cp1: ['kube-scheduler'] }, [], [noLeader()], ['leader-missing']],
     ['not for a missing leader after a new kubelet', { w1: ['kubelet'] }, [], [noLeader()], []],
     [
