@@ -134,7 +134,8 @@ function showProgress(io: Io): Run['onEvent'] {
         return say(`${event.allAtOnce ? 'In parallel' : 'One at a time'}: ${event.nodes.join(', ')}`);
       case 'worker-order': {
         const [first, ...others] = event.nodes;
-        if (others.length) say(`${first} first, then ${others.join(', ')}, up to ${event.atOnce} at a time`);
+        const pace = event.atOnce > 1 ? `up to ${event.atOnce}` : 'one';
+        if (others.length) say(`${first} first, then ${others.join(', ')}, ${pace} at a time`);
         return;
       }
       case 'staged':

@@ -13,6 +13,8 @@ export interface PreflightQuestions {
   readonly peers: readonly HostPort[];
   /** The future etcd data directory; undefined if the node has no etcd member. */
   readonly etcdDataDir: string | undefined;
+  /** The address of a Service, to which a node with kube-proxy needs a route. */
+  readonly service?: string | undefined;
 }
 
 /** The report of a machine. */
@@ -51,9 +53,9 @@ const peerList = (peers: readonly HostPort[]): string => peers.map(({ host, port
 export function recheckMachine(
   transport: Transport,
   verb: 'recheck' | 'diagnose',
-  { criSocket, name = '', peers, etcdDataDir = '' }: PreflightQuestions,
+  { criSocket, name = '', peers, etcdDataDir = '', service = '' }: PreflightQuestions,
   options: ScriptOptions,
 ): Promise<Records> {
-  const args = [socketPath(criSocket), ...(verb === 'recheck' ? [name, peerList(peers), etcdDataDir] : [])];
+  const args = [socketPath(criSocket), ...(verb === 'recheck' ? [name, peerList(peers), etcdDataDir, service] : [])];
   return runScript(transport, options, { name: 'preflight.sh', verb, args, seconds: 60 });
 }

@@ -3,11 +3,11 @@
 # Requires a POSIX shell and coreutils; checks that need other programs are skipped if these are missing.
 #
 #   look SOCKET NAME PORTS PEERS DATA   a line for each result: a word and its values, separated by tabs; `end` comes last
-#   recheck SOCKET NAME PEERS DATA      the checks that apply to a node of a running cluster; fast, and without writing a file
+#   recheck SOCKET NAME PEERS DATA IP   the checks that apply to a node of a running cluster; fast, and without writing a file
 #   diagnose SOCKET                     slower checks for a node that has a problem
 #
 # SOCKET: of the container runtime. NAME: must be resolvable. PORTS: must be free. PEERS (ADDRESS@PORT): must be reachable.
-# DATA: the etcd data directory, or ''.
+# DATA: the etcd data directory, or ''. IP: the address of a Service, or ''.
 # shellcheck disable=SC2317 # verbs are called by name
 set -u
 umask 022
@@ -306,7 +306,13 @@ has_lost_data() {
   case $(ls -l "$root/proc/${process#*=}/fd/") in *'/meta.db (deleted)'*) ;; *) return 1 ;; esac
 }
 
-recheck() { # SOCKET NAME PEERS DATA
+# IP: the kernel looks for a route before kube-proxy's rules replace the address.
+service_route() {
+  [ -n "$1" ] && [ -d "$root/sys/class/net" ] && find_program ip || return 0
+  if "$tool" route get "$1" >/dev/null; then say service-route yes; else say service-route no; fi
+}
+
+recheck() { # SOCKET NAME PEERS DATA IP
   socket=$1 patience=$((2 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))
   [ -z "$3" ] || all_connect "$3" || peers "$3" &
   [ -z "$2" ] || resolves "$2" &
@@ -316,6 +322,7 @@ recheck() { # SOCKET NAME PEERS DATA
   of_kernel
   name_servers
   of_network
+  service_route "$5"
   ! has_lost_data || say runtime-lost
   # reading its settings takes long: only if they have changed since it has started
   # shellcheck disable=SC3013 # POSIX since 2024
@@ -338,9 +345,9 @@ diagnose() { # SOCKET
 }
 
 case ${1:-}:$# in
-  look:6 | recheck:5 | diagnose:2) ;;
+  look:6 | recheck:6 | diagnose:2) ;;
   *)
-    echo 'usage: preflight.sh look SOCKET NAME PORTS PEERS DATA | recheck SOCKET NAME PEERS DATA | diagnose SOCKET' >&2
+    echo 'usage: preflight.sh look SOCKET NAME PORTS PEERS DATA | recheck SOCKET NAME PEERS DATA IP | diagnose SOCKET' >&2
     exit 64
     ;;
 esac

@@ -1,9 +1,9 @@
 import { describe, expect, test } from 'vitest';
-import type { ManagedNode } from '../../src/health/managed-node.ts';
-import { flannelFindings } from '../../src/health/status/flannel.ts';
 import { diagnose } from '../../src/health/causes/diagnose.ts';
 import { finding } from '../../src/health/causes/table.ts';
+import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { ReachedNode } from '../../src/health/node-state.ts';
+import { flannelFindings } from '../../src/health/status/flannel.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { disabledWork, type Elected, electionOf } from '../../src/health/work/candidates.ts';
 import { awaitsDecision, isBehind, queuesIn } from '../../src/health/work/controllers.ts';
@@ -11,7 +11,8 @@ import { isCurrent } from '../../src/health/work/leaders.ts';
 import { flagsIn } from '../../src/kubernetes/command-line.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { problemsOf } from '../support/incident-fixtures.ts';
-import { NOW, nodeOf, reached, withNode } from '../support/status-fixtures.ts';
+import { clusterOf, specOf } from '../support/render-fixtures.ts';
+import { NOW, nodeOf, reached, wellCluster, withNode } from '../support/status-fixtures.ts';
 
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString();
 
@@ -30,7 +31,11 @@ describe('the Lease of a leader', () => {
     ['--leader-elect=false', undefined, undefined],
     ['--config=/a', { leaderElection: { leaderElect: false } }, undefined],
     ['--leader-elect', { leaderElection: { leaderElect: false, resourceName: 'a' } }, { ...usual, name: 'a' }],
-    ['--leader-elect-resource-namespace=b --leader-elect-lease-duration=1m', undefined, { ...usual, namespace: 'b', durationMs: 60_000 }],
+    [
+      '--leader-elect-resource-namespace=b --leader-elect-lease-duration=1m',
+      undefined,
+      { ...usual, namespace: 'b', durationMs: 60_000 },
+    ],
   ])('follows from the flags %s and the file %j', (flags, config, expected) =>
     expect(electionOf(candidate('kube-scheduler', flags, config))).toEqual(expected),
   );
@@ -50,7 +55,12 @@ test.each<[Elected, string, JsonMap | undefined, string[]]>([
   ['kube-controller-manager', '--v=2', undefined, []],
   ['kube-controller-manager', '--controllers=*,-ttl,tokencleaner', undefined, []],
   ['kube-controller-manager', '--controllers=*,-replicaset-controller', undefined, ['the replicaset controller']],
-  ['kube-controller-manager', '--controllers=deployment,replicaset,daemonset', undefined, ['the endpointslice controller']],
+  [
+    'kube-controller-manager',
+    '--controllers=deployment,replicaset,daemonset',
+    undefined,
+    ['the endpointslice controller'],
+  ],
   ['kube-scheduler', '', { profiles: [{ schedulerName: 'mine' }, { schedulerName: 'default-scheduler' }] }, []],
   ['kube-scheduler', '', { profiles: [{ plugins: {} }] }, []],
   ['kube-scheduler', '', { profiles: [{ schedulerName: 'mine' }] }, ['the profile default-scheduler']],
@@ -80,7 +90,11 @@ test('a workload is behind if its generation was not observed for a while, whate
     },
     status: { observedGeneration },
   });
-  expect([workload(60, 1), workload(5, 1), workload(60, 2)].map((each) => isBehind(each, NOW))).toEqual([true, false, false]);
+  expect([workload(60, 1), workload(5, 1), workload(60, 2)].map((each) => isBehind(each, NOW))).toEqual([
+    true,
+    false,
+    false,
+  ]);
 });
 
 test('the queues of the controllers are read from the metrics of their leader', () => {
@@ -163,6 +177,17 @@ describe('advice', () => {
   ])('for CoreDNS follows from %j', (error, hint) => {
     const evidence = { ...error, isStarting: false, on: '', unready: 2, all: 2 };
     expect(diagnose([finding('error', 'coredns-fails', evidence)])[0]?.hint).toMatch(hint);
+  });
+
+  test.each([
+    ['yes', ['no-service-route']],
+    ['no', []],
+  ])('for a node without a route to Services depends on whether another one has it: %s', (other, causes) => {
+    const nodes = ['no', other, other].map((route, i) =>
+      nodeOf(`cp${i + 1}`, { machine: new Map([['service-route', [[route]]]]) }),
+    );
+    const problems = problemsOf(wellCluster({ nodes, cluster: clusterOf(specOf(3)) }));
+    expect(problems.map(({ cause }) => cause)).toEqual(causes);
   });
 
   test('for a runtime that has lost its data is a reboot, whatever else fails', () => {

@@ -40,7 +40,7 @@ export function podHint(
   namespace: string,
   pods: string,
 ): string {
-  if (cordoned.length) 
+  if (cordoned.length)
     return `nodes that could run it are cordoned: \`${kubectl} uncordon ${cordoned.slice(0, 5).join(' ')}\` allows new pods there`;
   const command = hasNoLog ? `describe pod ${pods}` : `logs ${pods} --prefix`;
   return fixFor(why ?? '', node) ?? `\`${kubectl} --namespace ${namespace} ${command}\` shows more`;
@@ -140,6 +140,13 @@ export const NETWORK_CAUSES = {
     breaks: USERS,
     // it is created for the first pod
     isOnlyCause: ({ state }) => state === 'missing',
+  }),
+  'no-service-route': cause<{ readonly range: string; readonly address: string }>({
+    code: 'service-network',
+    what: ({ range }) =>
+      `it has no route to Services (${range}), unlike other nodes, so only pods in the pod network can use them`,
+    repair: ({ range, address }, { node }) =>
+      `restore the default route of ${node}, or run \`ip route replace ${range} via ${address}\` there`,
   }),
   'no-pod-network': cause<PodError & { readonly plugin: Plugin; readonly isEverywhere: boolean }>({
     code: 'pod-network',

@@ -2,6 +2,7 @@ import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.t
 import { isAddress } from '../../kubernetes/addresses.ts';
 import type { PreflightQuestions } from '../../machines/preflight.ts';
 import { placesIn, portsOf } from '../../render/node-ports.ts';
+import { apiServiceAddress } from '../../render/view/kubelet.ts';
 
 /**
  * The checks to run on a machine.
@@ -21,6 +22,7 @@ export function questionsFor(
       cluster.loadBalancer.type !== 'local' && cluster.endpoint && !isAddress(cluster.endpoint.host)
         ? cluster.endpoint.host
         : undefined,
+    service: cluster.proxy.disabled || !cluster.controlPlaneNodes.length ? undefined : apiServiceAddress(cluster),
     ports: own,
     peers: [
       ...(isControlPlane && cluster.etcd.kind === 'external' ? placesIn(cluster.etcd.endpoints) : []),

@@ -158,5 +158,14 @@ function settingFindings(seen: ReachedNode, observed: ClusterObservation): reado
       finding('warning', 'forwarding-off', { setting, isSetByKubelet }),
     ),
     ...flannelFindings(seen, observed),
+    ...(lacksServiceRoute(machine, observed)
+      ? [finding('warning', 'no-service-route', { range: cluster.networking.serviceSubnets[0] ?? '', address })]
+      : []),
   ];
+}
+
+/** Machines without internet access may have been set up without a default route, so only a difference between nodes counts. */
+function lacksServiceRoute(machine: Records, { nodes }: ClusterObservation): boolean {
+  const routeOf = (records: Records) => records.get('service-route')?.[0]?.[0];
+  return routeOf(machine) === 'no' && nodes.some((other) => routeOf(other.machine) === 'yes');
 }

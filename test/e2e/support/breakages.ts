@@ -133,6 +133,14 @@ const routes = (node: string): readonly Breakage[] => [
     ),
   },
   {
+    title: `${node} loses its default route`,
+    named: /no route to Services/,
+    cause: async () => {
+      const route = (await inHost(node, 'ip route show default')).trim();
+      return onHost(node, 'ip route del default', `ip route add ${route}`)();
+    },
+  },
+  {
     title: `${node} loses the route to its own pods`,
     named: /no route to its own pods/,
     cause: async () => {
