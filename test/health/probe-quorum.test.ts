@@ -1,7 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { EndpointStatus } from '../../src/clients/etcd-client.ts';
 import { unreachableMember } from '../../src/health/etcd-report.ts';
-import { etcdView, reasonsNotToAdd, reasonsNotToRemove, reasonsNotToStop } from '../../src/health/quorum.ts';
+import {
+  etcdView,
+  reasonsNotToAdd,
+  reasonsNotToRemove,
+  reasonsNotToStop,
+  withoutNoSpace,
+} from '../../src/health/quorum.ts';
 import { reports, type State } from '../support/member-fixtures.ts';
 
 describe('with three members', () => {
@@ -75,6 +81,14 @@ describe('with three members', () => {
       alarms: [{ memberId: '2', alarm: 'NOSPACE' }],
     }));
     expect(reasonsNotToStop(etcdView(given), 'cp1')).toEqual(['etcd member cp2 has raised the alarm NOSPACE']);
+  });
+
+  test('a larger quota is installed during the alarm NOSPACE, but not during CORRUPT', () => {
+    const alarms = ['NOSPACE', 'CORRUPT'].map((alarm) => ({ memberId: '2', alarm }));
+    const view = withoutNoSpace(
+      etcdView(reports(['healthy', 'healthy', 'healthy']).map((report) => ({ ...report, alarms }))),
+    );
+    expect(reasonsNotToStop(view, 'cp1')).toEqual(['etcd member cp2 has raised the alarm CORRUPT']);
   });
 
   test('no member may be stopped while one is a learner or has never started', () => {
