@@ -30,7 +30,9 @@ import { awaitRollouts, workloadChanges } from './workload-changes.ts';
 const AFTERMATH_SECONDS = scaled(40);
 
 const raisesQuota = ({ controlPlane }: TaskInput): boolean =>
-  controlPlane?.nodes.some((node) => relievesAlarm(controlPlane.survey.view.etcd, node.running, runningWith(node.node.fileSet))) === true;
+  controlPlane?.nodes.some((node) =>
+    relievesAlarm(controlPlane.survey.view.etcd, node.running, runningWith(node.node.fileSet)),
+  ) === true;
 
 /** @param isRepair the chosen nodes and the leaders must work in the end, also if they did not before */
 const resultTask =

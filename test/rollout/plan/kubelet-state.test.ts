@@ -9,7 +9,10 @@ const [CPU, MEMORY] = ['/var/lib/kubelet/cpu_manager_state', '/var/lib/kubelet/m
 const STATIC = { cpuManagerPolicy: 'static' };
 
 function staleState({ now = {}, wanted = {}, flags = '', recorded = '', active = 'active', kubelet = 'restart' }) {
-  const files = nodeFiles([file(KUBELET_CONFIG, JSON.stringify(wanted)), file(KUBELET_DROP_IN, `ExecStart=kubelet ${flags}`)]);
+  const files = nodeFiles([
+    file(KUBELET_CONFIG, JSON.stringify(wanted)),
+    file(KUBELET_DROP_IN, `ExecStart=kubelet ${flags}`),
+  ]);
   const contents = new Map(recorded ? [[CPU, Buffer.from(JSON.stringify({ policyName: recorded }))]] : []);
   const facts = { kubelet: { active, enabled: 'enabled' } };
   const plan = { kubelet, kubeletWhy: [] } as unknown as NodePlan;
@@ -22,7 +25,11 @@ test.each([
   ['it is set with a flag', { flags: '--cpu-manager-policy=static', recorded: 'none' }, { files: [CPU], drains: true }],
   ['the memory policy is set', { wanted: { memoryManagerPolicy: 'Static' } }, { files: [MEMORY], drains: true }],
   ['its CPUs change', { now: STATIC, wanted: { ...STATIC, reservedSystemCPUs: '0' } }, { files: [CPU], drains: true }],
-  ['the kubelet has another directory', { wanted: STATIC, flags: '--root-dir=/k' }, { files: ['/k/cpu_manager_state'], drains: true }],
+  [
+    'the kubelet has another directory',
+    { wanted: STATIC, flags: '--root-dir=/k' },
+    { files: ['/k/cpu_manager_state'], drains: true },
+  ],
   ['the kubelet does not run', { wanted: STATIC, active: 'activating' }, { files: [CPU], drains: false }],
   ['the default is written out', { wanted: { cpuManagerPolicy: 'none', memoryManagerPolicy: 'None' } }, undefined],
   ['the kubelet already had it, from a flag', { wanted: STATIC, recorded: 'static' }, undefined],
@@ -41,7 +48,10 @@ test('a node removes the state file while its kubelet is stopped, and again in a
     for (const path of [CPU, MEMORY]) box.write(path, '{}');
     box.systemctl();
     await step();
-    expect(box.systemctl().filter((call) => call.includes('kubelet'))).toEqual(['stop kubelet.service', 'restart kubelet.service']);
+    expect(box.systemctl().filter((call) => call.includes('kubelet'))).toEqual([
+      'stop kubelet.service',
+      'restart kubelet.service',
+    ]);
     expect([box.has(CPU), box.has(MEMORY)]).toEqual([false, true]);
   }
 });
