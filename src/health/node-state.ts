@@ -24,7 +24,7 @@ import { desiredPods, kubeletHealthPort } from './pods/desired.ts';
 import { type MirrorPod, mirrorPods } from './pods/mirror-pod.ts';
 import { hasOwnLog, KUBELET_LINES, podStartErrors } from './pods/problems.ts';
 import { judgePod } from './pods/verdict.ts';
-import { keepsExiting, silenceOf } from './work/kubelet.ts';
+import { isRenewed, keepsExiting, silenceOf } from './work/kubelet.ts';
 
 /** All components of a control-plane node, in the order in which they are shown. */
 export type NodeComponent = 'kubelet' | PodComponent;
@@ -63,6 +63,8 @@ export interface NodeState {
   readonly object: Node | 'missing' | undefined;
   /** For how long its kubelet has not renewed its Lease, if that has expired. */
   readonly silenceMs?: number | undefined;
+  /** Its kubelet has just renewed its Lease. */
+  readonly isRenewing?: boolean;
   readonly containers: Containers;
   /** The report of `preflight.sh recheck`, and of `diagnose` if something is unhealthy. */
   readonly machine: Records;
@@ -295,6 +297,7 @@ async function checkProcesses(
     kubeletVersion,
     object,
     silenceMs,
+    isRenewing: isRenewed(lease, facts.clock),
     containers,
     machine,
   };

@@ -202,7 +202,7 @@ export const API_CAUSES = {
       `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run \`bootstrap apply\`; or set https://${endpoint} there and restart the kubelet`,
     follows: ['endpoint', 'writes', 'kubelet'],
   }),
-  'node-silent': cause<{ readonly error: string }>({
+  'node-silent': cause<{ readonly error: string; readonly isRenewing?: boolean }>({
     code: 'node',
     what: ({ error }) =>
       `its Node is not ready: the kubelet has stopped reporting its status${error && `: "${error}"`}`,
@@ -212,7 +212,8 @@ export const API_CAUSES = {
     action: 'restart-kubelet',
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
-    isOfSettings: true,
+    // a controller manager whose API server has restarted twice within a minute misses the renewals, and marks all Nodes (observed with 1.34.3)
+    isOfSettings: ({ isRenewing }) => !isRenewing,
   }),
   'node-not-ready': cause<{ readonly message: string }>({
     code: 'node',

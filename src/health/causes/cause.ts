@@ -139,7 +139,7 @@ export interface Cause<Evidence> {
   /** After the manual repair, crashed containers still wait for the kubelet's back-off. */
   readonly leavesBackOff?: boolean;
   /** New settings can cause it: if it follows a change, that is rolled back. Other causes are in the machine, or were made by users. */
-  readonly isOfSettings?: boolean;
+  readonly isOfSettings?: ByEvidence<Evidence, boolean>;
   /** It is no side effect of a restart, so a rollout does not wait for it to disappear. */
   readonly isCertain?: ByEvidence<Evidence, boolean>;
   /** Tells problems apart that have the same code, node and component. */

@@ -50,6 +50,7 @@ function rowOf(found: Finding, isWorker: boolean) {
     follows: value<readonly Part[]>(row.follows ?? []),
     isTransient: value(row.isTransient ?? false),
     isCertain: value(row.isCertain ?? false),
+    isOfSettings: value(row.isOfSettings ?? false),
     isOnlyCause: value(row.isOnlyCause ?? false),
   };
 }
@@ -102,11 +103,14 @@ export function diagnose(
     .map((each) => rowOf(each, workers.includes(each.node ?? '')))
     .toSorted((a, b) => ORDER.indexOf(a.found.cause) - ORDER.indexOf(b.found.cause));
   const roots = rootsOf(rows);
-  const problemOf = ({ found, row, code, action, isTransient, isCertain }: Row, causedBy?: Problem): Problem => {
+  const problemOf = (
+    { found, row, code, action, isTransient, isCertain, isOfSettings }: Row,
+    causedBy?: Problem,
+  ): Problem => {
     const place = { ...advice(found.node), node: found.node ?? '', component: found.component ?? '' };
     const hint = causedBy?.hint ?? row.repair(found.evidence, place);
     const key = [code, place.node.toLowerCase(), place.component, row.identity?.(found.evidence)].join();
-    const traits = { action, isTransient, isCertain, isOfSettings: row.isOfSettings === true };
+    const traits = { action, isTransient, isCertain, isOfSettings };
     return { ...found, ...traits, code, key, causedBy, what: row.what(found.evidence, place), hint };
   };
   const groups = rows

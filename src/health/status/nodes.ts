@@ -141,13 +141,13 @@ export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigI
 
 /** The state of its Node in the API. */
 function objectFindings(
-  { object, contact, silenceMs, logs }: ReachedNode,
+  { object, contact, silenceMs, isRenewing, logs }: ReachedNode,
   wanted: NodeFiles | undefined,
 ): readonly Finding[] {
   if (!object || contact.facts.transaction) return [];
   if (object === 'missing')
     return wanted && !registersNode(wanted) ? [] : [finding('error', 'node-missing', undefined)];
-  return reportFindings({ object, silenceMs, error: lastError(logs.get('kubelet') ?? '') });
+  return reportFindings({ object, silenceMs, isRenewing, error: lastError(logs.get('kubelet') ?? '') });
 }
 
 function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {

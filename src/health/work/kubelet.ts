@@ -30,22 +30,30 @@ export function silenceOf(lease: Lease | undefined, clock: number): number | und
   return ageMs > (lease?.spec?.leaseDurationSeconds ?? 40) * 1000 ? ageMs : undefined;
 }
 
+/** Milliseconds in which a kubelet renews its Lease twice, by default. */
+export const TWO_RENEWALS_MS = 20_000;
+
+export const isRenewed = (lease: Lease | undefined, clock: number): boolean =>
+  clock - Date.parse(lease?.spec?.renewTime ?? '') <= TWO_RENEWALS_MS;
+
 /** What a kubelet reports about its node. */
 export interface KubeletReport {
   readonly object: Node;
   /** See `silenceOf`. */
   readonly silenceMs: number | undefined;
+  /** See `isRenewed`. */
+  readonly isRenewing?: boolean | undefined;
   /** The last error in its log; '' if there is none, or the log was not read. */
   readonly error: string;
 }
 
 /** Whether a kubelet reports through the API, and its Node is ready and without pressure. Pure. */
-export function reportFindings({ object, silenceMs, error }: KubeletReport): readonly Finding[] {
+export function reportFindings({ object, silenceMs, isRenewing = false, error }: KubeletReport): readonly Finding[] {
   const ready = conditionOf(object, 'Ready');
   const message = oneLine(ready?.message || 'the kubelet has not reported its state');
   const unready =
     ready?.status === 'Unknown'
-      ? finding('error', 'node-silent', { error })
+      ? finding('error', 'node-silent', { error, isRenewing })
       : finding('error', 'node-not-ready', { message });
   // a missing pod network is reported separately
   const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;

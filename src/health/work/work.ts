@@ -12,7 +12,15 @@ import { mirrorPods } from '../pods/mirror-pod.ts';
 import { fatalMessage, KUBELET_LINES, lastError } from '../pods/problems.ts';
 import { type Candidate, candidatesOn, disabledWork, type Elected, electionOf } from './candidates.ts';
 import { checkGenerations, checkScheduling, idleControllers, leaderQueues } from './controllers.ts';
-import { exitText, hasJustExited, keepsExiting, reportFindings, silenceOf } from './kubelet.ts';
+import {
+  exitText,
+  hasJustExited,
+  isRenewed,
+  keepsExiting,
+  reportFindings,
+  silenceOf,
+  TWO_RENEWALS_MS,
+} from './kubelet.ts';
 import { checkLeaders, electionError, readLease } from './leaders.ts';
 import { authorizerOf, checkAdminRights, checkDefaultBindings, checkRights } from './rights.ts';
 import { checkAdmission, checkWorkloads, type WorkloadInput } from './workloads.ts';
@@ -103,7 +111,8 @@ export async function checkKubeletWork(
   const silenceMs = silenceOf(lease, clock);
   const error = silenceMs !== undefined || isUnheard ? lastError(await readLog()) : '';
   const unheard = isUnheard ? [finding('error', 'kubelet-silent', { ageMs: undefined, error })] : [];
-  const report = reportFindings({ object, silenceMs: isUnheard ? undefined : silenceMs, error });
+  const isRenewing = isRenewed(lease, clock);
+  const report = reportFindings({ object, silenceMs: isUnheard ? undefined : silenceMs, isRenewing, error });
   return [...unheard, ...report].map((each) => ({ ...each, node: name }));
 }
 
@@ -112,7 +121,7 @@ export async function silentNodes({ api, signal }: Pick<WorkInput, 'api' | 'sign
   const leases = (await api.list(PATHS.leases.in('kube-node-lease'), { signal }).catch(ignoreProbeError)) ?? [];
   const timeOf = ({ spec }: Lease) => Date.parse(spec?.renewTime ?? '');
   const newest = Math.max(...leases.map(timeOf));
-  return new Set(leases.filter((lease) => newest - timeOf(lease) > 20_000).map(nameOf));
+  return new Set(leases.filter((lease) => newest - timeOf(lease) > TWO_RENEWALS_MS).map(nameOf));
 }
 
 /** Whether these new processes of a node fail to read their Leases, for whatever reason. */

@@ -9,7 +9,8 @@ const pressure = (node: string, resource: 'memory' | 'disk space' = 'memory') =>
   finding('warning', 'node-pressure', { resource }, { node });
 const unreachable = (node: string) =>
   finding('error', 'unreachable', { why: 'no route', hint: undefined, timedOut: false }, { node });
-const silent = (node: string) => finding('error', 'node-silent', { error: '' }, { node });
+const silent = (node: string, isRenewing = false) =>
+  finding('error', 'node-silent', { error: '', isRenewing }, { node });
 const noRights = (user: string) =>
   finding(
     'error',
@@ -45,6 +46,7 @@ describe('a change is blamed', () => {
     ['not for a crash that was there before', { cp1: ['etcd'] }, [crash('cp1', 'etcd')], [crash('cp1', 'etcd')], []],
     ['not for a crash that follows from the machine', { cp1: ['etcd'] }, [], [crash('cp1', 'etcd'), fullDisk], []],
     ['not for a machine that has failed', { w1: ['kubelet'] }, [], [unreachable('w1'), silent('w1')], []],
+    ['not for a Node whose kubelet renews its Lease', { W1: ['kubelet'] }, [], [silent('w1', true)], []],
     ['for a silent kubelet on a machine that runs', { W1: ['kubelet'] }, [], [silent('w1')], ['node-silent']],
     ['not for anything on a node that was down', { w1: ['kubelet'] }, [crash('w1', 'kubelet')], [noDns('w1')], []],
     ['for pressure after new thresholds', { w1: [THRESHOLDS] }, [], [pressure('w1')], ['node-pressure']],
